@@ -1,7 +1,9 @@
-//! The fuzz target for iSCSI. Used by the fuzzer here and by `runtime/tests/corpus.rs`.
+//! Fuzzes the iSCSI target. Both the fuzzer in this directory and `runtime/tests/corpus.rs` use
+//! this file.
 //!
-//! No fuzzer guesses a secret, so an odd first byte stands for a correct login. Records follow: a
-//! byte of the flags below, a length, and so many bytes for the connection.
+//! A fuzzer cannot guess the login secret. So if the first byte of the input is odd, the connection
+//! begins with a correct login. The rest of the input consists of records. Each record has one byte
+//! with the flags below, one byte with a length, and that many bytes to send on the connection.
 
 use std::{cell::Cell, collections::VecDeque, io, time::Duration};
 
@@ -14,7 +16,7 @@ use havre_runtime::{
     },
 };
 
-/// Zeros follow, up to the length that the header tells.
+/// Pad the record with zeros, up to the length that its PDU header declares.
 const PADDED: u8 = 0x01;
 const DISK_ANSWERS: u8 = 0x02;
 const INITIATOR_READS: u8 = 0x04;
@@ -25,7 +27,8 @@ const SIZES: [u64; 2] = [16 << 20, 4096];
 const PADDED_BYTES_MAX: usize = 300 << 10;
 
 thread_local! {
-    /// Kept from input to input: it is slow to make, and buffers that get lost add up.
+    /// The iSCSI target is reused across inputs, because it is slow to create. Reuse also makes
+    /// leaked buffers accumulate, so that a leak gets noticed.
     static TARGET: Cell<Option<IscsiTarget>> = const { Cell::new(None) };
 }
 
@@ -47,8 +50,8 @@ pub(crate) fn connection(bytes: &[u8]) {
             record.resize(pdu_bytes(&record).min(PADDED_BYTES_MAX), 0);
         }
         wire.feed(&record, *flags);
-        wire.heard.clear();
-        assert!(logs_in || !wire.reached_disk, "a stranger reached a disk");
+        wire.received_bytes.clear();
+        assert!(logs_in || !wire.reached_disk, "an unauthenticated client reached a disk");
     }
     wire.hang_up();
     let mut wire = FuzzedWire::to(&mut target);
@@ -69,16 +72,24 @@ struct FuzzedWire<'a> {
     now: Instant,
     at_disk: Vec<BlockRequest>,
     reached_disk: bool,
-    heard: VecDeque<u8>,
+    received_bytes: VecDeque<u8>,
 }
 
 impl<'a> FuzzedWire<'a> {
     fn to(target: &'a mut IscsiTarget) -> Self {
         let (id, now) = (target.open(Instant::ZERO), Instant::ZERO);
-        Self { target, id, now, at_disk: Vec::new(), reached_disk: false, heard: VecDeque::new() }
+        Self {
+            target,
+            id,
+            now,
+            at_disk: Vec::new(),
+            reached_disk: false,
+            received_bytes: VecDeque::new(),
+        }
     }
 
-    /// What finds no room is lost.
+    /// Sends bytes to the target and then acts on `flags`. Bytes that do not fit into the target's
+    /// buffer are discarded.
     fn feed(&mut self, bytes: &[u8], flags: u8) {
         let len = io::Write::write(&mut self.target.room(self.id), bytes).expect("it is memory");
         self.target.received(self.id, len);
@@ -100,7 +111,7 @@ impl<'a> FuzzedWire<'a> {
             && flags & INITIATOR_READS != 0
         {
             let len = pdu_bytes(output);
-            self.heard.extend(output.get(..len).expect("whole PDUs"));
+            self.received_bytes.extend(output.get(..len).expect("whole PDUs"));
             self.target.sent(self.id, len);
         }
     }
@@ -137,6 +148,6 @@ impl io::Write for FuzzedWire<'_> {
 
 impl io::Read for FuzzedWire<'_> {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        self.heard.read(room)
+        self.received_bytes.read(room)
     }
 }

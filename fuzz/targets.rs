@@ -1,6 +1,6 @@
-//! The fuzz targets, one function per kind of untrusted input. None may panic, whatever the bytes;
-//! the assertions say what must hold for input that is accepted. Used by the fuzzer here and by
-//! `runtime/tests/corpus.rs`.
+//! The fuzz targets: one function for each kind of untrusted input. No function may panic on any
+//! input. The assertions state what must hold for input that is accepted. Both the fuzzer in this
+//! directory and `runtime/tests/corpus.rs` use these functions.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -22,18 +22,18 @@ const CLUSTER: &str = r#"<cluster><lans>
 <lan name="private"><node name="node1" addr="10.1.0.1"/><node name="node2" addr="10.1.0.2"/></lan>
 </lans></cluster>"#;
 
-/// The cluster that the samples belong to.
+/// Returns the cluster that the sample inputs refer to.
 pub(crate) fn pair() -> ClusterConfig {
     cluster::parse(Path::new("cluster.xml"), CLUSTER).expect("the sample is correct").value
 }
 
-/// Reads a `userconfig.xml`.
+/// Parses a `userconfig.xml`.
 pub(crate) fn read(text: &str) -> Result<Parsed<ModuleConfig>, ConfigErrors> {
     let environment = BTreeMap::from([("SAFEMODULE".to_owned(), "m".to_owned())]);
     module::parse(Path::new("u.xml"), text, &pair(), &environment)
 }
 
-/// Asserts that each finding names a place inside the text.
+/// Asserts that each diagnostic points to a position inside the text.
 fn check_places(text: &str, found: &[Diagnostic]) {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines: Vec<&str> = text.split('\n').collect();
@@ -47,7 +47,7 @@ fn check_places(text: &str, found: &[Diagnostic]) {
     }
 }
 
-/// A `userconfig.xml`, and a script.
+/// Parses the input as a `userconfig.xml`, and also checks it as a script.
 pub(crate) fn userconfig(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let environment = BTreeMap::new();
@@ -70,7 +70,7 @@ pub(crate) fn userconfig(bytes: &[u8]) {
     let _ = script::check(Path::new("start_prim"), &text);
 }
 
-/// A `cluster.xml`.
+/// Parses the input as a `cluster.xml`.
 pub(crate) fn cluster(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     match cluster::parse(Path::new("c.xml"), &text) {
@@ -85,7 +85,8 @@ pub(crate) fn cluster(bytes: &[u8]) {
     }
 }
 
-/// Failover rules: rules that were read are the same after they are written and read again.
+/// Parses the input as failover rules. Accepted rules must be unchanged after they are printed and
+/// parsed again.
 pub(crate) fn rules(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     match rules::parse(&text) {
@@ -97,7 +98,8 @@ pub(crate) fn rules(bytes: &[u8]) {
     }
 }
 
-/// A `.safe` package: one that is accepted holds the same files after it is packed and read again.
+/// Reads the input as a `.safe` package. An accepted package must hold the same files after it is
+/// packed and read again.
 pub(crate) fn package(bytes: &[u8]) {
     let Ok(package) = Package::read(bytes) else { return };
     let again = Package::read(&package.to_zip().expect("its files are small"));
@@ -105,7 +107,8 @@ pub(crate) fn package(bytes: &[u8]) {
     assert_eq!(again.files, package.files);
 }
 
-/// A request to the interface: `METHOD PATH`, a line feed, the body.
+/// Sends the input as a request to the API. The input consists of `METHOD PATH`, a line feed and
+/// the body.
 pub(crate) fn api(bytes: &[u8]) {
     use axum::{body::Body, http::Request};
     use havre_runtime::{
@@ -124,15 +127,16 @@ pub(crate) fn api(bytes: &[u8]) {
     let Ok(request) = Request::builder().method(method).uri(path).body(Body::from(body)) else {
         return;
     };
-    // Logs can be read without an agent; they are empty.
+    // The logs can be read without an agent, although they are empty.
     let logs = ["/api/v1/log", "/api/v1/commands"].contains(&request.uri().path());
     let readable = logs && ["GET", "HEAD"].contains(&method);
     let state = tempfile::tempdir().expect("a temporary directory");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
-        // The agent is gone: whatever needs it is refused.
-        let (inbox, letters) = agent::inbox();
-        drop(letters);
+        // Drop the agent's end of the channel, so that every request that needs the agent is
+        // refused.
+        let (inbox, requests) = agent::inbox();
+        drop(requests);
         let (reload, reloads) = tokio::sync::mpsc::unbounded_channel();
         drop(reloads);
         let clock = || havre_core::time::Instant::FAR_FUTURE;
@@ -145,7 +149,10 @@ pub(crate) fn api(bytes: &[u8]) {
         let routes = TowerToHyperService::new(node_routes(api));
         let answer = hyper::service::Service::call(&routes, request).await;
         let status = answer.expect("routes always answer").status();
-        assert!(readable || !status.is_success(), "there is no agent and no module: {status}");
+        assert!(
+            readable || !status.is_success(),
+            "the request succeeded with {status}, although there is no agent and no module"
+        );
     });
     let left = std::fs::read_dir(state.path()).expect("reads").count();
     assert!(left <= 1, "a refused request leaves files behind");

@@ -1,10 +1,10 @@
 #!/bin/sh
-# Validates examples/clouds with OpenTofu and the real providers, cut off from every network.
+# Validates examples/clouds with OpenTofu and the real providers, without network access.
 #
 # usage: xtask/clouds.sh [TOOLS]
 #
-# TOOLS (default: target/cloud-tools) has bin/tofu and plugins/. If it does not, micromamba installs
-# them there (2 GB); without micromamba the check says that it is skipped.
+# TOOLS (default: target/cloud-tools) holds bin/tofu and plugins/. If they are missing, micromamba
+# installs them there (2 GB). If micromamba is missing too, the check is reported as skipped.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 tools=$(realpath -m "${1:-$root/target/cloud-tools}")
@@ -14,12 +14,13 @@ fail() {
     exit 1
 }
 
-# No network and no environment: nothing here can reach a cloud or find an account.
+# Runs tofu without network and environment, so that it cannot reach a cloud or find an account.
 tofu() {
     unshare --map-root-user --net env -i HOME="$scratch" "$tools/bin/tofu" "$@" -no-color
 }
 
-# The providers are installed under the name of Terraform's registry, and OpenTofu asks for its own.
+# The providers are installed under the name of Terraform's registry, but OpenTofu looks for them
+# under the name of its own registry.
 link_providers() {
     registry=$(tofu providers | sed -n 's|.*provider\[\([^/]*\)/.*|\1|p' | head -n 1)
     mkdir -p plugins
@@ -34,12 +35,12 @@ validate() {
     tofu validate >said || fail "$1: $(cat said)"
     if grep -q Warning said; then fail "$1: $(cat said)"; fi
 
-    # The check is trusted because it finds a planted mistake.
+    # Plant a mistake, to prove that the validation can fail.
     sed -i 's/path *=/pth =/' balancer.tf
     if tofu validate >said 2>&1 || ! grep -q 'pth" is not expected' said; then
         fail "$1: a misspelt attribute is not noticed: $(cat said)"
     fi
-    echo "ok      examples/clouds/$1 is valid, and is not with a misspelt attribute"
+    echo "ok      examples/clouds/$1 is valid, and a misspelt attribute is detected"
 }
 
 if ! [ -x "$tools/bin/tofu" ]; then
@@ -55,7 +56,7 @@ fi
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 cp -R "$root/examples/clouds" "$scratch"
-touch "$scratch/.terraformrc" # its absence is a warning
+touch "$scratch/.terraformrc" # tofu warns if this file is missing
 cd "$scratch/clouds"
 tofu fmt -check -recursive || fail "run: tofu fmt -recursive examples/clouds"
 for cloud in aws azure google; do

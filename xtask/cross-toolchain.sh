@@ -1,10 +1,10 @@
 #!/bin/sh
-# What building for another target needs beyond a stable toolchain, put into DIRECTORY:
-#   sysroot/         the standard library, from the sources of exactly this rustc
-#   bin/bpf-linker   for the kernel's instruction set only: linked with rustc's own libLLVM, so that
-#                    the versions match by construction
-# About 230 MB for the kernel, 270 MB for Windows. Outside DIRECTORY, rustup may add the sources to
-# the toolchain; nothing else changes. Ends with 3 if the sources cannot be had.
+# A stable toolchain lacks some parts for cross-compiling. This script installs them in DIRECTORY:
+#   sysroot/         the standard library, built from the sources of exactly this rustc
+#   bin/bpf-linker   only for BPF; it is linked with rustc's own libLLVM, so that their LLVM
+#                    versions always match
+# This takes about 230 MB for BPF and 270 MB for Windows. The only change outside DIRECTORY is that
+# rustup may add the sources to the toolchain. Exits with 3 if the sources are not available.
 set -eu
 usage() { echo "usage: $0 bpfel-unknown-none|x86_64-pc-windows-gnu DIRECTORY" >&2; exit 2; }
 [ $# = 2 ] || usage
@@ -21,7 +21,7 @@ version=$(rustc --version | cut -d' ' -f2)
 own=$(rustc --print sysroot)
 library=$directory/src/$version/library
 
-# The component of rustup, or Debian's package of the same version, from the mirror that apt uses.
+# The sources come from rustup's component, or else from Debian's package of the same version.
 from_rustup() {
     installed=$own/lib/rustlib/src/rust/library
     if ! [ -e "$installed/core/src/lib.rs" ]; then
@@ -30,6 +30,7 @@ from_rustup() {
     fi
     [ -e "$installed/core/src/lib.rs" ] && library=$installed
 }
+# Downloads the package from the mirror that apt uses.
 from_debian() {
     command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || return 1
     mirror=$(grep -rhoE '^(URIs: |deb )[^ ]*http[^ ]*/debian/?( |$)' \
@@ -40,7 +41,7 @@ from_debian() {
     options="-o Dir::Etc::SourceList=/dev/null -o Dir::Etc::SourceParts=$apt
         -o Dir::State::Lists=$apt/lists -o Dir::Cache=$apt/cache
         -o APT::Sandbox::User=root -o Acquire::Languages=none"
-    # The suite most likely to have it first: the lists of all suites are large.
+    # Try the most likely suite first, because the package lists of all suites are large.
     for suites in trixie-backports 'trixie trixie-backports forky sid'; do
         cat >"$apt/debian.sources" <<S
 Types: deb
@@ -69,12 +70,12 @@ S
 }
 if ! [ -e "$library/core/src/lib.rs" ]; then
     from_rustup || from_debian || {
-        echo "the sources of rustc $version cannot be had: neither rustup nor Debian gives them" >&2
+        echo "the sources of rustc $version are not available from rustup or from Debian" >&2
         exit 3
     }
 fi
 
-# The library, built once; programs are then built without unstable options of cargo.
+# Build the standard library once, so that programs can be built without unstable cargo options.
 made=$directory/sysroot/lib/rustlib/$target/lib
 if ! [ -e "$made/done-$version" ]; then
     work=$directory/making-$target

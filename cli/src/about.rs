@@ -1,4 +1,5 @@
-//! What this installation is: `havre level` and `havre paths`, in the lines that SafeKit prints.
+//! Implements `havre run` and the commands that describe this installation: `havre version`,
+//! `level` and `paths`. Their output has the same lines as SafeKit's.
 
 use std::{
     ffi::OsString,
@@ -11,12 +12,12 @@ use havre_runtime::{api::NodeDescription, packages, system::host::HostSystem, te
 
 use super::{DaemonTarget, with_client};
 
-/// `havre version`: the same line as `havre --version`.
+/// Runs `havre version`, which prints the same line as `havre --version`.
 pub(super) fn version() -> Result<ExitCode> {
     print(&crate::help::command().render_version()).map(|()| ExitCode::SUCCESS)
 }
 
-/// `havre level`.
+/// Runs `havre level`.
 pub(super) fn level(target: &DaemonTarget) -> Result<ExitCode> {
     let about = match &target.node {
         None => NodeDescription::own(),
@@ -26,7 +27,7 @@ pub(super) fn level(target: &DaemonTarget) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Host, system, version, and whether the daemon runs.
+/// Returns the host name, the operating system, the version and the state of the daemon as text.
 pub(super) fn text(target: &DaemonTarget) -> String {
     described(target, &NodeDescription::own())
 }
@@ -44,13 +45,13 @@ fn described(target: &DaemonTarget, about: &NodeDescription) -> String {
     )
 }
 
-/// The variables SAFEBIN, SAFE and SAFEVAR, as scripts find them in their environment.
+/// Returns the variables SAFEBIN, SAFE and SAFEVAR with the values that scripts get.
 fn places(state_dir: &Path) -> [(&'static str, PathBuf); 3] {
     let [safe, bin, var, ..] = packages::places(state_dir, "");
     [bin, safe, var]
 }
 
-/// `havre paths`, SafeKit's `-p`: what scripts find in their environment.
+/// Runs `havre paths` (SafeKit's `-p`), which prints the path variables that scripts get.
 pub(super) fn paths(state_dir: &Path) -> Result<ExitCode> {
     let [bin, safe, var] = places(state_dir);
     let line = |(name, path): (&str, PathBuf)| format!("{name}={}\n", path.display());
@@ -58,18 +59,19 @@ pub(super) fn paths(state_dir: &Path) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// `havre run`, SafeKit's `-r`: a program of SAFEBIN, with the environment of scripts. Its exit
-/// code is that of the program.
+/// Runs `havre run` (SafeKit's `-r`). It starts a program from SAFEBIN with the environment that
+/// module scripts get, and returns the program's exit code.
 pub(super) fn run(state_dir: &Path, words: &[OsString]) -> Result<ExitCode> {
-    let [program, arguments @ ..] = words else { bail!("run: name a program of SAFEBIN") };
+    let [program, arguments @ ..] = words else {
+        bail!("run: give the name of a program in SAFEBIN")
+    };
     let places = places(state_dir);
     let path = HostSystem::OWN.find_program(&places[0].1, &program.to_string_lossy());
     let path = path.unwrap_or_default();
-    // A path instead of a plain name could lead out of SAFEBIN.
+    // Accept only a plain name, because a path could lead outside SAFEBIN.
     if Path::new(program).components().count() != 1 || !path.is_file() {
         bail!(
-            "{}: no such program in SAFEBIN ({}); programs that are SafeKit's own are not part \
-             of Havre",
+            "{}: no such program in SAFEBIN ({}); SafeKit's own programs are not part of Havre",
             program.display(),
             places[0].1.display()
         );
@@ -88,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_of_safebin_runs_and_its_code_comes_back() {
+    fn a_program_in_safebin_runs_and_its_exit_code_is_returned() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().expect("a temporary directory");
         let bin = dir.path().join("safe/bin");

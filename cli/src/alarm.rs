@@ -1,4 +1,5 @@
-//! `havre alarm`. Secrets come from files: every user of a machine can read a command line.
+//! `havre alarm` manages the receivers of alarms. Secrets are read from files, because every user
+//! of a machine can see the arguments of a command.
 
 use std::{
     fs::File,
@@ -28,29 +29,34 @@ const FILE_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlarmCommand {
-    /// Show the receivers and the last messages.
+    /// Show the receivers and the most recent alarms.
+    #[command(after_help = "Example: havre alarm list")]
     List {
-        /// As JSON.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
     #[command(flatten)]
     Add(ReceiverCommand),
-    /// Send a test from every node; fails unless all could send.
+    /// Send a test alarm from every node, and fail if any node cannot send it.
+    #[command(after_help = "Example: havre alarm test oncall")]
     Test {
-        /// The receiver.
+        /// The name of the receiver.
         name: String,
     },
     /// Remove a receiver.
+    #[command(after_help = "Example: havre alarm remove oncall")]
     Remove {
-        /// The receiver.
+        /// The name of the receiver.
         name: String,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ReceiverCommand {
-    /// Add a receiver of e-mail.
+    /// Add a receiver that gets alarms by e-mail.
+    #[command(after_help = "Example: havre alarm mail oncall --server mail.example.org \
+        --from havre@example.org --to ops@example.org")]
     Mail {
         #[command(flatten)]
         common: ReceiverArguments,
@@ -63,44 +69,48 @@ pub(crate) enum ReceiverCommand {
         /// The sender's address.
         #[arg(long, value_name = "ADDRESS")]
         from: String,
-        /// Who gets it; several are separated by commas.
+        /// The recipients' addresses, separated by commas.
         #[arg(long, value_name = "ADDRESS", required = true, value_delimiter = ',')]
         to: Vec<String>,
-        /// The account at the mail server.
+        /// The user name for the mail server.
         #[arg(long, requires = "password_file")]
         user: Option<String>,
-        /// A file with its password; `-` is the standard input.
+        /// A file that contains the user's password, or `-` for standard input.
         #[arg(long, value_name = "FILE", requires = "user")]
         password_file: Option<PathBuf>,
-        /// A certificate authority (PEM) to trust beside those of the system.
+        /// A CA certificate (PEM) to trust in addition to the system's CAs.
         #[arg(long, value_name = "FILE")]
         authority: Option<PathBuf>,
     },
-    /// Add a receiver of JSON over HTTP or HTTPS.
+    /// Add a receiver that gets alarms as JSON over HTTP or HTTPS.
+    #[command(after_help = "Example: havre alarm webhook chat --url-file chat.url")]
     Webhook {
         #[command(flatten)]
         common: ReceiverArguments,
-        /// A file with the address, which often holds a key; `-` is the standard input.
+        /// A file that contains the URL, or `-` for standard input. The URL often contains a secret
+        /// key, so it cannot be given on the command line.
         #[arg(long, value_name = "FILE")]
         url_file: PathBuf,
-        /// The form of the JSON.
+        /// The format of the JSON.
         #[arg(long, value_enum, default_value_t)]
         format: WebhookFormat,
-        /// A certificate authority (PEM) to trust beside those of the system.
+        /// A CA certificate (PEM) to trust in addition to the system's CAs.
         #[arg(long, value_name = "FILE")]
         authority: Option<PathBuf>,
     },
-    /// Add a receiver of SNMPv2c traps.
+    /// Add a receiver that gets alarms as SNMPv2c traps.
+    #[command(after_help = "Example: havre alarm trap monitor --server 192.0.2.50")]
     Trap {
         #[command(flatten)]
         common: ReceiverArguments,
-        /// Where traps go; the usual port is 162.
+        /// The host that receives the traps. The default port is 162.
         #[arg(long, value_name = "HOST[:PORT]")]
         server: String,
-        /// A file with the community, unless that is `public`; `-` is the standard input.
+        /// A file that contains the community, or `-` for standard input. The default community is
+        /// `public`.
         #[arg(long, value_name = "FILE")]
         community_file: Option<PathBuf>,
-        /// The root of the trap's identifiers.
+        /// The root of the trap's object identifiers (OIDs).
         #[arg(long, default_value = OID_DEFAULT)]
         oid: String,
     },
@@ -110,10 +120,10 @@ pub(crate) enum ReceiverCommand {
 pub(crate) struct ReceiverArguments {
     /// A name for the receiver.
     name: String,
-    /// The language of its messages.
+    /// The language of the alarms that this receiver gets.
     #[arg(long, value_enum, default_value_t)]
     language: Language,
-    /// Replace the receiver of this name.
+    /// Replace an existing receiver with the same name.
     #[arg(long)]
     replace: bool,
 }
@@ -174,7 +184,8 @@ impl ReceiverCommand {
     }
 }
 
-/// Without its last line end; empty without a file.
+/// Reads a file, or standard input for `-`, and removes trailing newlines. Returns an empty string
+/// if no file is given.
 fn text_of(file: Option<PathBuf>) -> Result<String> {
     let Some(file) = file else { return Ok(String::new()) };
     let limit = FILE_BYTES_MAX as u64 + 1;
@@ -184,13 +195,17 @@ fn text_of(file: Option<PathBuf>) -> Result<String> {
         File::open(&file).and_then(|file| io::read_to_string(file.take(limit)))
     };
     let text = text.with_context(|| format!("cannot read {}", file.display()))?;
-    ensure!(text.len() <= FILE_BYTES_MAX, "{} has over {FILE_BYTES_MAX} bytes", file.display());
+    ensure!(
+        text.len() <= FILE_BYTES_MAX,
+        "{} is larger than {FILE_BYTES_MAX} bytes",
+        file.display()
+    );
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 fn listed(all: &AlarmsReply) -> String {
     if all.receivers.is_empty() {
-        return "Nobody is told of a failure. Add a receiver: havre alarm --help\n".to_owned();
+        return "No alarm receiver is configured. Add one: havre alarm --help\n".to_owned();
     }
     let receivers = all.receivers.iter();
     let receivers =

@@ -1,4 +1,6 @@
-//! The commands for checkers: resources, maintenance switches, classes, loop guard.
+//! The commands for checkers: reading and setting resources, maintenance switches, checker classes
+//! and the restart limit. A *resource* is a named state (such as up or down) that a checker
+//! reports.
 //!
 //! Source: SafeKit 8.2 User's Guide, chapter "Command line interface".
 
@@ -22,29 +24,30 @@ use havre_runtime::{
 
 use super::{DaemonTarget, ModuleArg, complain, meant, state, with_client};
 
-/// Exit code of `incloop` and `checkloop` if the limit is reached.
+/// The exit code of `incloop` and `checkloop` if the restart limit is reached.
 const REACHED: u8 = 1;
-/// Exit code of these commands if the daemon's answer is missing.
+/// The exit code of `incloop`, `checkloop` and `resetloop` if the request to the daemon fails.
 const NOT_KNOWN: u8 = 2;
 
 pub(super) const GET_EXAMPLES: &str = "\
 Prints init, up, down or unknown. Examples:
   havre get -m mymodule -r custom.disk
-  havre get -m mymodule -r remote.ping.gw      as the other node sees it";
+  havre get -m mymodule -r remote.ping.gw      the state on the other node";
 
 pub(super) const SET_EXAMPLES: &str = "\
 Examples:
   havre set -m mymodule -r custom.disk -v down -i diskchecker
   havre set -m mymodule -r custom.disk -v up -n";
 
-pub(super) const SWITCH_HELP: &str = "It concerns this node only (-H \"*\": every node) and \
-outlives restarts.";
+pub(super) const SWITCH_HELP: &str =
+    "The setting applies only to this node (use -H \"*\" for every node) and survives restarts.";
 
 #[derive(Debug, Args)]
 pub(super) struct GetArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// The resource, as `custom.disk`; behind `remote.` as the other node sees it.
+    /// The resource, such as `custom.disk`. Add the prefix `remote.` to get its state on the other
+    /// node.
     #[arg(short = 'r', value_name = "RESOURCE")]
     resource: ResourceSelector,
 }
@@ -53,46 +56,48 @@ pub(super) struct GetArgs {
 pub(super) struct SetArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// The resource, as `custom.disk`.
+    /// The resource, such as `custom.disk`.
     #[arg(short = 'r', value_name = "RESOURCE")]
     resource: ResourceName,
-    /// Its state: up, down, init or unknown.
+    /// The new state: up, down, init or unknown.
     #[arg(short = 'v', value_name = "STATE")]
     value: ResourceState,
-    /// Leave the change out of the resource's history.
+    /// Do not record the change in the resource's history.
     #[arg(short = 'n', conflicts_with = "history")]
     no_history: bool,
-    /// Keep the change in the resource's history, as without -n.
+    /// Record the change in the resource's history. This is the default.
     #[arg(short = 'l')]
     history: bool,
-    /// Who says so; the caller if it is left out.
+    /// The name to record as the author of the change. The default is the calling user.
     #[arg(short = 'i', value_name = "ID", value_parser = plain_word)]
     identity: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ErrdCommand {
-    /// Watch processes and services again.
+    /// Resume monitoring processes and services.
     #[command(after_help = "Example: havre errd on -m mymodule")]
     On(ModuleArg),
-    /// Do not watch processes and services, until `errd on`.
-    #[command(after_help = "Example: havre errd off -m mymodule\n\
-        It concerns this node only (-H \"*\": every node) and outlives restarts.")]
+    /// Stop monitoring processes and services until `errd on`.
+    #[command(
+        after_help = "Example: havre errd off -m mymodule\nThe setting applies only to this \
+        node (use -H \"*\" for every node) and survives restarts."
+    )]
     Off(ModuleArg),
-    /// Watch a class of checkers, until the module is stopped.
+    /// Enable a class of checkers until the module is stopped.
     #[command(after_help = "Example: havre errd enable myclass -m mymodule")]
     Enable(ClassArgs),
-    /// Do not watch a class of checkers, until the module is stopped.
+    /// Disable a class of checkers until the module is stopped.
     #[command(after_help = "Example: havre errd disable myclass -m mymodule")]
     Disable(ClassArgs),
-    /// List the processes and services that are watched, with their states.
+    /// List the monitored processes and services with their states.
     #[command(after_help = "Example: havre errd list -m mymodule")]
     List(ModuleArg),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct ClassArgs {
-    /// The class: what `<proc class="...">` or `when="..."` says.
+    /// The class, as named in `<proc class="...">` or `when="..."`.
     #[arg(value_parser = plain_word)]
     class: String,
     #[command(flatten)]
@@ -101,7 +106,7 @@ pub(super) struct ClassArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct SwitchArgs {
-    /// What to do.
+    /// Whether to turn the setting on or off, or to show it.
     position: SwitchPosition,
     #[command(flatten)]
     module: ModuleArg,
@@ -109,11 +114,11 @@ pub(super) struct SwitchArgs {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum SwitchPosition {
-    /// Switch it on.
+    /// Turn the setting on.
     On,
-    /// Switch it off.
+    /// Turn the setting off.
     Off,
-    /// Show its position.
+    /// Show the current setting.
     Status,
 }
 
@@ -121,12 +126,13 @@ enum SwitchPosition {
 pub(super) struct LoopArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// Who found something; the caller if it is left out.
+    /// The name of the checker or handler that detected the failure. The default is the calling
+    /// user.
     #[arg(short = 'i', value_name = "ID", value_parser = plain_word)]
     identity: Option<String>,
 }
 
-/// A resource, as this node or the other one sees it.
+/// Selects a resource's state on this node or on the other node.
 #[derive(Debug, Clone)]
 struct ResourceSelector {
     name: ResourceName,
@@ -161,7 +167,7 @@ pub(super) fn set(target: &DaemonTarget, args: &SetArgs) -> Result<ExitCode> {
     })
 }
 
-/// Switches the watching of processes and services, or shows it.
+/// Runs `havre errd`, which controls or shows the monitoring of processes and services.
 pub(super) fn errd(target: &DaemonTarget, command: &ErrdCommand) -> Result<ExitCode> {
     match command {
         ErrdCommand::On(module) => turn(target, module, MaintenanceSwitch::Errd, true),
@@ -176,7 +182,7 @@ pub(super) fn errd(target: &DaemonTarget, command: &ErrdCommand) -> Result<ExitC
     }
 }
 
-/// Turns a maintenance switch, or shows it.
+/// Turns a maintenance switch on or off, or shows its position.
 pub(super) fn switch(
     target: &DaemonTarget,
     args: &SwitchArgs,
@@ -193,7 +199,8 @@ pub(super) fn switch(
     }
 }
 
-/// Reads or changes the loop guard; the exit code says whether the limit is reached.
+/// Reads or changes the count of the restart limit. The exit code says whether the limit is
+/// reached.
 pub(super) fn restart_limit(
     target: &DaemonTarget,
     args: &LoopArgs,
@@ -212,7 +219,7 @@ pub(super) fn restart_limit(
             let reached = restart_limit.reached && verb != LoopCommand::ResetLoop;
             Ok(ExitCode::from(if reached { REACHED } else { 0 }))
         }
-        // An exit code 1 would say that the limit is reached.
+        // Errors usually exit with 1, but for these commands 1 means that the limit is reached.
         Err(error) => {
             complain(&terminal::told(&error));
             Ok(ExitCode::from(NOT_KNOWN))
@@ -220,17 +227,18 @@ pub(super) fn restart_limit(
     }
 }
 
-/// `2 of 3 detections, the window ends in 23 h`
+/// Formats the count of the restart limit, as in
+/// `2 failures counted, the limit is 3; the counting period ends in 23 h`.
 pub(super) fn detections(restart_limit: &LoopStatus, now: Instant) -> String {
-    let mut text = format!("{} of {} detections", restart_limit.count, restart_limit.max);
-    if restart_limit.reached {
-        text += ", the limit is reached";
+    let LoopStatus { count, max, reached, until, retry_at } = *restart_limit;
+    let failures = if count == 1 { "failure" } else { "failures" };
+    let limit = if reached { "which exceeds the limit of" } else { "the limit is" };
+    let mut text = format!("{count} {failures} counted, {limit} {max}");
+    if let Some(until) = until {
+        text += &format!("; the counting period ends in {}", state::span(until.since(now)));
     }
-    if let Some(until) = restart_limit.until {
-        text += &format!(", the window ends in {}", state::span(until.since(now)));
-    }
-    if let Some(at) = restart_limit.retry_at {
-        text += &format!(", starts again in {}", state::span(at.since(now)));
+    if let Some(at) = retry_at {
+        text += &format!("; the module will start again in {}", state::span(at.since(now)));
     }
     text
 }
@@ -256,7 +264,7 @@ fn class(target: &DaemonTarget, args: &ClassArgs, on: bool) -> Result<ExitCode> 
     })
 }
 
-/// The status of the module, and the time on its node's clock.
+/// Returns the current time on the node's clock and the status of the module.
 async fn module_of(client: &AdminClient, module: &ModuleArg) -> Result<(Instant, ModuleStatus)> {
     let name = meant(client, module).await?;
     let snapshot = client.status().await?;
@@ -273,7 +281,9 @@ fn state_in(module: &ModuleStatus, wanted: &ResourceSelector) -> Result<Resource
     })?;
     if wanted.remote {
         return found.remote.with_context(|| {
-            format!("{name} does not travel to the other node: no rule names remote.{name}")
+            format!(
+                "{name} is not exchanged with the other node, because no rule names remote.{name}"
+            )
         });
     }
     Ok(found.state)
@@ -293,7 +303,7 @@ fn position(switches: SwitchPositions, switch: MaintenanceSwitch) -> &'static st
     }
 }
 
-/// The processes and services of a module, a line each.
+/// Lists the monitored processes and services of a module, one on each line.
 fn watched(module: &ModuleStatus, now: Instant) -> String {
     let mut text = format!("errd {}\n", position(module.checks.switches, MaintenanceSwitch::Errd));
     for resource in &module.checks.resources {
@@ -304,15 +314,20 @@ fn watched(module: &ModuleStatus, now: Instant) -> String {
     text
 }
 
-/// `custom.disk up 60 s, remote down: 3 % free`
+/// Formats a resource, as in
+/// `custom.disk has been down for 60 s (3 % free); on the other node it is up`.
 pub(super) fn described(resource: &ResourceStatus, now: Instant) -> String {
+    let words = |state: ResourceState| match state {
+        ResourceState::Up | ResourceState::Down => state.to_string(),
+        ResourceState::Init | ResourceState::Unknown => format!("in state {state}"),
+    };
     let since = state::span(now.since(resource.since));
-    let mut text = format!("{} {} {since}", resource.name, resource.state);
-    if let Some(remote) = resource.remote {
-        text += &format!(", remote {remote}");
-    }
+    let mut text = format!("{} has been {} for {since}", resource.name, words(resource.state));
     if !resource.detail.is_empty() {
-        text += &format!(": {}", resource.detail);
+        text += &format!(" ({})", resource.detail);
+    }
+    if let Some(remote) = resource.remote {
+        text += &format!("; on the other node it is {}", words(remote));
     }
     text
 }

@@ -1,4 +1,5 @@
-//! `havre cluster`: make a cluster, join it, show it.
+//! `havre cluster` creates, joins and shows a cluster. A *bundle* is a file with the keys,
+//! certificates and configuration that one machine needs to join.
 
 mod renew;
 
@@ -32,55 +33,57 @@ use havre_runtime::{
 
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Make a new cluster: its keys and certificates, and a bundle for each other member.
-    #[command(after_help = "Run it once, on the first node; then copy each bundle to its machine \
-        (a bundle holds secrets)\nand run `havre cluster join` there.\nExample:\n  \
-        havre cluster init --config cluster.xml --node node1\n  scp havre-node2.bundle node2:\n  \
-        ssh node2 havre cluster join havre-node2.bundle")]
+    /// Create a cluster with its keys, and a bundle for each other member.
+    #[command(after_help = "Run this once, on the first node. Then copy each bundle to its \
+        machine and run\n`havre cluster join` there. A bundle contains secrets.\nExample:\n  \
+        havre cluster init --config cluster.xml --node node1\n  scp havre-node2.bundle \
+        node2:\n  ssh node2 havre cluster join havre-node2.bundle")]
     Init {
-        /// The cluster's nodes and networks.
+        /// The cluster.xml file, which lists the cluster's nodes and networks.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Name of this node in that file.
+        /// The name of this node in that file.
         #[arg(long, value_name = "NAME")]
         node: String,
-        /// Where the bundles are written.
+        /// The directory to which the bundles are written.
         #[arg(long, value_name = "DIR", default_value = ".")]
         out: PathBuf,
-        /// Leave the cluster of which this machine is a member.
+        /// If this machine already belongs to a cluster, leave that cluster.
         #[arg(long)]
         replace: bool,
     },
-    /// Make this machine the member that a bundle names.
+    /// Join a cluster, using the bundle that was created for this machine.
     #[command(after_help = "Example: havre cluster join havre-node2.bundle --node node2")]
     Join {
         /// The file that `havre cluster init` wrote for this machine.
         bundle: PathBuf,
-        /// Refuse a bundle that is not for this node.
+        /// Refuse the bundle unless it was created for this node.
         #[arg(long, value_name = "NAME")]
         node: Option<String>,
-        /// Leave the cluster of which this machine is a member.
+        /// If this machine already belongs to a cluster, leave that cluster.
         #[arg(long)]
         replace: bool,
     },
-    /// Make new certificates for every member before the old ones end; or new keys, too.
-    #[command(after_help = "Run it on one node; then copy each bundle to its machine, run \
-        `havre cluster join` there,\nand restart the daemons, the secondary's first. Old and new \
-        are accepted until\n`havre cluster renew --finish` has run on every member.\n\
-        Without --keys nobody is shut out: a machine that was lost has the cluster's key still.\n\
-        Example: havre cluster renew\nA machine was lost: havre cluster renew --keys")]
+    /// Renew the certificates of all members, and optionally the keys.
+    #[command(after_help = "Run this on one node before the certificates expire. Then copy each \
+        bundle to its\nmachine, run `havre cluster join` there, and restart the daemons, \
+        starting with the\nsecondary. Both the old and the new certificates are accepted \
+        until\n`havre cluster renew --finish` has run on every member.\nOnly --keys locks out \
+        a lost machine. Without it, the cluster's key stays the same.\nExample: havre cluster \
+        renew\nAfter a machine was lost or stolen: havre cluster renew --keys")]
     Renew {
-        /// Where the bundles are written.
+        /// The directory to which the bundles are written.
         #[arg(long, value_name = "DIR", default_value = ".", conflicts_with = "finish")]
         out: PathBuf,
-        /// Make a new key of the cluster as well, to shut out a machine that gets no bundle.
+        /// Also create a new cluster key, which locks out any machine that gets no new bundle.
         #[arg(long, conflicts_with = "finish")]
         keys: bool,
-        /// End a change on this machine: the old keys and certificates are no longer accepted.
+        /// Finish a renewal on this machine, so that the old keys and certificates are no longer
+        /// accepted.
         #[arg(long)]
         finish: bool,
     },
-    /// Show the cluster of which this machine is a member.
+    /// Show the cluster that this machine belongs to.
     #[command(after_help = "Example: havre cluster state")]
     State,
 }
@@ -109,18 +112,19 @@ fn init(dir: &Path, config: &Path, node: &str, out: &Path, replace: bool) -> Res
     let text = text::decode(config, bytes)?;
     let made = cluster::create(config, &text, node, unix_ms(SystemTime::now()))?;
     made.own.check_installable(dir, replace)?;
-    // Bundles first: an installed cluster without bundles would have to be made again.
+    // Write the bundles before installing this node's part. If the order were reversed and writing
+    // failed, the cluster would have to be created again.
     let lines = write_bundles(&made.others, out)?;
     made.own.install(dir, replace)?;
     let id = made.own.cluster();
     print(&format!(
-        "cluster {:016x} made; this machine is {node}\n{lines}\
-         bundles hold secrets: delete them once they are installed\n",
+        "cluster {:016x} created; this machine is {node}\n{lines}bundles hold secrets: delete \
+         them once they are installed\n",
         id.0
     ))
 }
 
-/// Writes the bundles of the other members; returns the instructions to print.
+/// Writes the bundles of the other members, and returns the instructions to print.
 fn write_bundles(others: &[Bundle], out: &Path) -> Result<String> {
     let mut lines = String::new();
     for bundle in others {
@@ -142,10 +146,14 @@ fn join(dir: &Path, bundle: &Path, node: Option<&str>, replace: bool) -> Result<
     let id = membership.cluster().0;
     if membership.node() == NodeId::WITNESS {
         let installed = disk::install(dir, &membership)?;
-        store::hand_over(dir, &installed)
-            .with_context(|| format!("cannot give {} to its service", installed.display()))?;
-        let instead =
-            either(" (if havre or havre-witness runs here already, restart that instead)", "");
+        store::hand_over(dir, &installed).with_context(|| {
+            format!("cannot make the service's account the owner of {}", installed.display())
+        })?;
+        let instead = either(
+            " (if the service havre or havre-witness is already running here, restart that \
+                service instead)",
+            "",
+        );
         return print(&format!(
             "this machine is a witness of cluster {id:016x}\n  delete {} (it holds secrets), then: \
              {START_WITNESS}{instead}\n",
@@ -161,15 +169,15 @@ fn join(dir: &Path, bundle: &Path, node: Option<&str>, replace: bool) -> Result<
     ))
 }
 
-/// The addresses to which a name resolves. Loopback addresses are left out if there are others:
-/// they lead each machine to itself.
-fn in_words(found: &[SocketAddr]) -> String {
+/// Formats the addresses that a name resolves to. Loopback addresses are left out unless there are
+/// no others, because other machines cannot reach a node at a loopback address.
+fn format_addresses(found: &[SocketAddr]) -> String {
     let (own, others): (Vec<SocketAddr>, Vec<SocketAddr>) =
         found.iter().partition(|address| address.ip().is_loopback());
     let text =
         |all: &[SocketAddr]| all.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", ");
     if others.is_empty() {
-        return format!("{} (this machine itself, wherever it is asked)", text(&own));
+        return format!("{} (loopback: each machine would reach only itself)", text(&own));
     }
     text(&others)
 }
@@ -179,7 +187,7 @@ fn state(membership: &ClusterMembership) -> Result<()> {
     let security = membership.stream_security()?;
     let now_s = i64::try_from(unix_ms(SystemTime::now()) / 1_000).unwrap_or(i64::MAX);
     let ended = if security.own_rest(now_s).is_some_and(|rest| rest <= 0) {
-        "; it has ended: run `havre cluster renew` on one node"
+        "; the certificate has expired: run `havre cluster renew` on one node"
     } else {
         ""
     };
@@ -194,13 +202,13 @@ fn state(membership: &ClusterMembership) -> Result<()> {
         for member in &lan.nodes {
             let name = config.name_of(member.node);
             let address = udp::resolve(&member.addr, config.port)
-                .map_or_else(|error| error.to_string(), |found| in_words(&found));
+                .map_or_else(|error| error.to_string(), |found| format_addresses(&found));
             text += &format!("  {name:<20} {address}\n");
         }
     }
     if membership.changes() {
-        text += "keys or certificates from before a change are accepted here: when every member \
-                 has the new ones, run `havre cluster renew --finish` on each\n";
+        text += "this machine still accepts the keys or certificates from before a renewal: when \
+            every member has the new ones, run `havre cluster renew --finish` on each member\n";
     }
     match &config.witness {
         Some(witness) => text += &format!("witness {}:{}\n", witness.addr, witness.port),

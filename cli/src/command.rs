@@ -1,5 +1,6 @@
-//! Orders to modules: their arguments, giving one to one module, and `shutdown` of several. Orders
-//! to several modules are otherwise in [`together`].
+//! Implements `havre prim`, `second` and `shutdown`, and defines the arguments of all commands that
+//! start and stop modules. The remaining commands may apply to several modules and are implemented
+//! in [`together`].
 
 use std::{
     process::ExitCode,
@@ -24,18 +25,19 @@ use super::{
     with_client,
 };
 
-/// Longest time until this node has heard of an order that the other node got.
+/// After a command has been given to the other node, this node may need this long to learn of it.
 const EVENT_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(super) struct ModuleCommandArgs {
     #[command(flatten)]
     pub(super) module: ModuleArg,
-    /// Every module of the node instead of one: those that the order can change.
+    /// Apply the command to all of this node's modules, except those it cannot affect.
     #[arg(long)]
     all: bool,
-    /// Give the order in the name of a detector: the loop guard counts it. An administrator's order
-    /// resets the count. With restart, stopstart, stop and swap.
+    /// Give the command on behalf of the checker or handler ID. The command then counts towards the
+    /// restart limit. Without this option, the command resets the count. The option applies to
+    /// restart, stopstart, stop and swap.
     #[arg(short = 'i', value_name = "ID", value_parser = plain_word)]
     pub(super) identity: Option<String>,
 }
@@ -44,7 +46,7 @@ pub(super) struct ModuleCommandArgs {
 pub(super) struct FullArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// Copy everything, not only what may differ.
+    /// Resynchronise all data, and not only the parts that may differ.
     #[arg(long)]
     fullsync: bool,
 }
@@ -53,41 +55,45 @@ pub(super) struct FullArgs {
 pub(super) struct PrimArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// Copy everything to the secondary when it comes.
+    /// Resynchronise all data when the secondary connects.
     #[arg(long)]
     fullsync: bool,
-    /// Accept a half-copied copy too.
+    /// Also accept an inconsistent copy, such as one whose resync was interrupted.
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct ShutdownArgs {
-    /// Only this module.
-    #[arg(short = 'm', long = "module", value_name = "AM")]
+    /// Stop only this module.
+    #[arg(short = 'm', long = "module", value_name = "NAME")]
     module: Option<String>,
-    /// Give up after this many seconds.
+    /// Stop waiting after this many seconds.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
 }
 
 impl ModuleCommandArgs {
-    /// Whether `--all` was given; an error if a module is named as well.
+    /// Returns whether `--all` was given. Fails if a module was named as well.
     pub(super) fn is_for_all(&self) -> Result<bool> {
         are_all(self.all, &self.module)
     }
 }
 
-/// Whether `--all` was given; an error if a module is named as well.
+/// Returns whether `--all` was given. Fails if a module was named as well.
 pub(super) fn are_all(all: bool, module: &ModuleArg) -> Result<bool> {
-    // A module's scripts have its name in SAFEMODULE: that does not contradict `--all`.
+    // In a module's scripts, the name comes from the variable SAFEMODULE and not from `-m`. Such a
+    // name does not conflict with `--all`.
     let named = module
         .module
         .as_deref()
         .filter(|name| std::env::var_os("SAFEMODULE").is_none_or(|variable| variable != *name));
     match named {
         Some(name) if all => {
-            bail!("-m {name} is one module, --all means every one: give one of them")
+            bail!(
+                "-m {name} selects one module and --all selects every module: use only one of \
+                these options"
+            )
         }
         _ => Ok(all),
     }
@@ -98,13 +104,13 @@ pub(super) fn under_way(command: ModuleCommand, name: &str) -> Result<()> {
     print(&format!("{command} of {name} is under way; follow it with `havre state`\n"))
 }
 
-/// `havre prim`.
+/// Runs `havre prim`.
 pub(super) fn prim(target: &DaemonTarget, args: &PrimArgs) -> Result<ExitCode> {
     let command = ModuleCommand::Prim { full_resync: args.fullsync, force: args.force };
     run(target, &args.module, command)
 }
 
-/// `havre second`.
+/// Runs `havre second`.
 pub(super) fn second(target: &DaemonTarget, args: &FullArgs) -> Result<ExitCode> {
     run(target, &args.module, ModuleCommand::Second { full_resync: args.fullsync })
 }
@@ -115,8 +121,8 @@ fn run(target: &DaemonTarget, module: &ModuleArg, command: ModuleCommand) -> Res
         let begun = Instant::now();
         loop {
             match client.give(&name, command, None).await {
-                // The other node was made primary a moment ago, and this one has not heard of it
-                // yet.
+                // Retry, because the other node may have just become primary and this node may not
+                // know it yet.
                 Err(error)
                     if error.code() == Some(RefusalCode::NoPrimaryYet)
                         && begun.elapsed() < EVENT_LIMIT =>
@@ -134,15 +140,15 @@ fn run(target: &DaemonTarget, module: &ModuleArg, command: ModuleCommand) -> Res
                 .and_then(|module| module.peers.first())
                 .filter(|peer| !peer.state.is_some_and(|(state, _)| serves(state)));
             if let Some(peer) = primary {
-                print(&format!("  it waits until {} is primary of {name}\n", peer.name))?;
+                print(&format!("  this node waits until {} is primary of {name}\n", peer.name))?;
             }
         }
         Ok(ExitCode::SUCCESS)
     })
 }
 
-/// Stops all modules of these nodes, or of this node if `nodes` is empty, and waits until every one
-/// is stopped.
+/// Stops all modules on the given nodes, or on this node if `nodes` is empty. Waits until every
+/// module has stopped.
 pub(super) fn shutdown(
     here: &DaemonTarget,
     nodes: &[String],
@@ -194,7 +200,7 @@ pub(super) fn shutdown(
             complain(&format!("not stopped yet: {left}"));
             return Ok(ExitCode::from(NOT_REACHED));
         }
-        print("every module is stopped\n")?;
+        print(&format!("{} is stopped\n", args.module.as_deref().unwrap_or("every module")))?;
     }
     Ok(ExitCode::SUCCESS)
 }

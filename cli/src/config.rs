@@ -1,4 +1,5 @@
-//! `havre config check`: every finding of every file, with its place and its remedy.
+//! `havre config check` reports every problem in the given configuration files, each with its
+//! location and a remedy.
 
 mod show;
 
@@ -37,42 +38,42 @@ use super::{FAILURE, lone};
 
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum ConfigCommand {
-    /// Check cluster.xml and userconfig.xml files, or tell what applying a module would change.
-    #[command(after_help = "A userconfig.xml is checked against the cluster.xml among the files, \
-        or else against the\ncluster of which this machine is a member; without either, what \
-        needs it is not checked\nand named. With -m it tells what `havre module config` would \
-        change, and whether the module\nmust be stopped for it. Nothing is changed, and no program \
-        of the module runs unless --run-scripts\nasks for it.\nExamples:\n  \
-        havre config check cluster.xml\n  \
-        havre config check \
-        cluster.xml mymodule/conf/userconfig.xml\n  havre config check mirror.safe\n  \
-        havre config check --system windows sqlserver.safe\n  \
-        havre config check -m mymodule\nExit code 0: usable, 1: errors.")]
+    /// Check configuration files, or show what applying a module would change.
+    #[command(after_help = "A userconfig.xml is checked against a cluster. If a cluster.xml is \
+        among the files,\nthat file is used. Otherwise the cluster of this machine is used. If \
+        there is neither,\nthe checks that need a cluster are skipped and listed.\nWith -m, \
+        the command shows what `havre module config` would change, and whether the\nmodule \
+        must be stopped for that.\nNothing is changed, and no script of the module runs unless \
+        --run-scripts is given.\nExamples:\n  havre config check cluster.xml\n  havre config \
+        check cluster.xml mymodule/conf/userconfig.xml\n  havre config check mirror.safe\n  \
+        havre config check --system windows sqlserver.safe\n  havre config check -m \
+        mymodule\nExit code 0: the configuration can be used, 1: it has errors.")]
     Check {
-        /// The files, packages (.safe), or folders of modules.
+        /// The cluster.xml and userconfig.xml files, packages (.safe) or module folders to check.
         #[arg(required_unless_present = "module")]
         files: Vec<PathBuf>,
-        /// An installed module, compared with what the node runs.
-        #[arg(short = 'm', long = "module", value_name = "AM", conflicts_with = "files")]
+        /// Check this installed module, and compare it with the configuration that the node is
+        /// running.
+        #[arg(short = 'm', long = "module", value_name = "NAME", conflicts_with = "files")]
         module: Option<String>,
-        /// The findings as JSON.
+        /// Print the findings as JSON.
         #[arg(long)]
         json: bool,
-        /// With -m: run the module's `confcheck`, too, with your rights.
+        /// With -m, also run the module's `confcheck` script, with your privileges.
         #[arg(long, requires = "module")]
         run_scripts: bool,
-        /// The operating system of the nodes, if it is not that of this machine.
+        /// The operating system of the nodes, if it differs from this machine's.
         #[arg(long, conflicts_with = "module")]
         system: Option<HostSystem>,
     },
-    /// Show the settings with which this node runs its modules, defaults included.
+    /// Show the settings in effect for this node's modules, including defaults.
     #[command(
-        after_help = "Macros are expanded. The values of <var> are hidden, because they may \
+        after_help = "Macros are expanded. Variables and checker arguments are hidden, as they may \
         be passwords.\nExamples:\n  havre config show\n  havre config show mymodule --json"
     )]
     Show {
-        /// Only this module.
-        #[arg(short = 'm', long = "module", value_name = "AM")]
+        /// Show only this module.
+        #[arg(short = 'm', long = "module", value_name = "NAME")]
         module: Option<String>,
         /// Print JSON.
         #[arg(long)]
@@ -107,7 +108,7 @@ pub(super) fn run(dir: &Path, command: ConfigCommand) -> Result<ExitCode> {
     Ok(if errors == 0 { ExitCode::SUCCESS } else { ExitCode::from(FAILURE) })
 }
 
-/// What applying an installed module would change.
+/// Prints what would change if the installed module's configuration were applied.
 fn dry_run(dir: &Path, name: &str, json: bool, run_scripts: bool) -> Result<ExitCode> {
     let membership = ClusterMembership::load(dir)?;
     let outlook = match ModuleFolders::of(dir).outlook(name, membership.config()) {
@@ -121,7 +122,7 @@ fn dry_run(dir: &Path, name: &str, json: bool, run_scripts: bool) -> Result<Exit
         Err(error) => return Err(error.into()),
     };
     let module = &outlook.module;
-    let (said, refusal) = confcheck(dir, module, run_scripts);
+    let (output, refusal) = confcheck(dir, module, run_scripts);
     if json {
         let text = match &refusal {
             Some(refusal) => serde_json::to_string_pretty(&[refusal])?,
@@ -130,7 +131,7 @@ fn dry_run(dir: &Path, name: &str, json: bool, run_scripts: bool) -> Result<Exit
         print(&(text + "\n"))?;
         return Ok(if refusal.is_none() { ExitCode::SUCCESS } else { ExitCode::from(FAILURE) });
     }
-    print(&said)?;
+    print(&output)?;
     if let Some(refusal) = refusal {
         print(&format!("{refusal}\n"))?;
         return Ok(ExitCode::from(FAILURE));
@@ -142,22 +143,25 @@ fn dry_run(dir: &Path, name: &str, json: bool, run_scripts: bool) -> Result<Exit
     text += &outlook.changes.iter().map(|change| format!("{change}\n")).collect::<String>();
     text += match (outlook.active, outlook.changes.is_empty(), outlook.needs_stop) {
         (false, ..) => "the module is not configured on this node yet\n",
-        (true, true, false) => "the configuration does not differ from the one that runs\n",
-        (true, _, false) => "it can be applied while the module runs\n",
-        (true, _, true) => "it can be applied while the module is stopped on all its nodes\n",
+        (true, true, false) => "the configuration does not differ from the active one\n",
+        (true, _, false) => "the configuration can be applied while the module runs\n",
+        (true, _, true) => {
+            "the configuration can be applied while the module is stopped on all its nodes\n"
+        }
     };
     text += &format!("signature {:016x}, revision {:016x}\n", module.signature, module.revision);
     print(&text)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// What the module's own `confcheck` prints, and its refusal as an error like others.
+/// Runs the module's `confcheck` script if `run` is true. Returns the script's output, and a
+/// diagnostic if the script rejects the configuration.
 fn confcheck(dir: &Path, module: &InstalledModule, run: bool) -> (String, Option<Diagnostic>) {
     let script = HostSystem::OWN.find_program(&module.dir.join("bin"), "confcheck");
     if !run {
         let there = module.config.user.is_some() && script.is_some();
-        let told = format!("bin/confcheck was not run: --run-scripts runs it, as {ROOT}\n");
-        return (if there { told } else { String::new() }, None);
+        let hint = format!("bin/confcheck was not run: --run-scripts runs that script as {ROOT}\n");
+        return (if there { hint } else { String::new() }, None);
     }
     let report = setup::run(dir, module, &[SetupScript::Confcheck]);
     let refusal = report.failure.map(|message| Diagnostic {
@@ -166,13 +170,13 @@ fn confcheck(dir: &Path, module: &InstalledModule, run: bool) -> (String, Option
         column: 1,
         severity: Severity::Error,
         message,
-        remedy: "correct what it names".to_owned(),
+        remedy: "correct the problem that the script reports".to_owned(),
         ..Diagnostic::default()
     });
     (report.lines.iter().map(|line| format!("{line}\n")).collect(), refusal)
 }
 
-/// What is found in the scripts of a module.
+/// Returns the problems found in the scripts of a module.
 fn check_scripts(files: &BTreeMap<String, PackedFile>, at: &Path) -> Vec<Diagnostic> {
     let scripts = files.iter().filter(|(path, _)| path.starts_with("bin/"));
     let names = scripts.clone().filter_map(|(path, _)| setup::diagnosis(&at.join(path)));
@@ -181,7 +185,7 @@ fn check_scripts(files: &BTreeMap<String, PackedFile>, at: &Path) -> Vec<Diagnos
     names.chain(texts.flat_map(|(path, text)| config::script::check(&path, text))).collect()
 }
 
-/// The configuration in a package, and what is found in its scripts.
+/// Reads a package, and returns its configuration and the problems found in its scripts.
 fn packed(file: &Path) -> Result<(Vec<u8>, Vec<Diagnostic>)> {
     let bytes = plain::read(file, PACKAGE_BYTES_MAX)
         .with_context(|| format!("cannot read {}", file.display()))?;
@@ -190,7 +194,7 @@ fn packed(file: &Path) -> Result<(Vec<u8>, Vec<Diagnostic>)> {
     Ok((text.unwrap_or_default(), check_scripts(&package.files, file)))
 }
 
-/// Everything found in the files, clusters first.
+/// Returns the problems found in all the files. Cluster files are checked before module files.
 fn check(dir: &Path, files: &[PathBuf], system: HostSystem) -> Result<Vec<Diagnostic>> {
     let (mut findings, mut cluster, mut modules) = (Vec::new(), None, Vec::new());
     let mut has_cluster_file = false;
@@ -239,8 +243,8 @@ fn check(dir: &Path, files: &[PathBuf], system: HostSystem) -> Result<Vec<Diagno
     }
     let cluster = match cluster {
         Some(cluster) => cluster,
-        // The cluster file has errors, so its names are unknown: checking the modules against it
-        // would only repeat those errors.
+        // The cluster file has errors, so the names of its nodes and networks are unknown. Checking
+        // the modules against it would only repeat those errors.
         None if has_cluster_file => return Ok(findings),
         None => match ClusterMembership::load(dir) {
             Ok(membership) => membership.config().clone(),
@@ -276,23 +280,24 @@ pub(super) fn check_module(
     }
 }
 
-/// A notice about split brain if the cluster has no witness.
+/// Returns a notice about split brain if the cluster has no witness.
 fn two_primaries(file: &Path, cluster: &ClusterConfig) -> Option<Diagnostic> {
-    let told = Diagnostic {
+    let notice = Diagnostic {
         file: file.to_owned(),
         line: 1,
         column: 1,
         severity: Severity::Notice,
-        message: "no <witness>: if the network between the nodes of a mirror is cut, both become \
-                  primary, and what one of them writes is lost"
+        message: "no <witness>: if the network between the nodes of a mirror fails, both nodes \
+            become primary (split brain), and the writes of one node are lost"
             .to_owned(),
-        remedy: "add <witness addr=\"...\"/>, a third machine".to_owned(),
+        remedy: "add <witness addr=\"...\"/> with the address of a third machine".to_owned(),
         ..Diagnostic::default()
     };
-    cluster.witness.is_none().then_some(told)
+    cluster.witness.is_none().then_some(notice)
 }
 
-/// A notice for directories on Linux, if this kernel does not pass these calls on to the mount.
+/// Returns a notice if `sync` and `syncfs` would not protect the module's replicated directories.
+/// This is the case on a Linux kernel that does not pass these calls on to Havre's mount.
 fn syncfs_is_no_barrier(
     file: &Path,
     config: &ModuleConfig,
@@ -307,19 +312,20 @@ fn syncfs_is_no_barrier(
         message: "`sync`, `sync -f` and syncfs(2) do not make the data in a replicated directory \
                   safe on this machine: that needs Linux 6.18 or newer, and loop devices"
             .to_owned(),
-        remedy: "let the application and its scripts call fsync(2) or `sync FILE`, as databases do"
-            .to_owned(),
+        remedy:
+            "make the application and its scripts call fsync(2) or `sync FILE`, as databases do"
+                .to_owned(),
         ..Diagnostic::default()
     })
 }
 
-/// The name of the module that a `NAME/conf/userconfig.xml` belongs to.
+/// Returns the module name `NAME` from a path of the form `NAME/conf/userconfig.xml`.
 pub(super) fn module_of(file: &Path) -> String {
     let folder = file.parent().and_then(Path::parent).and_then(Path::file_name);
     folder.map_or_else(|| "module".to_owned(), |name| name.to_string_lossy().into_owned())
 }
 
-/// Whether a text is a `cluster.xml`: its first element says so.
+/// Returns whether a text is a `cluster.xml`, judging by its first element.
 fn is_cluster(text: &str) -> bool {
     let mut rest = text;
     while let Some(start) = rest.find('<') {
@@ -341,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_file_is_told_from_a_module_by_its_first_element() {
+    fn a_cluster_file_is_recognised_by_its_first_element() {
         assert!(is_cluster("<?xml version=\"1.0\"?>\n<!-- <safe> -->\n<!DOCTYPE x>\n<cluster>"));
         assert!(!is_cluster("<!-- <cluster> --><safe>"));
         assert!(!is_cluster("no element"));
@@ -352,7 +358,7 @@ mod tests {
     fn a_replicated_directory_on_linux_gets_a_notice_where_syncfs_is_no_barrier() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let files = [dir.path().join("userconfig.xml")];
-        for (system, kind, path, is_told) in [
+        for (system, kind, path, has_notice) in [
             (HostSystem::Linux, "", "/a", !syncfs_is_barrier()),
             (HostSystem::Linux, "type='block'", "/a", false),
             (HostSystem::Windows, "", "c:/a", false),
@@ -363,12 +369,12 @@ mod tests {
             fs::write(&files[0], text).expect("writes");
             let found = check(dir.path(), &files, system).expect("reads");
             assert!(found.iter().all(|one| one.severity != Severity::Error), "{found:?}");
-            assert_eq!(found.iter().any(|one| one.message.contains("syncfs")), is_told);
+            assert_eq!(found.iter().any(|one| one.message.contains("syncfs")), has_notice);
         }
     }
 
     #[test]
-    fn every_error_of_every_file_is_found_with_its_place() {
+    fn every_error_of_every_file_is_found_with_its_location() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let cluster = dir.path().join("cluster.xml");
         let module = dir.path().join("db/conf/userconfig.xml");

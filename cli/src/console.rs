@@ -1,4 +1,4 @@
-//! `havre console`: what root does about accounts, addresses and certificates.
+//! `havre console` lets root manage the accounts, addresses and certificates of the web console.
 
 pub(super) mod directory;
 
@@ -27,77 +27,91 @@ use crate::console::directory::DirectoryCommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
-    /// Shows the accounts, and where browsers find the console.
+    /// Show the accounts and the console's addresses.
+    #[command(after_help = "Example: havre console list")]
     List,
-    /// Makes an account on all nodes; its password is read from standard input.
+    /// Create an account on all nodes. The password is read from standard input.
+    #[command(after_help = "Example: havre console add alice --role admin --generate")]
     Add {
-        /// Letters, digits, dots, hyphens and underscores.
+        /// The account's name, made of letters, digits, dots, hyphens and underscores.
         name: String,
-        /// What the person may do.
+        /// The role, which determines what the account may do.
         #[arg(long)]
         role: AccountRole,
-        /// Makes up the password and prints it.
+        /// Generate a password and print it.
         #[arg(long)]
         generate: bool,
     },
-    /// Gives an account a new password, read from standard input, and ends its sessions.
+    /// Set an account's password from standard input, and end its sessions.
+    #[command(after_help = "Example: havre console password alice")]
     Password {
-        /// The account.
+        /// The account's name.
         name: String,
-        /// Makes up the password and prints it.
+        /// Generate a password and print it.
         #[arg(long)]
         generate: bool,
     },
-    /// Changes what an account may do.
+    /// Change the role of an account.
+    #[command(after_help = "Example: havre console role alice monitor")]
     Role {
-        /// The account.
+        /// The account's name.
         name: String,
-        /// What the person may do.
+        /// The role, which determines what the account may do.
         role: AccountRole,
     },
-    /// Removes an account and ends its sessions.
+    /// Remove an account and end its sessions.
+    #[command(after_help = "Example: havre console remove alice")]
     Remove {
-        /// The account.
+        /// The account's name.
         name: String,
     },
-    /// Company accounts: LDAP and Active Directory.
+    /// Configure sign-in with company accounts from LDAP or Active Directory.
     #[command(subcommand)]
     Directory(DirectoryCommand),
-    /// Sets where browsers reach a node, if not at its first address in cluster.xml.
+    /// Set the URL at which browsers reach a node.
+    ///
+    /// The default is the node's first address in cluster.xml.
+    #[command(after_help = "Example: havre console address node1 https://srv-a.example.org:9452")]
     Address {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// As `https://srv-a.example.org:9452`.
+        /// The URL, such as `https://srv-a.example.org:9452`.
         #[arg(required_unless_present = "reset")]
         url: Option<String>,
-        /// Goes back to the address in cluster.xml.
+        /// Use the address in cluster.xml again.
         #[arg(long, conflicts_with = "url")]
         reset: bool,
     },
-    /// Sets when sessions lock their buttons, and when they end.
+    /// Set when idle sessions are locked and when they end.
     #[command(arg_required_else_help = true)]
+    #[command(after_help = "Example: havre console sessions --lock-after 600")]
     Sessions {
-        /// Time without activity after which buttons ask for the password; at first 900.
+        /// After this much idle time, the console's buttons ask for the password again. The initial
+        /// value is 900.
         #[arg(long, value_name = "SECONDS")]
         lock_after: Option<u32>,
-        /// Time without an open page after which a session ends; at first 604800, a week.
+        /// A session ends if no page of the console has been open for this long. The initial value
+        /// is 604800 (one week).
         #[arg(long, value_name = "SECONDS")]
         end_after: Option<u32>,
     },
-    /// Makes this node show browsers a certificate of your own.
+    /// Make this node present your own certificate to browsers.
+    #[command(after_help = "Example: havre console certificate chain.pem key.pem")]
     Certificate {
-        /// PEM file with the certificate, followed by those of intermediate authorities.
+        /// A PEM file with the certificate, followed by the certificates of any intermediate CAs.
         #[arg(required_unless_present = "remove", requires = "key")]
         chain: Option<PathBuf>,
-        /// PEM file with its private key, not encrypted.
+        /// A PEM file with the certificate's unencrypted private key.
         key: Option<PathBuf>,
-        /// Goes back to a certificate of the console's authority.
+        /// Use a certificate from the console's own CA again.
         #[arg(long, conflicts_with = "chain")]
         remove: bool,
     },
-    /// Prints fingerprint and certificate of the authority that browsers should trust.
+    /// Print the console's CA certificate and fingerprint, for browsers to trust.
+    #[command(after_help = "Example: havre console authority")]
     Authority {
-        /// Makes a new one, for today's names and addresses. Browsers must trust it anew.
+        /// Create a new CA for the current host names and addresses. The new CA must then be
+        /// installed in the browsers.
         #[arg(long)]
         renew: bool,
     },
@@ -109,7 +123,8 @@ impl AccessCommand {
     }
 
     async fn run_at(self, client: &AdminClient) -> Result<()> {
-        // Before anybody types a password for a daemon that does not run.
+        // Contact the daemon first, so that the user is not asked for a password if the daemon is
+        // not running.
         let summary: AccessSummary = client.get(PATH).await?;
         let (change, done) = match self {
             Self::List => return print(&listed(&summary)),
@@ -119,7 +134,7 @@ impl AccessCommand {
                 return print(&(certificate::fingerprints(&pem) + &pem));
             }
             Self::Authority { renew: true } => {
-                (AccessChange::RenewAuthority, "browsers must trust the new authority".to_owned())
+                (AccessChange::RenewAuthority, "browsers must now trust the new CA".to_owned())
             }
             Self::Add { name, role, generate } => {
                 let (password, done) = new_password(&name, generate)?;
@@ -142,12 +157,18 @@ impl AccessCommand {
                 let mut times = summary.sessions;
                 times.lock_seconds = lock_after.unwrap_or(times.lock_seconds);
                 times.end_seconds = end_after.unwrap_or(times.end_seconds);
-                (AccessChange::Sessions { times }, "in force, for open sessions too".to_owned())
+                (
+                    AccessChange::Sessions { times },
+                    "the new time limits apply immediately, including to open sessions".to_owned(),
+                )
             }
             Self::Certificate { chain, key, .. } => {
                 let [chain, key] = [chain, key].map(|file| file.as_deref().map(read).transpose());
                 let files = chain?.zip(key?).map(|(chain, key)| CertificateFiles { chain, key });
-                (AccessChange::Certificate { files }, "in force on this node".to_owned())
+                (
+                    AccessChange::Certificate { files },
+                    "this node now uses the certificate".to_owned(),
+                )
             }
         };
         make(client, &change).await?;
@@ -183,22 +204,27 @@ fn listed(summary: &AccessSummary) -> String {
         text += &format!("company accounts: {servers}\n");
     }
     let (lock, end) = (summary.sessions.lock_seconds, summary.sessions.end_seconds);
-    text + &format!("sessions lock after {lock} s idle, and end after {end} s without a page\n")
+    text + &format!(
+        "sessions lock after {lock} s of inactivity, and end when no page has been open for {end} \
+         s\n"
+    )
 }
 
-/// The password, and what to say once it is set.
+/// Generates a password or asks the user for one. Returns the password, and the message to print
+/// after the password has been set.
 fn new_password(name: &str, generate: bool) -> Result<(String, String)> {
     if generate {
         let password = accounts::generate_password();
         return Ok((password.clone(), format!("{name} signs in with the password {password}")));
     }
     let password = ask_secret(&format!("New password of {name}"))?;
-    let is_confirmed = !io::stdin().is_terminal() || ask_secret("Once more")? == password;
+    let is_confirmed = !io::stdin().is_terminal() || ask_secret("Repeat the password")? == password;
     ensure!(is_confirmed, "the two passwords differ; nothing was changed");
     Ok((password, format!("{name} signs in with that password")))
 }
 
-/// A line of standard input, which a terminal does not show.
+/// Reads one line from standard input. On a terminal, it shows a prompt and does not echo the
+/// input.
 pub(crate) fn ask_secret(question: &str) -> Result<String> {
     let (input, mut line) = (io::stdin(), String::new());
     if input.is_terminal() {

@@ -1,4 +1,4 @@
-//! `havre daemon`: its ports and its traces.
+//! `havre daemon` runs the daemon. This file defines its options for ports and tracing.
 
 use std::{fmt, path::Path, process::ExitCode, str::FromStr};
 
@@ -21,7 +21,8 @@ use super::{
 
 #[derive(Debug, Args)]
 pub(super) struct DaemonArgs {
-    /// TCP port at which load balancers ask whether a module serves here (`/health/AM`), or `off`.
+    /// The TCP port of the health check, or `off`. Load balancers request `/health/NAME` on this
+    /// port to learn whether this node serves the module NAME.
     #[arg(
         long,
         value_name = "PORT",
@@ -29,8 +30,8 @@ pub(super) struct DaemonArgs {
         default_value_t = OptionalPort(Some(HEALTH_PORT_DEFAULT))
     )]
     health_port: OptionalPort,
-    /// TCP port at which the other nodes give commands (`havre -H NODE ...`), the same on every
-    /// node, or `off`.
+    /// The TCP port on which this node accepts commands from other nodes (`havre -H NODE ...`), or
+    /// `off`. It must be the same on every node.
     #[arg(
         long,
         value_name = "PORT",
@@ -38,7 +39,7 @@ pub(super) struct DaemonArgs {
         default_value_t = OptionalPort(Some(ADMIN_PORT_DEFAULT))
     )]
     admin_port: OptionalPort,
-    /// TCP port at which browsers find the console (HTTPS), the same on every node, or `off`.
+    /// The TCP port of the web console (HTTPS), or `off`. It must be the same on every node.
     #[arg(
         long,
         value_name = "PORT",
@@ -46,12 +47,12 @@ pub(super) struct DaemonArgs {
         default_value_t = OptionalPort(Some(CONSOLE_PORT_DEFAULT))
     )]
     console_port: OptionalPort,
-    /// How the daemon's own traces look (HAVRE_LOG selects what is traced).
+    /// The format of the daemon's own trace output. HAVRE_LOG selects what is traced.
     #[arg(long, value_enum, default_value = "text")]
     trace: TraceFormat,
 }
 
-/// A port, or none.
+/// A port number, or `None` for `off`.
 #[derive(Debug, Clone, Copy)]
 struct OptionalPort(Option<u16>);
 
@@ -79,13 +80,14 @@ impl fmt::Display for OptionalPort {
 pub(super) fn run(commands: &impl Commands, dir: &Path, args: &DaemonArgs) -> Result<ExitCode> {
     trace::start(args.trace);
     let (health, admin) = (args.health_port.0, args.admin_port.0);
-    // A site may have given the console's default port to one of the others.
+    // Disable the console if its port is already assigned to the health check or the API.
     let console = args.console_port.0.filter(|port| ![health, admin].contains(&Some(*port)));
     let platform = commands.platform()?;
     let Err(error) = daemon::run(&platform, dir, Ports { health, admin, console }) else {
         return Ok(ExitCode::SUCCESS);
     };
-    // All machines are installed alike; the set-up decides which of them is the witness.
+    // Nodes and witnesses get the same installation. If the setup has made this machine a witness,
+    // run the witness instead of the daemon.
     let is_no_node = matches!(error.downcast_ref(), Some(ClusterError::NotMember(_)));
     if is_no_node && console.is_some() && !disk::clusters(dir)?.is_empty() {
         return witness::run(dir, &WitnessArgs::usual(args.trace), &platform);

@@ -1,5 +1,5 @@
-//! `havre module config`: chooses the nodes, has [`havre_runtime::api::distribution`] bring the
-//! configuration to them, and tells what became of it.
+//! `havre module config` applies a module's configuration. It chooses the nodes, uses
+//! [`havre_runtime::api::distribution`] to send them the configuration, and prints the result.
 
 use std::path::Path;
 
@@ -21,21 +21,22 @@ use havre_runtime::{
 
 use super::{DaemonTarget, module::show_notices, with_client};
 
-/// Introduces the failures of `config` and `postconfig`.
-const AFTERWARDS: &str = "the configuration is in force, but a script that belongs to it failed:";
+/// The text that introduces a failure of the `config` or `postconfig` script.
+const AFTERWARDS: &str = "the configuration was applied, but one of its scripts failed:";
 
 /// Which nodes get a configuration.
 #[derive(Debug)]
 pub(super) enum ConfigurationScope {
-    /// Those of the module.
+    /// All nodes of the module.
     Members,
     Here,
-    /// Those that were named.
+    /// The nodes that were named with `-H`.
     Named(Vec<String>),
 }
 
 impl ConfigurationScope {
-    /// The nodes of `-H`, if it was given.
+    /// Returns the nodes that were named with `-H`, or all nodes of the module if `-H` was not
+    /// given.
     pub(super) fn of(nodes: Option<Vec<String>>) -> Self {
         nodes.map_or(Self::Members, Self::Named)
     }
@@ -49,7 +50,7 @@ pub(super) fn config(
 ) -> Result<()> {
     let membership = ClusterMembership::load(dir)?;
     let cluster = membership.config();
-    // Checked here before anybody is asked, so that its errors appear once.
+    // Check locally before contacting other nodes, so that each error is printed only once.
     let outlook = modules.outlook(name, cluster)?;
     show_notices(&outlook.module)?;
     let here_alone = matches!(scope, ConfigurationScope::Here);
@@ -65,10 +66,13 @@ pub(super) fn config(
         match client.status().await {
             Ok(_) => {}
             Err(ClientError::NotRunning(_)) if here_alone => {
-                return alone(dir, modules, name, &outlook.module, cluster);
+                return apply_without_daemon(dir, modules, name, &outlook.module, cluster);
             }
             Err(error @ ClientError::NotRunning(_)) => {
-                bail!("nothing was changed: {error}\n  (on this node only, without it: --local)")
+                bail!(
+                    "nothing was changed: {error}\n  (use --local to configure only this node, \
+                    without the daemon)"
+                )
             }
             Err(error) => return Err(error.into()),
         }
@@ -80,12 +84,12 @@ pub(super) fn config(
         let clients: Vec<(String, AdminClient)> =
             members.iter().map(|node| (node.clone(), at(node))).collect();
         let all = PackageDistribution { module: name, id, package: &bytes, nodes: &clients };
-        tell(&all.run().await?)
+        print_report(&all.run().await?)
     })
 }
 
-/// Applies it on this node, whose daemon does not run.
-fn alone(
+/// Applies the configuration on this node while its daemon is not running.
+fn apply_without_daemon(
     dir: &Path,
     modules: &ModuleFolders,
     name: &str,
@@ -110,12 +114,12 @@ fn alone(
     }
 }
 
-/// What scripts printed, indented.
+/// Indents the output lines of scripts.
 pub(super) fn said(lines: &[String]) -> String {
     lines.iter().map(|line| format!("  {line}\n")).collect()
 }
 
-fn tell(report: &DistributionReport) -> Result<()> {
+fn print_report(report: &DistributionReport) -> Result<()> {
     let (mut text, mut complaints) = (String::new(), String::new());
     for ConfiguredNode { node, staged, scripts } in &report.configured {
         let live = staged.active && !staged.needs_stop && staged.running;
@@ -132,7 +136,7 @@ fn tell(report: &DistributionReport) -> Result<()> {
     if !failed.is_empty() {
         failed.insert_str(
             0,
-            "some nodes could not apply it; repair them and give the command again:",
+            "some nodes could not apply the configuration; fix them and run the command again:",
         );
     }
     if !complaints.is_empty() {

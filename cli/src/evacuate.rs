@@ -1,8 +1,12 @@
-//! `havre evacuate`: empties a node, so that it can be rebooted or repaired.
+//! `havre evacuate` moves all applications off a node, so that the node can be rebooted or
+//! repaired.
 //!
-//! A primary is stopped, not swapped: its secondary takes over in the same way, and a stopped
-//! module does not take the application back, as a secondary with `defaultprim` would. Modules
-//! leave one after the other, so that a node that cannot start applications is given only one.
+//! A primary is stopped instead of switched over. Its secondary takes over in both cases. But a
+//! switchover would leave the module running here, and with `defaultprim` it could then take the
+//! application back.
+//!
+//! The modules leave one at a time. If the other node turns out to be unable to start applications,
+//! only one application is affected.
 
 mod plan;
 
@@ -28,27 +32,29 @@ use self::plan::{Departure, EvacuationSurvey};
 use super::{DaemonTarget, wait::has_reached, with_client};
 
 pub(super) const EXAMPLES: &str = "\
-Nothing is changed unless every application can go on elsewhere. Afterwards: havre start --all
+Nothing is changed unless every application can continue on another node.
+To put the node back into service afterwards, run `havre start --all`.
 Examples:
   havre evacuate && reboot
   havre -H node2 evacuate --check
-Exit code 0: the machine may be rebooted (with --check: it can be emptied), 1: not.";
+Exit code 0: the machine may be rebooted (with --check: it can be evacuated), 1: it may not.";
 
 const POLL: Duration = Duration::from_millis(100);
-/// Time for the nodes to hear of each other after a start that has just ended.
+/// If the node cannot be evacuated yet, keep trying for this long. A module may have only just
+/// started, and the nodes need a moment to learn each other's state.
 const SETTLING_LIMIT: Duration = Duration::from_secs(3);
-/// Pause between two lines about what is waited for.
+/// The interval between two progress lines.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct EvacuateArgs {
-    /// Say what would be done, and change nothing.
+    /// Show what would be done, without changing anything.
     #[arg(long)]
     check: bool,
-    /// Time that connections to a farm get to end; those that are left are cut.
+    /// How long to wait for a farm's connections to end. Any remaining connections are then cut.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     drain: u64,
-    /// Give up when one stop here, or one start on the other node, takes longer.
+    /// Fail if one module needs longer than this to stop here or to start on the other node.
     #[arg(long, value_name = "SECONDS", default_value_t = 900)]
     timeout: u64,
 }
@@ -57,12 +63,12 @@ pub(super) fn run(target: &DaemonTarget, args: &EvacuateArgs) -> Result<ExitCode
     with_client(target, async |client| {
         let before = settled_survey(&client).await?;
         let node = &before.own.name;
-        let refused = || format!("{node} cannot be emptied, and nothing was changed");
+        let refused = || format!("{node} cannot be evacuated, and nothing was changed");
         let departures = before.departures().with_context(refused)?;
         if args.check {
             let lines = departures.iter().map(|(name, how)| format!("{name}: {how}\n"));
             let lines: String = lines.collect();
-            return print(&format!("{lines}{node} can be emptied; nothing was changed\n"));
+            return print(&format!("{lines}{node} can be evacuated; nothing was changed\n"));
         }
         let emptied = async {
             for (name, _) in &departures {
@@ -72,7 +78,7 @@ pub(super) fn run(target: &DaemonTarget, args: &EvacuateArgs) -> Result<ExitCode
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
         };
         emptied.await.with_context(|| format!("do not reboot {node} yet"))?;
-        print(&farewell(target, &before.own))
+        print(&next_steps(target, &before.own))
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -88,26 +94,27 @@ async fn settled_survey(client: &AdminClient) -> Result<EvacuationSurvey> {
     }
 }
 
-/// Asks the node, and those of its peers that it hears.
+/// Fetches the status of the node and of each peer that is alive.
 async fn survey(client: &AdminClient) -> Result<EvacuationSurvey> {
     let own = client.status().await?.node;
     let peers = own.modules.iter().flat_map(|module| &module.peers).filter(|peer| peer.alive);
     let mut others = Vec::new();
     for name in peers.map(|peer| &peer.name).collect::<BTreeSet<_>>() {
         let answer = client.clone().on_node(name).status().await;
-        others.push(answer.with_context(|| format!("cannot ask {name} what it runs"))?.node);
+        others.push(answer.with_context(|| format!("cannot get the status of {name}"))?.node);
     }
     Ok(EvacuationSurvey { own, others })
 }
 
-/// Takes one module off the node.
+/// Moves one module off the node.
 async fn leave(client: &AdminClient, name: &str, args: &EvacuateArgs) -> Result<()> {
-    // The modules before it may have taken minutes.
+    // Check again that the module can leave, because moving the previous modules may have taken
+    // minutes.
     let Some(departure) = settled_survey(client).await?.departure_of(name)? else { return Ok(()) };
     print(&format!("{name}: {departure}\n"))?;
     if departure == Departure::Drain {
         drain(client, name, args.drain).await?;
-        // The other members may have left meanwhile.
+        // Check again, because the farm's other members may have left in the meantime.
         survey(client).await?.departure_of(name)?;
     }
     client.give(name, ModuleCommand::Stop, None).await?;
@@ -124,9 +131,9 @@ async fn leave(client: &AdminClient, name: &str, args: &EvacuateArgs) -> Result<
     }
     let from = client.nodes().await?.own;
     bail!(
-        "{name} does not run on {to}, where it is {} {}: {}\n  \
-         see why: havre -H {to} log -m {name}\n  \
-         to go back, once it is stopped on {to}: havre -H {from} prim -m {name}",
+        "{name} does not run on {to}, where it is {} {}: {}\n  see why: havre -H {to} log -m \
+         {name}\n  to fail back, wait until the module is stopped on {to}, then run: havre -H \
+         {from} prim -m {name}",
         there.state,
         there.phase,
         there.problem.unwrap_or_else(|| there.reason.to_string())
@@ -140,27 +147,31 @@ async fn drain(client: &AdminClient, name: &str, seconds: u64) -> Result<()> {
     }
     let last = watch(client, name, seconds, |now| state(now) != Some(DrainState::Under)).await?;
     match last.farm.filter(|farm| farm.drain == DrainState::Under && farm.connections > 0) {
-        Some(farm) => print(&format!("{name}: connections that are cut: {}\n", farm.connections)),
+        Some(farm) => print(&format!(
+            "{name}: remaining connections that will be cut: {}\n",
+            farm.connections
+        )),
         None => Ok(()),
     }
 }
 
-/// The status of a module when it is as wanted, or when the time is over.
+/// Polls a module until `wanted` accepts its status or the timeout expires, and returns the last
+/// status.
 async fn watch(
     client: &AdminClient,
     name: &str,
     seconds: u64,
     wanted: impl Fn(&ModuleStatus) -> bool,
 ) -> Result<ModuleStatus> {
-    let (begun, mut told) = (Instant::now(), Instant::now());
+    let (begun, mut printed_at) = (Instant::now(), Instant::now());
     loop {
         let module = client.module_status(name).await?;
         let waited = begun.elapsed().as_secs();
         if wanted(&module) || waited >= seconds {
             return Ok(module);
         }
-        if told.elapsed() >= PROGRESS_PERIOD {
-            told = Instant::now();
+        if printed_at.elapsed() >= PROGRESS_PERIOD {
+            printed_at = Instant::now();
             let detail = match (&module.wait, &module.farm) {
                 (Some(why), _) => format!(", {why}"),
                 (None, Some(farm)) => format!(", connections: {}", farm.connections),
@@ -172,8 +183,9 @@ async fn watch(
     }
 }
 
-/// What to do next; `before` is the node before it was emptied.
-fn farewell(target: &DaemonTarget, before: &NodeStatus) -> String {
+/// Returns the advice to print after an evacuation. `before` is the node's status before the
+/// evacuation.
+fn next_steps(target: &DaemonTarget, before: &NodeStatus) -> String {
     let node = &before.name;
     let there = if target.node.is_some() { format!("-H {node} ") } else { String::new() };
     let mut text = format!(
@@ -183,15 +195,21 @@ fn farewell(target: &DaemonTarget, before: &NodeStatus) -> String {
     for module in &before.modules {
         let name = &module.name;
         if starts_at_boot(target, module) {
-            text += &format!("  {name} does not wait for that after a reboot: its boot is on\n");
+            text += &format!(
+                "  {name} starts automatically after a reboot, because its boot setting is on\n"
+            );
         } else if module.state == State::Stop {
-            text += &format!("  that also starts {name}, which was stopped before\n");
+            text += &format!(
+                "  `start --all` also starts {name}, which was already stopped \
+                before the evacuation\n"
+            );
         }
     }
     text
 }
 
-/// Judges by this machine's copy of the configuration, which all nodes of a module share.
+/// Returns whether a module starts with the daemon. The function reads this machine's copy of the
+/// configuration, because the configuration is the same on all nodes of the module.
 fn starts_at_boot(target: &DaemonTarget, module: &ModuleStatus) -> bool {
     let folders = ModuleFolders::of(&target.state_dir);
     let membership = ClusterMembership::load(&target.state_dir).ok();

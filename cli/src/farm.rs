@@ -1,4 +1,4 @@
-//! `havre farm`: which node takes a client, and emptying a node of its clients.
+//! `havre farm` shows which node of a farm serves a client, and drains a node of its clients.
 
 use std::{
     process::ExitCode,
@@ -17,22 +17,22 @@ use super::{DaemonTarget, ModuleArg, meant, with_client};
 
 mod explain;
 
-/// Exit code of `drain --wait` if connections are left.
+/// The exit code of `drain --wait` if connections remain.
 const NOT_EMPTY: u8 = 2;
-/// Pause between two requests for the number of connections.
+/// The interval at which the number of connections is polled.
 const POLL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FarmCommand {
-    /// Say which node takes a client's new connections, and why.
-    #[command(after_help = "Examples:\n  havre farm explain -m myfarm 192.0.2.7\n  \
-        havre farm explain -m myfarm 192.0.2.7:51324     where rules share by the client's port\n  \
-        havre farm explain -m myfarm [2001:db8::7]:51324 --json")]
+    /// Show which node gets a client's new connections, and why.
+    #[command(after_help = "Examples:\n  havre farm explain -m myfarm 192.0.2.7\n  havre farm \
+        explain -m myfarm 192.0.2.7:51324     for rules that use the client's port\n  havre \
+        farm explain -m myfarm [2001:db8::7]:51324 --json")]
     Explain(explain::ExplainArgs),
-    /// Take no new clients on a node; connections that exist go on until they end.
+    /// Stop giving new clients to a node. Existing connections continue.
     #[command(after_help = "Example: havre farm drain -m myfarm node2 --wait 600")]
     Drain(DrainArgs),
-    /// Take new clients on a node again.
+    /// Give new clients to a drained node again.
     #[command(after_help = "Example: havre farm undrain -m myfarm node2")]
     Undrain(UndrainArgs),
 }
@@ -41,12 +41,13 @@ pub(super) enum FarmCommand {
 pub(super) struct DrainArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// The node; this one if it is left out.
+    /// The node to drain. The default is this node.
     node: Option<String>,
-    /// Stop the module there when its last connection has ended.
+    /// Stop the module on that node when its last connection has ended.
     #[arg(long)]
     stop: bool,
-    /// Wait until no connection is left, this many seconds at most (exit code 2: some are left).
+    /// Wait at most this many seconds for all connections to end. The exit code is 2 if some
+    /// remain.
     #[arg(long, value_name = "SECONDS")]
     wait: Option<u64>,
 }
@@ -55,7 +56,7 @@ pub(super) struct DrainArgs {
 pub(super) struct UndrainArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// The node; this one if it is left out.
+    /// The drained node. The default is this node.
     node: Option<String>,
 }
 
@@ -81,7 +82,8 @@ pub(super) fn run(target: &DaemonTarget, command: &FarmCommand) -> Result<ExitCo
     }
 }
 
-/// Talks to the daemon of a node that the command names, or else to the target's.
+/// Runs `exchange` with the daemon of `node`. If no node is given, it uses the daemon that `target`
+/// selects.
 fn on<T>(
     target: &DaemonTarget,
     node: Option<&str>,
@@ -95,7 +97,7 @@ fn on<T>(
     with_client(&target.on(node), exchange)
 }
 
-/// The farm of that name, as a node sees it.
+/// Returns the status of the named farm, as reported by the daemon that `client` talks to.
 async fn farm_of(client: &AdminClient, name: &str) -> Result<FarmStatus> {
     let module = client.module_status(name).await?;
     module.farm.with_context(|| format!("module \"{name}\" is not a farm"))

@@ -1,11 +1,11 @@
-//! The overview that `havre --help` prints: the commands in groups, and a first example.
+//! The overview that `havre --help` prints: the commands in groups, and some first examples.
 
 use clap::CommandFactory;
 
 use crate::CommandLine;
 
-/// The heading of each group and the names of its commands. A command that the operating system
-/// does not have is left out.
+/// The heading of each group and the names of its commands. A command that does not exist on this
+/// operating system is omitted.
 const GROUPS: [(&str, &str); 8] = [
     ("Getting started", "setup state demo selftest"),
     ("Running applications", "start stop restart swap stopstart forcestop prim second farm"),
@@ -28,7 +28,7 @@ Examples:
   havre swap shop     switch the application of the module \"shop\" over to the other node
   havre help COMMAND  show the options and examples of a command";
 
-/// The whole command line, with the grouped overview as its help.
+/// Returns the definition of the whole command line, with the grouped overview as its help.
 pub(crate) fn command() -> clap::Command {
     let havre = CommandLine::command();
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();

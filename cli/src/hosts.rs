@@ -1,4 +1,4 @@
-//! `-H`: one command on several nodes.
+//! The option `-H`, which runs a command on other nodes.
 
 use std::process::ExitCode;
 
@@ -16,10 +16,10 @@ use super::{
 };
 
 impl CommandArguments {
-    /// `None` if a daemon carries out the command, so that `-H` can name other nodes; otherwise the
-    /// advice that is given instead.
+    /// Returns `None` if the command supports `-H`, which requires that a daemon can execute it.
+    /// Otherwise returns advice on what to do instead.
     pub(super) fn not_remote(&self) -> Option<&'static str> {
-        const BY_HAND: &str = "give it on the node itself";
+        const BY_HAND: &str = "run it on the node itself";
         Some(match self {
             Self::Start(_)
             | Self::Prim(_)
@@ -56,21 +56,25 @@ impl CommandArguments {
             | Self::Logsave(_) => return None,
             Self::Module(command) if command.can_be_remote() => return None,
             Self::Module(ModuleSubcommand::Install { .. }) => {
-                "install it on one node, and `havre module config -m AM` brings it to all of them"
+                "install the module on one node, and `havre module config -m NAME` copies it to \
+                 all nodes"
             }
             Self::Config(ConfigCommand::Check { .. }) => {
-                "`havre module config -m AM` checks on every node before it changes any"
+                "`havre module config -m NAME` checks every node before it changes any node"
             }
-            Self::Snapshot(_) => "it reads the files of its node: give it there",
+            Self::Snapshot(_) => {
+                "a snapshot reads local files, so run the command on the node itself"
+            }
             _ => BY_HAND,
         })
     }
 }
 
-/// The nodes that `text` means: `*`, or names separated by commas.
+/// Returns the nodes that `text` selects. The text is either `*` or a list of names separated by
+/// commas.
 ///
 /// # Errors
-/// A name is not one of `known`.
+/// Fails if a name is not in `known`, or if the text names no node.
 pub(super) fn chosen(text: &str, known: &[String]) -> Result<Vec<String>> {
     if text.trim() == "*" {
         return Ok(known.to_vec());
@@ -90,8 +94,8 @@ pub(super) fn chosen(text: &str, known: &[String]) -> Result<Vec<String>> {
     Ok(chosen)
 }
 
-/// Runs or refuses the commands for which it matters that several nodes are named; `None` for those
-/// that are simply repeated on each node.
+/// Runs or refuses a command that needs special handling when several nodes are named. Returns
+/// `None` for a command that is simply repeated on each node.
 pub(super) fn on_several(
     command: &CommandArguments,
     here: &DaemonTarget,
@@ -110,24 +114,25 @@ pub(super) fn on_several(
         CommandArguments::Forcestop(args) => module_command(args, ModuleCommand::ForceStop),
         CommandArguments::Shutdown(args) => Some(command::shutdown(here, nodes, args)),
         CommandArguments::Prim(_) => refused(
-            "prim is for one node, whose data are taken as right: name it with -H, and give \
-             `second` or `start` on the other",
+            "prim is for one node, whose data will overwrite the other node's. Name the node that \
+             has the correct data with -H, and run `second` or `start` on the other node",
         ),
         CommandArguments::Second(_) => refused(
-            "second is for one node: name it with -H, and give `prim` or `start` on the other",
+            "second is for one node: name it with -H, and run `prim` or `start` on the other node",
         ),
         CommandArguments::Evacuate(_) => {
-            refused("evacuate empties one node: name that one with -H; `shutdown` stops several")
+            refused("evacuate is for one node: name it with -H, or use `shutdown` for several")
         }
-        CommandArguments::Logsave(_) => {
-            refused("logsave writes one file: name one node with -H, and repeat it for the others")
-        }
+        CommandArguments::Logsave(_) => refused(
+            "logsave writes one file: name one node with -H, and repeat the command for \
+                each other node",
+        ),
         _ => None,
     }
 }
 
-/// Runs a command on one node after the other, under a heading if there are several. It goes on
-/// after a failure; the result is a success only if all nodes succeeded.
+/// Runs a command on each node in turn, and prints a heading for each node if there are several. It
+/// continues after a failure, but succeeds only if the command succeeded on all nodes.
 pub(super) fn on_each(
     nodes: &[String],
     mut run: impl FnMut(&str) -> Result<ExitCode>,

@@ -1,4 +1,4 @@
-//! Arguments of `havre kill`, which the operating system's half carries out.
+//! The arguments of `havre kill`. Each operating system implements the command itself.
 
 use clap::Args;
 use havre_runtime::system::probe::KillLevel;
@@ -6,13 +6,13 @@ use havre_runtime::system::probe::KillLevel;
 /// Arguments of `havre kill`.
 #[derive(Debug, Clone, Args)]
 pub struct KillArgs {
-    /// Name of the command, as the system shows it.
+    /// The name of the process, as the operating system shows it.
     #[arg(long)]
     pub name: String,
-    /// Only those whose command line matches this expression.
+    /// Select only processes whose command line matches this regular expression.
     #[arg(long, value_name = "EXPRESSION")]
     pub argregex: Option<String>,
-    /// What to do: only list them, or send SIGTERM (15, terminate) or SIGKILL (9).
+    /// Whether to only list the processes, or to send SIGTERM (15, terminate) or SIGKILL (9).
     #[arg(long, value_enum)]
     pub level: KillLevel,
 }

@@ -1,7 +1,51 @@
-//! The command line, the same on every operating system. One file per group of commands.
+//! The `havre` program and all its commands. The command line is the same on every operating
+//! system.
 //!
-//! Every command that concerns a running node is a client of the daemon's interface. `cluster`,
-//! `config` and most of `module` work on files and need no daemon.
+//! Every command that concerns a running node is a client of the daemon's API. `cluster`, `config`
+//! and most of `module` work on files and need no daemon. In these commands, a *module* is an
+//! application that Havre protects.
+//!
+//! **Parsing and dispatch**
+//! - `arguments` defines every command and the global options. `help` prints the overview.
+//! - `safekit` translates SafeKit's spellings before they are parsed.
+//! - This file dispatches a parsed command. `hosts` runs it on other nodes (`-H`).
+//! - [`documents`] generates the command reference, the manual pages and the shell completions.
+//!
+//! **Setting up**
+//! - `setup` is the guided setup. `dialogue` asks its questions on the terminal.
+//! - `cluster` creates and joins a cluster. `module` creates, installs and removes modules.
+//! - `distribute` applies a module's configuration on its nodes.
+//! - `config` checks and shows configuration files. `lone` checks a module without a `cluster.xml`.
+//! - `volume` manages virtual disks. `console` and `alarm` configure the web console and the
+//!   alarms.
+//!
+//! **Operating modules**
+//! - `command` and `together` start, stop and switch over one module or several.
+//! - `evacuate` moves all applications off a node. `farm` explains and drains a farm.
+//! - `checks` sets resources and maintenance switches, and reads the restart limit.
+//! - `verify` compares the two copies. `quarantine` handles the files that a resync has saved.
+//!
+//! **Observing**
+//! - `state` shows the state of the modules. `wait` waits for a state.
+//! - `log` shows the logs. `text` writes to a module's log.
+//! - `snapshot` collects an archive for support. `about` describes the installation.
+//!
+//! **Services and operating systems**
+//! - `daemon` and `witness` run the two services.
+//! - `linux` and `windows` are the entry points. Each implements [`Commands`], the commands that
+//!   differ between operating systems. `kill` and `selftest` define the arguments for two of them.
+//!
+//! # How is a command added?
+//!
+//! 1. Add a variant to `CommandArguments` in `arguments.rs`. Its doc comment is the help text,
+//!    whose first paragraph must be shorter than 80 characters. Its `after_help` must contain an
+//!    example that begins with `havre `.
+//! 2. Put its arguments and the function that runs it in the file of its group, or in a new file.
+//! 3. Add its arm in this file: to `execute_on` if any node's daemon can execute the command, or to
+//!    `execute_locally` if it works only on this machine.
+//! 4. If `-H` may send it to other nodes, list it in `not_remote` in `hosts.rs`.
+//! 5. Add its name to a group in `GROUPS` in `help.rs`.
+//! 6. Run `cargo xtask docs` to regenerate the reference.
 
 mod about;
 mod alarm;
@@ -60,22 +104,22 @@ use havre_runtime::{
 use self::arguments::{CommandArguments, CommandLine, ModuleArg};
 pub use self::{kill::KillArgs, selftest::SelftestArgs};
 
-/// Exit code of a command that failed, unless it has codes of its own.
+/// The exit code of a failed command, unless the command defines its own codes.
 pub const FAILURE: u8 = 1;
-/// Exit code of a command line that is not understood, as clap has it.
+/// The exit code for an invalid command line, which is the same as clap's.
 const USAGE: u8 = 2;
-/// Exit code of `state -lq` if the state is not known: 0 to 4 are states.
+/// The exit code of `state -lq` if the state is unknown. The codes 0 to 4 stand for states.
 pub const STATE_UNKNOWN: u8 = 255;
 
 /// The commands that differ between operating systems.
 pub trait Commands {
-    /// The operating system's half of the daemon.
+    /// The part of the daemon that is specific to the operating system.
     type Platform: Platform;
 
     /// Opens the images of virtual disks.
     const IMAGES: ImageOpener = |_| Err(std::io::ErrorKind::Unsupported.into());
 
-    /// Fails if the operating system lacks something that the daemon needs.
+    /// Creates the platform. Fails if the operating system lacks something that the daemon needs.
     fn platform(&self) -> Result<Self::Platform>;
 
     /// Called before a command that may be the first to write into the state directory.
@@ -83,23 +127,24 @@ pub trait Commands {
         Ok(())
     }
 
-    /// `havre kill`.
+    /// Runs `havre kill`.
     fn kill(&self, args: &KillArgs) -> Result<ExitCode> {
         let _ = args;
         bail!("not available on this system")
     }
 
-    /// `havre volume adopt`, for a directory that has no image yet.
+    /// Runs `havre volume adopt` for a directory that has no image yet.
     fn adopt(&self, _state_dir: &Path, _disk: &ConfiguredDisk, _size: Option<u64>) -> Result<()> {
-        bail!("this system replicates a directory as it is")
+        bail!("this system replicates directories directly and needs no virtual disk for them")
     }
 
-    /// `havre selftest`.
+    /// Runs `havre selftest`.
     fn selftest(&self, _args: &SelftestArgs) -> Result<ExitCode> {
-        bail!("the self-test is for Windows; `havre demo` tries this machine")
+        bail!("the self-test is for Windows; use `havre demo` to test this machine")
     }
 
-    /// `havre holder`, which only the daemon starts; `args` are the words after it.
+    /// Runs `havre holder`, a helper process that keeps the mounts' descriptors open while the
+    /// daemon restarts. Only the daemon starts it. `args` are the arguments after `holder`.
     fn descriptor_store(&self, _args: &[OsString]) -> Result<ExitCode> {
         bail!("`havre holder` exists on Linux only")
     }
@@ -110,7 +155,7 @@ pub fn main<C: Commands>(commands: &C) -> ExitCode {
     run(commands, std::env::args_os())
 }
 
-/// Runs one command line, whose first word is the program's name.
+/// Runs one command line, whose first argument is the program's name.
 pub fn run<C: Commands>(commands: &C, words: impl IntoIterator<Item = OsString>) -> ExitCode {
     let words = match safekit::translated(words) {
         Ok(words) => words,
@@ -122,7 +167,7 @@ pub fn run<C: Commands>(commands: &C, words: impl IntoIterator<Item = OsString>)
     let done = match CommandLine::of(&words) {
         Ok(cli) => execute(commands, cli),
         Err(error) => {
-            // Printing fails only if the reader has gone away.
+            // Printing fails only if the output has been closed.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(FAILURE));
         }
@@ -153,14 +198,14 @@ fn execute<C: Commands>(commands: &C, cli: CommandLine) -> Result<ExitCode> {
     let here = DaemonTarget::here(&cli.state_dir);
     let Some(hosts) = &cli.hosts else { return execute_locally(commands, cli.command, &here) };
     if let CommandArguments::Module(command) = &cli.command
-        && command.goes_to_nodes()
+        && command.sends_configuration()
     {
         let names = with_client(&here, async |client| Ok(client.nodes().await?))?;
         let nodes = hosts::chosen(hosts, &names.nodes)?;
         return module::run(&here, command.clone(), Some(nodes));
     }
     if let Some(instead) = cli.command.not_remote() {
-        bail!("-H is not for this command: {instead}");
+        bail!("this command does not support -H: {instead}");
     }
     let names = with_client(&here, async |client| Ok(client.nodes().await?))?;
     let nodes = hosts::chosen(hosts, &names.nodes)?;
@@ -172,7 +217,8 @@ fn execute<C: Commands>(commands: &C, cli: CommandLine) -> Result<ExitCode> {
     hosts::on_each(&nodes, |node| execute_on(&cli.command, &here.on(node)))
 }
 
-/// Runs a command without `-H`. The commands that are matched here work on this machine only.
+/// Runs a command that was given without `-H`. The commands in this function's `match` work only on
+/// this machine. All others are passed to `execute_on`.
 fn execute_locally<C: Commands>(
     commands: &C,
     command: CommandArguments,
@@ -214,7 +260,7 @@ fn execute_locally<C: Commands>(
     }
 }
 
-/// Runs a command that the daemon of any node can carry out.
+/// Runs a command that the daemon of any node can execute.
 fn execute_on(command: &CommandArguments, target: &DaemonTarget) -> Result<ExitCode> {
     let module_command = |args: &command::ModuleCommandArgs, module_command| {
         together::give(target, &[], args, module_command)
@@ -266,27 +312,28 @@ fn execute_on(command: &CommandArguments, target: &DaemonTarget) -> Result<ExitC
     }
 }
 
-/// The daemon that a command is about.
+/// The daemon to which a command is sent.
 #[derive(Debug, Clone)]
 struct DaemonTarget {
     /// The state directory of this machine's daemon.
     state_dir: PathBuf,
-    /// Another node, reached through this machine's daemon.
+    /// The node that executes the command, or `None` for this machine. A command for another node
+    /// is forwarded by this machine's daemon.
     node: Option<String>,
 }
 
 impl DaemonTarget {
-    /// This machine's daemon.
+    /// Returns the target for this machine's daemon.
     fn here(state_dir: &Path) -> Self {
         Self { state_dir: state_dir.to_owned(), node: None }
     }
 
-    /// The same command on another node.
+    /// Returns the target for another node.
     fn on(&self, node: &str) -> Self {
         Self { node: Some(node.to_owned()), ..self.clone() }
     }
 
-    /// One target for each of these nodes, or this one if there are none.
+    /// Returns a target for each of the given nodes, or only `self` if `nodes` is empty.
     fn on_each(&self, nodes: &[String]) -> Vec<Self> {
         if nodes.is_empty() {
             return vec![self.clone()];
@@ -299,7 +346,7 @@ fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 
-/// Runs one exchange with the daemon.
+/// Runs `exchange` with an API client for the target's daemon.
 fn with_client<T>(
     target: &DaemonTarget,
     exchange: impl AsyncFnOnce(AdminClient) -> Result<T>,
@@ -311,7 +358,8 @@ fn with_client<T>(
     }))
 }
 
-/// The module that is meant: the one that was named, or the only one.
+/// Returns the name of the module that was given on the command line. If none was given and the
+/// node has only one module, returns that module's name.
 async fn meant(client: &AdminClient, module: &ModuleArg) -> Result<String> {
     if let Some(name) = &module.module {
         check_name(name)?;
@@ -321,12 +369,12 @@ async fn meant(client: &AdminClient, module: &ModuleArg) -> Result<String> {
     let names: Vec<&str> = snapshot.node.modules.iter().map(|m| m.name.as_str()).collect();
     match names[..] {
         [only] => Ok(only.to_owned()),
-        [] => bail!("no module is configured on this node: run `havre module config -m AM`"),
+        [] => bail!("no module is configured on this node: run `havre module config -m NAME`"),
         _ => bail!("several modules are configured: name one of {} with -m", names.join(", ")),
     }
 }
 
-/// Tells on the standard error output what went wrong.
+/// Prints an error message to standard error.
 fn complain(text: &str) {
     trace::print_error(&format!("havre: {}", terminal::lines(text)));
 }

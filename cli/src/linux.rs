@@ -15,7 +15,7 @@ use crate::{Commands, KillArgs};
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    // The program starts itself with these hidden commands, as a helper process.
+    // To run a helper process, the program starts itself again with one of these hidden commands.
     let own = match arguments.first().and_then(|word| word.to_str()) {
         Some(watchdog::COMMAND) => watchdog::run(&arguments[1..]),
         #[cfg(feature = "lab")]
@@ -31,7 +31,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// The commands that differ between operating systems.
+/// The Linux implementation of the commands that differ between operating systems.
 struct LinuxCommands;
 
 impl Commands for LinuxCommands {
@@ -52,7 +52,7 @@ impl Commands for LinuxCommands {
     }
 
     fn descriptor_store(&self, args: &[OsString]) -> Result<ExitCode> {
-        let [socket] = args else { bail!("holder: started by the daemon only") };
+        let [socket] = args else { bail!("holder: only the daemon may start this command") };
         descriptor_store::run(Path::new(socket))
             .with_context(|| Path::new(socket).display().to_string())?;
         Ok(ExitCode::SUCCESS)

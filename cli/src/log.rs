@@ -1,4 +1,4 @@
-//! `havre log` and `havre cmdlog`.
+//! `havre log`, `havre logsave` and `havre cmdlog`, which show and save logs.
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -16,28 +16,28 @@ use havre_runtime::{
 
 use super::{DaemonTarget, ModuleArg, meant, with_client};
 
-/// Pause between two requests of `havre log -f`.
+/// The interval at which `havre log -f` polls for new entries.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(500);
-/// Entries that each of these requests reads; if more come within one pause, the oldest are not
-/// shown.
+/// The number of entries that each poll reads. If more entries arrive within one interval, the
+/// oldest are not shown.
 const FOLLOW_COUNT: usize = 10_000;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct LogArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// The log of the node itself instead of a module's.
+    /// Show the node's own log instead of a module's log.
     #[arg(long, conflicts_with = "module")]
     node: bool,
     #[command(flatten)]
     shown: ShownArgs,
-    /// Show details too.
+    /// Also show detailed entries.
     #[arg(short = 'A', long = "all")]
     all: bool,
-    /// Leave out what scripts and people wrote.
+    /// Show only Havre's events, without the text from scripts and users.
     #[arg(long)]
     events: bool,
-    /// Go on with what happens from now on, until interrupted.
+    /// Keep printing new entries until interrupted.
     #[arg(short = 'f', long = "follow")]
     follow: bool,
 }
@@ -47,31 +47,31 @@ pub(super) struct LogArgs {
 pub(super) struct SaveArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// Write details too.
+    /// Also save detailed entries.
     #[arg(short = 'A', long = "all")]
     all: bool,
-    /// The language; there is one.
+    /// The language. Only `en` is supported.
     #[arg(short = 'l', value_name = "LANG", value_parser = ["en"], hide = true)]
     language: Option<String>,
-    /// The file to make.
+    /// The file to create.
     file: PathBuf,
 }
 
-/// How much is shown, and how.
+/// The options that choose how many entries are shown, and in which format.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ShownArgs {
-    /// Show at most this many of the last entries.
+    /// Show at most this many of the most recent entries.
     #[arg(short = 's', long = "count", value_name = "N", default_value_t = LOG_COUNT_DEFAULT)]
     count: usize,
-    /// One JSON object per entry.
+    /// Print one JSON object per entry.
     #[arg(long)]
     json: bool,
-    /// The language; there is one.
+    /// The language. Only `en` is supported.
     #[arg(short = 'l', value_name = "LANG", value_parser = ["en"], hide = true)]
     language: Option<String>,
 }
 
-/// `havre logsave`.
+/// Runs `havre logsave`.
 pub(super) fn save(target: &DaemonTarget, args: &SaveArgs) -> Result<ExitCode> {
     let entries = with_client(target, async |client| {
         let module = meant(&client, &args.module).await?;
@@ -85,7 +85,7 @@ pub(super) fn save(target: &DaemonTarget, args: &SaveArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// `havre log`.
+/// Runs `havre log`.
 pub(super) fn run(target: &DaemonTarget, args: &LogArgs) -> Result<ExitCode> {
     with_client(target, async |client| {
         let module = if args.node { None } else { Some(meant(&client, &args.module).await?) };
@@ -116,7 +116,7 @@ async fn fetch(
     Ok(reply?.entries)
 }
 
-/// `havre cmdlog`.
+/// Runs `havre cmdlog`.
 pub(super) fn commands(target: &DaemonTarget, args: &ShownArgs) -> Result<ExitCode> {
     with_client(target, async |client| {
         show(&client.commands(args.count).await?.entries, args.json)?;
@@ -124,15 +124,15 @@ pub(super) fn commands(target: &DaemonTarget, args: &ShownArgs) -> Result<ExitCo
     })
 }
 
-/// Shows entries that come after those in `there`; returns only on an error.
+/// Keeps printing new entries, starting after those in `fetched`. Returns only on an error.
 async fn follow(
     client: &AdminClient,
     module: Option<&str>,
     args: &LogArgs,
-    there: Vec<LogEntry>,
+    fetched: Vec<LogEntry>,
 ) -> Result<()> {
     let mut last = LastShown::default();
-    last.take_new(there);
+    last.take_new(fetched);
     loop {
         tokio::time::sleep(FOLLOW_PERIOD).await;
         let entries = fetch(client, module, args, FOLLOW_COUNT).await?;
@@ -140,14 +140,15 @@ async fn follow(
     }
 }
 
-/// The last event and the last script line that were shown. The two kinds come from separate files,
-/// so an entry of one kind may appear before an older one of the other.
+/// The last entry shown of each kind: Havre's events, and the output of scripts. The two kinds come
+/// from separate files, so an entry of one kind may arrive before an older entry of the other kind.
 #[derive(Debug, Default)]
 struct LastShown([Option<LogEntry>; 2]);
 
 impl LastShown {
-    /// The entries after the last ones shown. If the last one of a kind has been rotated away,
-    /// those of that kind with a later time.
+    /// Returns the entries that have not been shown yet. An entry is new if it comes after the last
+    /// shown entry of its kind. If that last entry has been rotated out of the log, the times are
+    /// compared instead.
     fn take_new(&mut self, entries: Vec<LogEntry>) -> Vec<LogEntry> {
         let known = [0, 1].map(|kind| {
             let last = self.0[kind].as_ref()?;
@@ -187,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_entries_behind_the_last_one_of_their_kind_are_new() {
+    fn only_entries_after_the_last_shown_entry_of_their_kind_are_new() {
         let line = LogEntry::of_script;
         let event = |text| LogEntry::of_text(EventLevel::Event, "havre", text);
         let (a, b, c, late) = (line("a"), line("b"), line("c"), event("late"));
@@ -197,7 +198,7 @@ mod tests {
         assert_eq!(new(&[&a, &b]), [a.clone(), b.clone()]);
         assert_eq!(new(&[&a, &late, &b, &c]), [late.clone(), c.clone()]);
         assert_eq!(new(&[&late, &b, &c]), []);
-        // The last one shown has been pushed out.
+        // The last entry that was shown has been rotated out of the log.
         let older = LogEntry { time: "2000-01-01 00:00:00.000000".to_owned(), ..b.clone() };
         let younger = LogEntry { time: "2999-01-01 00:00:00.000000".to_owned(), ..b };
         assert_eq!(new(&[&older, &late, &younger]), std::slice::from_ref(&younger));

@@ -1,5 +1,5 @@
-//! Checks a `userconfig.xml` without its `cluster.xml`: it assumes that the networks and nodes that
-//! the file names exist, and adds a notice that says so.
+//! Checks a `userconfig.xml` without its `cluster.xml`. The check assumes that every network and
+//! node named in the file exists, and adds a notice about that assumption.
 
 use std::{
     collections::BTreeSet,
@@ -18,10 +18,10 @@ use havre_runtime::{
 
 use super::config::{check_module, module_of};
 
-/// Most names taken from one file.
+/// The maximum number of names that are collected from one file.
 const NAMES_MAX: usize = 32;
 
-/// Everything found in modules, given with their texts.
+/// Returns the problems found in the given modules. Each module is given as its path and its text.
 pub(super) fn check(
     state_dir: &Path,
     modules: &[(PathBuf, String)],
@@ -36,7 +36,7 @@ pub(super) fn check(
         let mut nodes = named(&whole, &["host"], "name");
         let primary = named(&whole, &["service"], "defaultprim");
         nodes.extend(primary.into_iter().filter(|name| name != "alone"));
-        if let Some(cluster) = imagined(&lans, &nodes, text.contains("\"lease\"")) {
+        if let Some(cluster) = placeholder_cluster(&lans, &nodes, text.contains("\"lease\"")) {
             findings.extend(check_module(state_dir, file, text, &cluster, &around));
         }
         findings.push(not_checked(file, &lans, &nodes));
@@ -44,7 +44,8 @@ pub(super) fn check(
     findings
 }
 
-/// The values of one attribute of these elements, as long as they are plain names.
+/// Returns the values that `attribute` has in the given elements. Values that are not plain names
+/// are skipped.
 fn named(text: &str, elements: &[&str], attribute: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for tag in text.split('<').skip(1) {
@@ -66,8 +67,8 @@ fn named(text: &str, elements: &[&str], attribute: &str) -> BTreeSet<String> {
     names
 }
 
-/// A cluster in which every name of the file exists.
-fn imagined(
+/// Builds a placeholder cluster that contains all the given networks and nodes.
+fn placeholder_cluster(
     lans: &BTreeSet<String>,
     nodes: &BTreeSet<String>,
     witness: bool,
@@ -85,7 +86,7 @@ fn imagined(
     for (network, lan) in lans.iter().enumerate() {
         xml += &format!("<lan name=\"{lan}\">");
         for (host, node) in nodes.iter().enumerate() {
-            // Addresses for documentation (RFC 5737, RFC 2544).
+            // These address ranges are reserved for documentation and testing (RFC 5737, RFC 2544).
             xml += &format!("<node name=\"{node}\" addr=\"198.18.{network}.{}\"/>", host + 1);
         }
         xml += "</lan>";
@@ -113,7 +114,8 @@ fn not_checked(file: &Path, lans: &BTreeSet<String>, nodes: &BTreeSet<String>) -
         column: 1,
         severity: Severity::Notice,
         message: format!("not checked without a cluster.xml: {}", what.join(", ")),
-        remedy: "give the cluster.xml too, or run this on a member of the cluster".to_owned(),
+        remedy: "pass the cluster.xml too, or run this command on a member of the cluster"
+            .to_owned(),
         ..Diagnostic::default()
     }
 }
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_module_has_no_error_and_is_told_what_was_not_checked() {
+    fn a_good_module_has_no_error_and_a_notice_about_the_skipped_checks() {
         let all = found(
             "<safe><service mode=\"mirror\" defaultprim=\"alone\">\n\
              <heart><heartbeat name=\"repli\" ident=\"flow\"/><heartbeat name=\"net2\"/></heart>\n\
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_come_from_macros_are_taken_as_right_too() {
+    fn names_that_come_from_macros_are_also_assumed_to_exist() {
         let all = found(
             "<macro name=\"NET\" value=\"repli\"/><macro name=\"NODE\" value=\"n3\"/>\n\
              <safe><service mode=\"mirror\" defaultprim=\"%NODE%\">\n\

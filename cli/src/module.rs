@@ -1,6 +1,8 @@
-//! `havre module`: write, install, apply, compare, restore, remove, list.
+//! `havre module` creates, installs, configures, packages, restores, removes and lists modules. A
+//! *module* is an application that Havre protects, with its configuration and scripts.
 
 mod install;
+mod leftovers;
 mod new;
 
 use std::{
@@ -31,109 +33,116 @@ use super::{
 
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum ModuleSubcommand {
-    /// Write a module for an application of your own, or a copy of a module to edit.
+    /// Create a module for your own application, or an editable copy of a module.
     #[command(after_help = new::EXAMPLES)]
     New(Box<new::NewModuleArgs>),
-    /// Copy a module to this node, from a .safe package or a folder, and check it.
-    #[command(after_help = "Nothing runs yet: `havre module config` applies it, on all nodes.\n\
-        Examples:\n  havre module install mariadb --set VIRTUAL_IP=192.0.2.100\n  \
-        havre module install mirror.safe -m mymodule\n  \
-        havre module install -m mymodule --id 1 mymodule/\n  \
-        havre module install db.safe --set-file - <<<PASSWORD=secret\nA package whose author left \
-        values blank is installed, too: fill them in before `module config`.")]
+    /// Install a module on this node from a .safe package or a folder.
+    #[command(after_help = "The module is checked but not started. Apply it on all nodes with \
+        `havre module config`.\nExamples:\n  havre module install mariadb --set \
+        VIRTUAL_IP=192.0.2.100\n  havre module install mirror.safe -m mymodule\n  havre module \
+        install -m mymodule --id 1 mymodule/\n  havre module install db.safe --set-file - \
+        <<<PASSWORD=secret\nA package with blank values can be installed too. Fill them in \
+        before `module config`.")]
     Install {
-        /// Name of the module. Left out: that of the package or folder.
-        #[arg(short = 'm', long = "module", value_name = "AM")]
+        /// The name of the module. The default is the name of the package or folder.
+        #[arg(short = 'm', long = "module", value_name = "NAME")]
         module: Option<String>,
-        /// Its number, the same on all nodes; ports derive from it. Left out: the smallest free.
+        /// The module's number, from which its ports are derived. It must be the same on all nodes.
+        /// The default is the smallest free number.
         #[arg(short = 'M', long, value_name = "N")]
         id: Option<u16>,
-        /// Value of a macro of its userconfig.xml; may be repeated.
+        /// Set a macro in the module's userconfig.xml. May be repeated.
         #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
         set: Vec<(String, String)>,
-        /// The same from a file with a line NAME=VALUE for each, or from the standard input (-):
-        /// for passwords, which everybody on this machine can read in a command line.
+        /// Set macros from a file of NAME=VALUE lines, or from standard input (-). Use this for
+        /// passwords, because every user of this machine can see a command's arguments.
         #[arg(long, value_name = "FILE")]
         set_file: Option<PathBuf>,
-        /// The package, the folder with conf/userconfig.xml and bin/, or the name of a module that
-        /// comes with Havre.
+        /// What to install: a package, a folder that contains conf/userconfig.xml and bin/, or the
+        /// name of a module that comes with Havre.
         from: PathBuf,
     },
-    /// Make the installed folder the one that runs: on all nodes of the module, or on none.
-    #[command(after_help = "Edit the folder `modules/AM` of the state directory before, if need \
-        be. What the reference\nmarks so may change while the module runs; else stop it first.\n\
-        Examples:\n  havre config check -m mymodule    what would change\n  \
-        havre module config -m mymodule")]
+    /// Apply an installed module on all its nodes, or on none if a check fails.
+    #[command(after_help = "To change the configuration, first edit the folder `modules/NAME` in \
+        the state directory.\nThe configuration reference says which settings may change while \
+        the module runs.\nFor any other change, stop the module first.\nExamples:\n  havre \
+        config check -m mymodule    show what would change\n  havre module config -m mymodule")]
     Config {
-        /// Name of the module.
-        #[arg(short = 'm', long = "module", value_name = "AM", env = "SAFEMODULE")]
+        /// The name of the module.
+        #[arg(short = 'm', long = "module", value_name = "NAME", env = "SAFEMODULE")]
         module: String,
-        /// On this node only, whatever the others have. They refuse to work with another
-        /// configuration until they get the same.
+        /// Apply the configuration only on this node. The other nodes refuse to work with this node
+        /// until they have the same configuration.
         #[arg(long)]
         local: bool,
     },
-    /// Send an installed module to the nodes of `-H` and apply it there, as `config` does.
+    /// Like `config`, but applies the module on the nodes that `-H` names.
     #[command(after_help = "Example: havre -H \"*\" module export -m mymodule")]
     Export {
-        /// Name of the module.
-        #[arg(short = 'm', long = "module", value_name = "AM", env = "SAFEMODULE")]
+        /// The name of the module.
+        #[arg(short = 'm', long = "module", value_name = "NAME", env = "SAFEMODULE")]
         module: String,
     },
-    /// Take a module out of what this node runs; it stays installed.
+    /// Deactivate a module on this node. It stays installed.
     #[command(after_help = "Example: havre module deconfig -m mymodule")]
     Deconfig {
-        /// Name of the module.
-        #[arg(short = 'm', long = "module", value_name = "AM", env = "SAFEMODULE")]
+        /// The name of the module.
+        #[arg(short = 'm', long = "module", value_name = "NAME", env = "SAFEMODULE")]
         module: String,
     },
     /// Pack an installed module, or a folder, into a .safe file.
     #[command(after_help = "Examples:\n  havre module package -m mymodule /tmp/mymodule.safe\n  \
         havre module package --from modules/nginx nginx.safe")]
     Package {
-        /// Name of the installed module.
+        /// The name of the installed module.
         #[arg(
             short = 'm',
             long = "module",
-            value_name = "AM",
+            value_name = "NAME",
             env = "SAFEMODULE",
             required_unless_present = "from"
         )]
         module: Option<String>,
-        /// The folder with conf/ and bin/. Needs no cluster.
+        /// Pack this folder, which contains conf/ and bin/, instead of an installed module. This
+        /// works without a cluster.
         #[arg(long, value_name = "DIR")]
         from: Option<PathBuf>,
         /// The file to write.
         file: PathBuf,
     },
-    /// Bring back a configuration that was applied before; the last three are kept.
-    #[command(after_help = "Afterwards: havre module config -m AM\nExamples:\n  \
-        havre module restore -m mymodule --list\n  havre module restore -m mymodule")]
+    /// Restore one of the last three configurations that were applied.
+    #[command(
+        after_help = "Apply the restored configuration afterwards with `havre module config \
+        -m NAME`.\nExamples:\n  havre module restore -m mymodule --list\n  havre module restore \
+        -m mymodule"
+    )]
     Restore {
-        /// Name of the module.
-        #[arg(short = 'm', long = "module", value_name = "AM", env = "SAFEMODULE")]
+        /// The name of the module.
+        #[arg(short = 'm', long = "module", value_name = "NAME", env = "SAFEMODULE")]
         module: String,
-        /// List what is kept instead.
+        /// List the saved configurations instead of restoring one.
         #[arg(long)]
         list: bool,
-        /// Which one, by its date and time. Left out: the newest.
+        /// The date and time of the configuration to restore. The default is the newest.
         label: Option<String>,
     },
-    /// Remove an installed module. Its data stay; a package of it is kept in `backup`.
+    /// Uninstall a module. Its data stays, and a package is saved in `backup`.
     #[command(after_help = "Examples:\n  havre module uninstall -m mymodule\n  \
         havre -H \"*\" module uninstall -m mymodule")]
     Uninstall {
-        /// Name of the module.
-        #[arg(short = 'm', long = "module", value_name = "AM", env = "SAFEMODULE")]
+        /// The name of the module.
+        #[arg(short = 'm', long = "module", value_name = "NAME", env = "SAFEMODULE")]
         module: String,
     },
     /// Remove a stopped module from this node: `deconfig` and `uninstall` in one step.
-    #[command(after_help = "The application's data stay, and a package of the module is kept in \
-        `backup`.\nExamples:\n  havre module remove mymodule\n  \
-        havre -H \"*\" stop mymodule && havre -H \"*\" module remove mymodule")]
+    #[command(
+        after_help = "The application's data is not deleted, and a package of the module is \
+        saved in `backup`.\nExamples:\n  havre module remove mymodule\n  havre -H \"*\" stop \
+        mymodule && havre -H \"*\" module remove mymodule"
+    )]
     Remove {
-        /// Name of the module.
-        #[arg(short = 'm', long = "module", value_name = "AM")]
+        /// The name of the module.
+        #[arg(short = 'm', long = "module", value_name = "NAME")]
         module: String,
     },
     /// List the installed modules.
@@ -142,19 +151,20 @@ pub(super) enum ModuleSubcommand {
     /// Show the ports of a module.
     #[command(after_help = "Example: havre module getports -m mymodule")]
     Getports {
-        /// Name of the module.
-        #[arg(short = 'm', long = "module", value_name = "AM", env = "SAFEMODULE")]
+        /// The name of the module.
+        #[arg(short = 'm', long = "module", value_name = "NAME", env = "SAFEMODULE")]
         module: String,
     },
 }
 
 impl ModuleSubcommand {
-    /// Whether `-H` names the nodes that get the configuration, not nodes that run the command.
-    pub(super) const fn goes_to_nodes(&self) -> bool {
+    /// Returns whether `-H` selects the nodes that receive the configuration. For other commands,
+    /// `-H` selects the nodes that run the command.
+    pub(super) const fn sends_configuration(&self) -> bool {
         matches!(self, Self::Config { .. } | Self::Export { .. })
     }
 
-    /// Whether another node's daemon can do it.
+    /// Returns whether another node's daemon can execute the command.
     pub(super) const fn can_be_remote(&self) -> bool {
         matches!(
             self,
@@ -163,7 +173,8 @@ impl ModuleSubcommand {
     }
 }
 
-/// `nodes` are those of `-H`, for commands of which [`ModuleSubcommand::goes_to_nodes`] is true.
+/// Runs `havre module`. `nodes` holds the nodes named with `-H`, but only for a command that sends
+/// a configuration (see [`ModuleSubcommand::sends_configuration`]).
 pub(super) fn run(
     target: &DaemonTarget,
     command: ModuleSubcommand,
@@ -205,8 +216,8 @@ pub(super) fn run(
                 modules.restore(&module, label.as_deref(), cluster.config())?;
             show_notices(&restored)?;
             print(&format!(
-                "module {module} is installed as it was until {}\n  apply it with: \
-                 havre module config -m {module}\n",
+                "module {module} is restored to the configuration that was in use until {}\n  \
+                 apply it with: havre module config -m {module}\n",
                 earlier.label
             ))?;
         }
@@ -223,7 +234,7 @@ pub(super) fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// `NAME=VALUE`.
+/// Parses `NAME=VALUE`.
 fn assignment(text: &str) -> Result<(String, String)> {
     let (name, value) = text.split_once('=').context("write NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
@@ -244,7 +255,7 @@ fn uninstall(target: &DaemonTarget, modules: &ModuleFolders, module: &str) -> Re
         None => modules.uninstall(module)?.display().to_string(),
         Some(_) => with_client(target, async |client| Ok(client.uninstall(module).await?.kept))?,
     };
-    print(&format!("module {module} removed; kept as {kept}\n"))
+    print(&format!("module {module} removed; a backup is saved as {kept}\n"))
 }
 
 fn deconfig(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Result<()> {
@@ -258,6 +269,7 @@ fn deconfig(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Resul
         None => {
             let dir = target.state_dir.as_path();
             let module = modules.active_named(name, ClusterMembership::load(dir)?.config());
+            module.iter().try_for_each(|module| leftovers::ensure_stopped(dir, module))?;
             let report = module.map(|module| setup::run(dir, &module, &[SetupScript::Deconfig]));
             modules.deactivate(name)?;
             report.unwrap_or_default()
@@ -265,7 +277,7 @@ fn deconfig(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Resul
     };
     let node = target.node.as_deref().unwrap_or("this node");
     print(&format!(
-        "module {name} is not run by {node} any more\n{}",
+        "module {name} is no longer configured on {node}\n{}",
         distribute::said(&report.lines)
     ))?;
     report.failure.map_or(Ok(()), |failure| bail!("{failure}"))
@@ -273,13 +285,13 @@ fn deconfig(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Resul
 
 fn package(package: &Package, file: &Path) -> Result<()> {
     if !package.files.contains_key(CONFIGURATION) {
-        bail!("no {CONFIGURATION} there: name the folder that holds conf/ and bin/");
+        bail!("the folder has no {CONFIGURATION}: name the folder that holds conf/ and bin/");
     }
     let bytes = package.to_zip().context("cannot pack the module")?;
     if file.exists() {
         bail!("{} exists already: remove it, or give another name", file.display());
     }
-    // Its configuration may hold passwords.
+    // Only the owner may read the file, because the configuration may contain passwords.
     write_new_private(file, &bytes).with_context(|| format!("cannot write {}", file.display()))?;
     print(&format!("{}: {} files, {} bytes\n", file.display(), package.files.len(), bytes.len()))
 }
@@ -287,7 +299,7 @@ fn package(package: &Package, file: &Path) -> Result<()> {
 fn list_earlier(modules: &ModuleFolders, name: &str) -> Result<()> {
     let earlier = modules.earlier(name)?;
     if earlier.is_empty() {
-        return print("no earlier configuration is kept\n");
+        return print("no earlier configuration is saved\n");
     }
     print(&earlier.iter().map(|earlier| format!("{}\n", earlier.label)).collect::<String>())
 }

@@ -1,4 +1,5 @@
-//! `havre quarantine`: the files that a resync kept instead of overwriting or deleting them.
+//! `havre quarantine` manages quarantined files. When a resync would overwrite or delete a file
+//! that differs on this node, it saves the file in the quarantine.
 
 use std::{
     process::ExitCode,
@@ -25,7 +26,7 @@ pub(super) enum QuarantineCommand {
     #[command(after_help = "Example: havre -H node2 quarantine acknowledge -m mymodule")]
     Acknowledge(ModuleArg),
     /// Let a paused resync replace this node's copy with the primary's.
-    #[command(after_help = "Give it on the secondary. The initial sync of a new module can be \
+    #[command(after_help = "Run this on the secondary. The initial sync of a new module can be \
         confirmed in advance.\nExample: havre -H node2 quarantine confirm -m mymodule")]
     Confirm(QuarantineConfirmArgs),
 }
@@ -43,7 +44,7 @@ pub(super) struct QuarantineListArgs {
 pub(super) struct QuarantineConfirmArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// Overwrite and delete this node's files for good instead of quarantining them.
+    /// Permanently overwrite and delete this node's files instead of quarantining them.
     #[arg(long)]
     discard: bool,
 }
@@ -77,7 +78,7 @@ pub(super) fn run(target: &DaemonTarget, command: &QuarantineCommand) -> Result<
     print(&text).map(|()| ExitCode::SUCCESS)
 }
 
-/// `1 file`, `50 files`
+/// Formats a number of files, as in `1 file` or `50 files`.
 pub(super) fn files(count: u64) -> String {
     format!("{count} {}", if count == 1 { "file" } else { "files" })
 }
@@ -93,7 +94,9 @@ fn text_of(module: &str, report: &QuarantineReport) -> String {
         }
         let rest = folder.entries.saturating_sub(folder.files.len() as u64);
         lines.extend(
-            (rest > 0).then(|| format!("  and {rest} that are not listed or were deleted")),
+            (rest > 0).then(|| {
+                format!("  and {rest} more, which are not listed here or have been deleted")
+            }),
         );
     }
     if lines.is_empty() {

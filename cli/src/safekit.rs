@@ -1,5 +1,5 @@
-//! Translates SafeKit's spellings of commands into ours, so that existing scripts go on working,
-//! and refuses the commands that are not offered, each with its reason.
+//! Translates SafeKit's spellings of commands into Havre's, so that existing scripts continue to
+//! work. SafeKit commands that Havre does not offer are refused with a reason.
 //!
 //! Source: SafeKit 8.2 User's Guide, chapter "Command line interface".
 
@@ -7,13 +7,14 @@ use std::ffi::OsString;
 
 use anyhow::{Result, bail};
 
-/// Options that stand before a command and take a value.
+/// The options that precede a command and take a value.
 const WITH_VALUE: [&str; 3] = ["-H", "--hosts", "--state-dir"];
 
-/// Options of `kill`, which SafeKit writes with one dash.
+/// The options of `kill`, which SafeKit writes with a single dash.
 const KILL: [&str; 3] = ["-name", "-argregex", "-level"];
 
-/// Words of SafeKit at the beginning of a command, and ours in their place.
+/// Pairs of spellings: the first arguments of a SafeKit command, and the Havre arguments that
+/// replace them.
 pub(super) const SPELLINGS: [(&[&str], &[&str]); 17] = [
     (&["-p"], &["paths"]),
     (&["-r"], &["run", "--"]),
@@ -34,33 +35,40 @@ pub(super) const SPELLINGS: [(&[&str], &[&str]); 17] = [
     (&["rfsverify"], &["verify"]),
 ];
 
-const OWN_KEYS: &str = "the cluster's keys protect all traffic of every module; they come with \
-                        `havre cluster init` and are renewed by `havre cluster renew`";
-const NO_WEB_SERVER: &str = "there is no web server: commands between nodes use mutual TLS \
-                             (`havre daemon --admin-port`), load balancers `--health-port`";
-const NO_CHOICE_OF_SYNC: &str = "what may differ is noted on disk before it changes, so that every \
-                                 resynchronisation copies that and nothing else; `havre second \
-                                 --fullsync` compares everything";
+const OWN_KEYS: &str = "the cluster's keys protect all traffic of every module; `havre cluster \
+    init` creates them and `havre cluster renew` renews them";
+const NO_WEB_SERVER: &str = "the daemon serves the web console itself, so there is no separate web \
+    server: see `havre console` and the ports in `havre daemon --help`";
+const NO_CHOICE_OF_SYNC: &str = "a write-intent log records every region before it changes, so \
+    every resync copies only those regions; `havre second --fullsync` compares everything";
 
-/// Words of SafeKit that are not offered, and why.
+/// The SafeKit commands that Havre does not offer, each with the reason.
 pub(super) const NOT_OFFERED: [(&[&str], &str); 22] = [
     (
         &["-G"],
-        "a member trusts nobody who sends it another membership: `havre cluster init --replace` \
-         (or `cluster renew`) makes a bundle for each node, which `havre cluster join` installs",
+        "a member never accepts a new membership over the network. Create a bundle for each node \
+         with `havre cluster init --replace` (or `cluster renew`), and install each bundle \
+         with `havre cluster join`",
     ),
-    (&["swap", "nosync"], "it would promote a copy that lacks acknowledged writes: `havre swap`"),
-    (&["secondforce"], "no clock decides what is newer: `havre second`, or `second --fullsync`"),
-    (&["update"], "what may change under a running module does so by `havre module config`"),
+    (
+        &["swap", "nosync"],
+        "it would promote a copy that lacks acknowledged writes: use `havre swap`",
+    ),
+    (
+        &["secondforce"],
+        "Havre never uses clocks to decide which copy is newer: use `havre second` \
+        or `second --fullsync`",
+    ),
+    (&["update"], "`havre module config` applies the changes that are allowed while a module runs"),
     (&["rfssync"], NO_CHOICE_OF_SYNC),
     (&["rfsdiff"], NO_CHOICE_OF_SYNC),
-    (&["clean"], "logs and records are bounded by themselves"),
+    (&["clean"], "logs and records limit their size automatically"),
     (&["webserver"], NO_WEB_SERVER),
     (&["webservercfg"], NO_WEB_SERVER),
     (&["boot", "webon"], NO_WEB_SERVER),
     (&["boot", "weboff"], NO_WEB_SERVER),
     (&["boot", "webstatus"], NO_WEB_SERVER),
-    (&["notification"], "events go to the journal of the system and as JSON lines to `havre log`"),
+    (&["notification"], "use `havre alarm` to send alarms by e-mail, webhook or SNMP trap"),
     (&["safeagent"], "there is no SNMP agent; use `havre state --json`"),
     (&["boot", "snmpon"], "there is no SNMP agent; use `havre state --json`"),
     (&["boot", "snmpoff"], "there is no SNMP agent; use `havre state --json`"),
@@ -70,24 +78,25 @@ pub(super) const NOT_OFFERED: [(&[&str], &str); 22] = [
     (&["cluster", "delkey"], OWN_KEYS),
     (
         &["cluster", "config"],
-        "a membership holds secrets of each node: `havre cluster init --config FILE --node NODE` \
-         makes a bundle per node, which `havre cluster join` installs",
+        "each node has its own secrets. Create a bundle for each node with `havre cluster init \
+         --config FILE --node NODE`, and install each bundle with `havre cluster join`",
     ),
     (&["cluster", "deconfig"], "stop the daemon and remove its state directory"),
 ];
 
-/// The command line in Havre's words; what is not SafeKit's stays as it is. The first word is the
-/// program's name.
+/// Returns the command line with SafeKit's spellings replaced by Havre's. Everything else is
+/// unchanged. The first argument is the program's name.
 ///
 /// # Errors
-/// It is a command of SafeKit that is not offered: why, and what to use instead.
+/// Fails for a SafeKit command that Havre does not offer. The error says why, and what to use
+/// instead.
 pub(super) fn translated(words: impl IntoIterator<Item = OsString>) -> Result<Vec<OsString>> {
     let mut words: Vec<OsString> = words.into_iter().collect();
     if let Some(last) = words.last_mut().filter(|last| cfg!(windows) && *last == "/?") {
         *last = "--help".into();
     }
     let Some(at) = first_command(&words) else { return Ok(words) };
-    // One place of the guide writes `config -H NODES -E AM`.
+    // One passage of SafeKit's guide uses the form `config -H NODES -E AM`.
     let word = |words: &[OsString], at: usize, text: &str| words.get(at).is_some_and(|w| w == text);
     if word(&words, at, "config") && word(&words, at + 1, "-H") {
         words[at..].rotate_left(1);
@@ -114,8 +123,8 @@ pub(super) fn translated(words: impl IntoIterator<Item = OsString>) -> Result<Ve
     Ok(words)
 }
 
-/// Index of the command: the first word after the global options. Options of SafeKit that are
-/// commands, such as `-p`, count as commands.
+/// Returns the index of the command, which is the first argument after the global options. SafeKit
+/// options that act as commands, such as `-p`, count as commands.
 fn first_command(words: &[OsString]) -> Option<usize> {
     let mut at = 1;
     while let Some(word) = words.get(at) {
@@ -128,11 +137,11 @@ fn first_command(words: &[OsString]) -> Option<usize> {
     None
 }
 
-/// Both tables, as a section of the reference.
+/// Formats [`SPELLINGS`] and [`NOT_OFFERED`] as a section of the command reference.
 pub(super) fn section() -> String {
-    let mut text = "\n## SafeKit's words\n\nThe program may also be called `safekit`. Beside the \
-                    words that are the same, these are\nunderstood:\n\n\
-                    | SafeKit | Havre |\n|---|---|\n"
+    let mut text = "\n## SafeKit's words\n\nThe program may also be called `safekit`. Besides the \
+        commands that are spelled the same, it\naccepts these:\n\n| SafeKit | Havre \
+        |\n|---|---|\n"
         .to_owned();
     for (theirs, ours) in SPELLINGS {
         text += &format!("| `{}` | `{}` |\n", theirs.join(" "), ours.join(" "));
@@ -148,14 +157,14 @@ pub(super) fn section() -> String {
 mod tests {
     use super::*;
 
-    fn in_ours(line: &str) -> Result<String> {
+    fn translate_line(line: &str) -> Result<String> {
         let words = translated(line.split(' ').map(OsString::from))?;
         let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
         Ok(words.join(" "))
     }
 
     #[test]
-    fn spellings_of_safekit_become_ours() {
+    fn safekit_spellings_are_translated() {
         for (theirs, ours) in [
             ("safekit -p", "safekit paths"),
             ("safekit -r tool -x a", "safekit run -- tool -x a"),
@@ -177,7 +186,7 @@ mod tests {
                 "safekit kill --name=java --argregex=-name.x --level=9",
             ),
         ] {
-            assert_eq!(in_ours(theirs).expect(theirs), ours);
+            assert_eq!(translate_line(theirs).expect(theirs), ours);
         }
     }
 
@@ -193,16 +202,16 @@ mod tests {
             "havre get -r custom.x",
             "havre --help",
         ] {
-            assert_eq!(in_ours(line).expect(line), line);
+            assert_eq!(translate_line(line).expect(line), line);
         }
     }
 
     #[test]
     fn what_is_not_offered_is_refused_with_the_reason() {
-        let refused = in_ours("safekit -H * -G").expect_err("not offered").to_string();
+        let refused = translate_line("safekit -H * -G").expect_err("not offered").to_string();
         assert!(refused.starts_with("`safekit -G` is not offered") && refused.contains("cluster"));
         for (theirs, why) in NOT_OFFERED {
-            let refused = in_ours(&format!("safekit {} -m AM", theirs.join(" ")));
+            let refused = translate_line(&format!("safekit {} -m AM", theirs.join(" ")));
             assert!(refused.expect_err("not offered").to_string().ends_with(why));
         }
     }

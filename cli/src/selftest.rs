@@ -1,29 +1,34 @@
-//! The arguments of `havre selftest`, which the operating system's half carries out.
+//! The arguments of `havre selftest`. Only Windows implements the command.
 
 use std::{net::IpAddr, path::PathBuf};
 
 use clap::Args;
 
-pub(super) const EXAMPLES: &str = "As administrator. It needs no cluster, and touches no module.\n\
-    Examples:\n  havre selftest >report.txt\n  \
-    havre selftest --dir D:\\ --beyond-memory --address 192.0.2.100\n\
-    Exit code 0: nothing failed, 1: something did.";
+pub(super) const EXAMPLES: &str = "Run this as an administrator. It needs no cluster and does not \
+    affect any module.\nExamples:\n  havre selftest >report.txt\n  havre selftest --dir D:\\ \
+    --beyond-memory --address 192.0.2.100\nExit code 0: no test failed, 1: at least one test \
+    failed.";
 
 #[derive(Debug, Clone, Args)]
 pub struct SelftestArgs {
-    /// Where it works, in a folder of its own: best on the drive of your data. Default: TEMP.
+    /// Where the test creates its working folder. Preferably choose the drive that holds your data.
+    /// The default is TEMP.
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// A free address of this machine's network, to be added, announced and removed.
+    /// An unused IP address in this machine's network. The test adds the address, announces it and
+    /// removes it again.
     #[arg(long, value_name = "IP")]
     pub address: Option<IpAddr>,
-    /// Write more than the machine has memory. If that fails, the machine may stand still.
+    /// Write more data than fits in the machine's memory. If this test fails, the machine may
+    /// freeze.
     #[arg(long)]
     pub beyond_memory: bool,
-    /// Wait while you put the machine to sleep, or save it, and see whether the clock counts that.
+    /// Test whether the clock keeps counting while the machine sleeps. The test waits while you
+    /// suspend the machine or save its state.
     #[arg(long)]
     pub sleep: bool,
-    /// Be the process that the self-test kills: serve the disk of this directory.
+    /// Serve the disk of this directory. The self-test starts a process with this option and later
+    /// kills it.
     #[arg(long, hide = true)]
     pub serve: Option<PathBuf>,
 }

@@ -1,5 +1,8 @@
-//! `havre setup`: the steps of the browser in a terminal, in English like every command. What no
-//! option says is asked; where nobody can be asked, it goes as far as its options lead.
+//! `havre setup` runs the console's setup wizard in a terminal. Like every command, it uses
+//! English.
+//!
+//! It asks for any value that was not given as an option. If it cannot ask, it performs only the
+//! steps that need no further answers.
 
 mod application;
 mod servers;
@@ -30,41 +33,43 @@ const EN: Language = Language::En;
     havre setup --server 192.0.2.12=K7QF-93MD-XT2A-8HWP\n  \
     havre setup --application postgresql --set VIRTUAL_IP=192.0.2.100 --repair --keep srv-a")]
 pub(crate) struct SetupCommand {
-    /// Another server and the code that `havre setup` prints there; repeated for a farm.
+    /// Another server to connect: its address, and the code that `havre setup` prints there. Repeat
+    /// the option for a farm.
     #[arg(long, value_name = "ADDRESS=CODE", value_parser = pair)]
     server: Vec<(String, String)>,
-    /// The same of a third machine, which becomes the witness.
+    /// The address and setup code of a third machine, which becomes the witness.
     #[arg(long, value_name = "ADDRESS=CODE", value_parser = pair, requires = "server")]
     witness: Option<(String, String)>,
-    /// The console's first account; its password is made up and printed.
+    /// The name of the console's first account. Its password is generated and printed.
     #[arg(long, value_name = "NAME", default_value = "admin")]
     admin: String,
-    /// What to protect.
+    /// The application to protect.
     #[arg(long, group = "what", value_parser = applications())]
     application: Option<String>,
-    /// Protect what this .safe package describes.
+    /// Protect the application that this .safe package describes.
     #[arg(long, group = "what", value_name = "FILE")]
     package: Option<PathBuf>,
-    /// Name of the module. Left out: that of the application or package.
-    #[arg(short = 'm', long, value_name = "AM", requires = "what")]
+    /// The name of the module. The default is the name of the application or package.
+    #[arg(short = 'm', long, value_name = "NAME", requires = "what")]
     module: Option<String>,
-    /// The answer to a question; may be repeated.
+    /// The answer to one of the setup's questions. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair, requires = "what")]
     set: Vec<(String, String)>,
-    /// Keep the application from starting at boot, and make missing folders.
+    /// Fix the problems that the checks find. This disables the application's start at boot, and
+    /// creates missing folders.
     #[arg(long, requires = "what")]
     repair: bool,
-    /// End after the checks.
+    /// Stop after the checks, without protecting the application.
     #[arg(long, requires = "what")]
     check: bool,
-    /// The server whose data are kept; those of the other are replaced.
+    /// The server whose data is kept. The other server's data is replaced.
     #[arg(long, value_name = "SERVER", requires = "what")]
     keep: Option<String>,
-    /// Keep those data even if they are much smaller than the other server's, or if the
-    /// quarantine of the other server's files may fill its disk.
+    /// Use the data of the --keep server despite these warnings: its data is much smaller than the
+    /// other server's, or the other server's disk may fill up with quarantined files.
     #[arg(long, requires = "what")]
     confirm: bool,
-    /// Ask even though the standard input is no terminal.
+    /// Ask questions even if standard input is not a terminal.
     #[arg(long)]
     ask: bool,
 }
@@ -74,7 +79,7 @@ fn applications() -> PossibleValuesParser {
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("it needs = between its two parts")?;
+    let (name, value) = text.split_once('=').ok_or("separate the two parts with =")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 

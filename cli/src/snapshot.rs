@@ -1,5 +1,5 @@
-//! `havre snapshot`: asks the daemon for its state and has [`havre_runtime::api::snapshot`] pack it with the
-//! node's files.
+//! `havre snapshot` fetches the daemon's state and packs it into an archive, together with the
+//! node's files. [`havre_runtime::api::snapshot`] does the packing.
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -15,19 +15,21 @@ use super::{DaemonTarget, about, complain, with_client};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct SnapshotArgs {
-    /// Only this module.
-    #[arg(short = 'm', long = "module", value_name = "AM", env = "SAFEMODULE")]
+    /// Include only this module.
+    #[arg(short = 'm', long = "module", value_name = "NAME", env = "SAFEMODULE")]
     module: Option<String>,
-    /// Replace names of nodes, addresses and mail addresses; leaves the journal out.
+    /// Replace node names, IP addresses and e-mail addresses. This also omits the input journal.
     #[arg(long)]
     anonymize: bool,
-    /// Leave the input journal out (up to 64 MiB before compression).
+    /// Omit the input journal, the daemon's recording of its inputs. It can be up to 64 MiB before
+    /// compression.
     #[arg(long)]
     no_journal: bool,
-    /// Put the working files of modules in, too (SAFEUSERVAR): look yourself what is in them.
+    /// Also include the modules' working files (SAFEUSERVAR). Check them for secrets before you
+    /// share the archive.
     #[arg(long)]
     working_files: bool,
-    /// The archive to make.
+    /// The archive to create.
     #[arg(value_name = "FILE.zip")]
     file: PathBuf,
 }
@@ -44,7 +46,10 @@ pub(super) fn run(target: &DaemonTarget, args: &SnapshotArgs) -> Result<ExitCode
         Ok(snapshot) => {
             more.push(("state.json".to_owned(), serde_json::to_vec_pretty(&snapshot)?));
         }
-        Err(error) => complain(&format!("without the state: {}", terminal::told(&error))),
+        Err(error) => complain(&format!(
+            "the archive will not contain the daemon's state: {}",
+            terminal::told(&error)
+        )),
     }
     let (journal, anonymous) = (!args.no_journal, args.anonymize);
     let working_files = args.working_files;
@@ -55,7 +60,7 @@ pub(super) fn run(target: &DaemonTarget, args: &SnapshotArgs) -> Result<ExitCode
     let bytes = std::fs::metadata(&args.file).map_or(0, |file| file.len());
     print(&format!("{shown}: {} files, {} KiB\n", files.len(), bytes.div_ceil(1024)))?;
     if !anonymous {
-        print("names and addresses are in it: --anonymize replaces them\n")?;
+        print("the archive contains names and addresses: --anonymize replaces them\n")?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,10 +1,11 @@
-//! `havre state`: the state of a node as text, as JSON, or as an exit code.
+//! `havre state` shows the state of a node as text, as JSON or as an exit code.
 
 use std::{io::IsTerminal, process::ExitCode, time::Duration};
 
 use anyhow::Result;
 use clap::Args;
 use havre_core::{
+    generation::CopyState,
     status::{ModuleStatus, Phase, ReasonCode, ResyncProgress, State, WaitReason},
     time::Instant,
 };
@@ -23,15 +24,16 @@ mod witness;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  havre state                       every module of this node
-  havre state -m mymodule -v        with generation, networks, resources, failover rule and
-                                    loop counter; of a farm, with the owner of each bucket
-                                    and the packets that its filter judged
-  havre state -m mymodule -lq       for scripts: exit code 0 STOP, 1 WAIT, 2 ALONE or UP, 3 PRIM,
-                                    4 SECOND, 255 unknown
+  havre state                       show every module of this node
+  havre state -m mymodule -v        also show the generation, networks, resources,
+                                    failover rule and restart limit; for a farm, the
+                                    owner of each bucket and the packet counters
+  havre state -m mymodule -lq       for scripts: exit code 0 STOP, 1 WAIT,
+                                    2 ALONE or UP, 3 PRIM, 4 SECOND, 255 unknown
   havre state --json                for programs";
 
-/// Whoever asks for the state may be in a hurry: a daemon that hangs is told soon.
+/// How long to wait for the daemon. The time is short, so that the user finds out quickly if the
+/// daemon hangs.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
@@ -41,13 +43,14 @@ pub(super) struct StateArgs {
     /// Show details.
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// Print one word per module.
+    /// Print only the state of each module, one module on each line.
     #[arg(short = 'l', long)]
     level: bool,
-    /// Say the state of one module with the exit code; print nothing more than -l does.
+    /// Report the state of one module through the exit code. Nothing is printed unless -l is also
+    /// given.
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// The whole picture as JSON.
+    /// Print the complete status as JSON.
     #[arg(long, conflicts_with_all = ["verbose", "level", "quiet"])]
     json: bool,
 }
@@ -119,8 +122,10 @@ fn show(mut state: NodeState, name: Option<&str>, args: &StateArgs) -> Result<Ex
     }
 }
 
-/// The state as text. Names and messages in it may come from elsewhere and must not steer the
-/// terminal: control characters are replaced as each line is added, and colours come after that.
+/// Formats the state as text.
+///
+/// Names and messages may come from other machines, and could contain control characters that
+/// affect the terminal. Such characters are replaced in each line, before any colours are applied.
 pub(super) fn text_of(
     snapshot: &NodeSnapshot,
     verdicts: &[ModuleVerdict],
@@ -173,7 +178,7 @@ fn describe(
         let theirs = match (peer.alive, peer.state) {
             (true, Some((state, phase))) => format!("{state} {phase}"),
             (true, None) => "alive, state unknown".to_owned(),
-            (false, _) => "not heard".to_owned(),
+            (false, _) => "not responding".to_owned(),
         };
         line(text, format_args!("  peer           {} {theirs}", peer.name));
     }
@@ -202,13 +207,13 @@ fn describe(
     }
 }
 
-/// What brings a stopped module back.
+/// Returns advice on how to start a stopped module again.
 fn next_step(module: &ModuleStatus) -> String {
     let name = &module.name;
     if module.farm.is_none() && module.lineage.current.is_none() {
         return format!(
-            "`havre prim -m {name}` on the node whose files are right, then `havre start -m \
-             {name}` on the other, whose differing files are quarantined"
+            "`havre prim -m {name}` on the node that has the correct data, then `havre start -m \
+             {name}` on the other node (files that differ there will be quarantined)"
         );
     }
     match module.reason_code() {
@@ -216,7 +221,7 @@ fn next_step(module: &ModuleStatus) -> String {
         | ReasonCode::StoppedByForce
         | ReasonCode::DaemonStarted
         | ReasonCode::NotStarted => format!("`havre start -m {name}`"),
-        _ => format!("see `havre log -m {name}`, repair it, then `havre start -m {name}`"),
+        _ => format!("see `havre log -m {name}`, fix the cause, then `havre start -m {name}`"),
     }
 }
 
@@ -231,7 +236,10 @@ fn details(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot) {
         filters.into_iter().flatten().for_each(|filter| farm::filter(text, filter));
     } else {
         let generation = module.lineage.current.map_or("none".to_owned(), |g| g.to_string());
-        let copy = format!("{:?}", module.lineage.copy).to_lowercase();
+        let copy = match module.lineage.copy {
+            CopyState::NotFlushed => "not flushed".to_owned(),
+            other => format!("{other:?}").to_lowercase(),
+        };
         line(text, format_args!("  generation     {generation} ({copy})"));
     }
     for generation in module.peers.iter().filter_map(|peer| peer.generation) {
@@ -240,7 +248,7 @@ fn details(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot) {
     if let Some(epoch) = module.epoch {
         let rest = module.lease_until.map(|end| end.since(now).as_millis());
         let rest = rest.map_or("no end".to_owned(), |rest| format!("{rest} ms left"));
-        line(text, format_args!("  right to run   {epoch}, {rest}"));
+        line(text, format_args!("  lease          {epoch}, {rest}"));
     }
     for (_, name, up) in module.peers.iter().flat_map(|peer| &peer.links) {
         let state = if *up { "heartbeats arrive" } else { "no heartbeats" };
@@ -265,7 +273,7 @@ fn paint(words: &str, phase: Phase, colours: bool) -> String {
     if colours { format!("\x1b[{code}m{words}\x1b[0m") } else { words.to_owned() }
 }
 
-/// `1.2 GiB of 3.4 GiB, 120.0 MiB/s, 18 s left`
+/// Formats the progress of a resync, as in `1.2 GiB of 3.4 GiB, 120.0 MiB/s, 18 s left`.
 fn resync(progress: &ResyncProgress) -> String {
     let ResyncProgress { bytes_total, bytes_done, elapsed, .. } = *progress;
     let mut text = format!("{} of {}", bytes(bytes_done), bytes(bytes_total));
@@ -281,7 +289,7 @@ fn resync(progress: &ResyncProgress) -> String {
     text
 }
 
-/// `5 s`, `3 h`
+/// Formats a duration in a suitable unit, as in `5 s` or `3 h`.
 pub(super) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
     match seconds {
@@ -328,9 +336,9 @@ mod tests {
         let text = text_of(&NodeSnapshot::of(Instant::from_millis(70_000), node), &[], true, true);
         for part in [
             "\x1b[31mWAIT NotReady\x1b[0m, data not up to date",
-            "node2 not heard",
+            "node2 not responding",
             "1.0 GiB of 3.0 GiB, 128.0 MiB/s, 16 s left",
-            "run `prim` on the node whose data are right",
+            "run `prim` on the node that has the correct data",
             "default: heartbeats arrive",
             "7 files in /data/.havre/diverged/g1, not acknowledged",
         ] {

@@ -25,7 +25,7 @@ fn every_command_has_help_with_an_example() {
 }
 
 #[test]
-fn options_stand_before_or_behind_the_command() {
+fn global_options_may_precede_or_follow_the_command() {
     for words in [
         &["havre", "--state-dir", "/x", "state", "-m", "db", "-lq"][..],
         &["havre", "state", "-lq", "-m", "db", "--state-dir", "/x"],
@@ -52,6 +52,8 @@ fn a_module_may_be_named_without_its_option() {
         ("havre state state", "havre state -m state"),
         ("havre switchover shop", "havre swap -m shop"),
         ("havre boot on shop", "havre boot on -m shop"),
+        ("havre boot shop on", "havre boot on -m shop"),
+        ("havre logsave shop file", "havre logsave -m shop file"),
         ("havre waitstate shop PRIM", "havre waitstate -m shop PRIM"),
         ("havre module remove shop", "havre module remove -m shop"),
         ("havre config show shop --json", "havre config show -m shop --json"),

@@ -1,4 +1,4 @@
-//! `havre printi`, `printe`, `printw`: scripts and operators write into a module's log.
+//! `havre printi`, `printe` and `printw` let scripts and operators write to a module's log.
 
 use std::process::ExitCode;
 
@@ -11,12 +11,13 @@ use super::{DaemonTarget, ModuleArg, meant, with_client};
 pub(super) struct PrintArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// The text; several words are joined.
+    /// The message. Several arguments are joined with spaces.
     #[arg(required = true, value_name = "TEXT")]
     words: Vec<String>,
 }
 
-/// Writes the text at a level: `I` (shown with `-A`), `E`, `W`.
+/// Writes the message with the given level: `I` (information, shown only with `-A`), `E` (event) or
+/// `W` (warning).
 pub(super) fn run(target: &DaemonTarget, args: &PrintArgs, level: char) -> Result<ExitCode> {
     with_client(target, async |client| {
         let module = meant(&client, &args.module).await?;

@@ -1,4 +1,5 @@
-//! Gives one order to several nodes, or to every module of a node, in their [`sequence`].
+//! Sends one command to several nodes, or to every module of a node. [`sequence`] defines the
+//! order.
 
 use std::process::ExitCode;
 
@@ -31,13 +32,13 @@ pub(super) struct ModuleOnNode {
     pub(super) module: ModuleStatus,
 }
 
-/// Whether a stop is under way: a start that is given now is carried out after it.
+/// Returns whether the module is stopping. A start that is requested now runs after the stop.
 fn is_stopping(module: &ModuleStatus) -> bool {
     (module.state, module.phase) == (State::Wait, Phase::Transient)
         && module.reason_code() == ReasonCode::Stop
 }
 
-/// Whether `--all` includes this module.
+/// Returns whether `--all` applies the command to this module.
 fn concerns(command: ModuleCommand, module: &ModuleStatus) -> bool {
     match command {
         ModuleCommand::Start => module.state == State::Stop || is_stopping(module),
@@ -46,12 +47,12 @@ fn concerns(command: ModuleCommand, module: &ModuleStatus) -> bool {
     }
 }
 
-/// Puts the places into the sequence in which they get the order.
+/// Sorts the modules into the order in which they receive the command.
 pub(super) fn sorted(command: ModuleCommand, places: Vec<ModuleOnNode>) -> Vec<ModuleOnNode> {
     sequence::sorted(command, places, |place| &place.module)
 }
 
-/// The modules of one node that the command is about.
+/// Returns the modules on one node to which the command applies.
 fn places_on(
     target: &DaemonTarget,
     args: &ModuleCommandArgs,
@@ -80,7 +81,7 @@ fn places_on(
     })
 }
 
-/// Gives an order to these nodes, or to this one if `nodes` is empty, and prints the results.
+/// Sends a command to the given nodes, or to this node if `nodes` is empty, and prints the results.
 pub(super) fn give(
     here: &DaemonTarget,
     nodes: &[String],
@@ -89,7 +90,7 @@ pub(super) fn give(
 ) -> Result<ExitCode> {
     let targets = here.on_each(nodes);
     if command == ModuleCommand::Swap && targets.len() > 1 && args.is_for_all()? {
-        bail!("swap --all empties one node: name that one with -H");
+        bail!("swap --all moves the applications off one node: name that node with -H");
     }
     let (mut places, mut worst) = (Vec::new(), ExitCode::SUCCESS);
     let mut failed = |target: &DaemonTarget, error: &anyhow::Error| {
@@ -106,7 +107,9 @@ pub(super) fn give(
     let places = sorted(command, places);
     if places.is_empty() && args.is_for_all()? {
         let command = word_of(command);
-        print(&format!("no module is in a state for `{command}`: see `havre state`\n"))?;
+        print(&format!(
+            "no module is in a state in which `{command}` applies: see `havre state`\n"
+        ))?;
     }
     for (at, place) in places.iter().enumerate() {
         let name = &place.module.name;
@@ -114,7 +117,8 @@ pub(super) fn give(
             print(&format!("-- {node}\n"))?;
         }
         let given = with_client(&place.target, async |client| {
-            // A mirror keeps a start for after its stop; a farm would refuse it.
+            // If a farm is still stopping, wait until it has stopped, because it would refuse the
+            // start. A mirror would queue the start instead.
             if command == ModuleCommand::Start && place.module.farm.is_some() {
                 while args.is_for_all()? && is_stopping(&client.module_status(name).await?) {
                     tokio::time::sleep(POLL).await;
@@ -136,10 +140,11 @@ pub(super) fn give(
     Ok(worst)
 }
 
-/// Stops a module for as long as the daemon is down.
+/// Stops a module because the daemon is about to shut down. The stop lasts only until the daemon
+/// starts again.
 pub(super) async fn shut_down(client: &AdminClient, module: &str) -> Result<(), ClientError> {
     match client.give(module, ModuleCommand::Shutdown, None).await {
-        // A daemon of an earlier release knows no such order.
+        // A daemon of an earlier release does not know this command.
         Err(error) if error.code() == Some(RefusalCode::UnknownCommand) => {
             client.give(module, ModuleCommand::Stop, None).await
         }
@@ -165,7 +170,7 @@ mod tests {
         states.iter().map(place).collect()
     }
 
-    fn told(command: ModuleCommand, states: &[(&str, &str, State)]) -> Vec<String> {
+    fn sequence_of(command: ModuleCommand, states: &[(&str, &str, State)]) -> Vec<String> {
         let sorted = sorted(command, places(states));
         let words = |place: ModuleOnNode| {
             format!("{}@{}", place.module.name, place.target.node.expect("each has one"))
@@ -174,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_primary_of_each_module_is_stopped_first_and_started_anew_last() {
+    fn the_primary_of_each_module_is_stopped_first_and_restarted_last() {
         let pairs = [
             ("n1", "db", State::Second),
             ("n1", "web", State::Prim),
@@ -183,17 +188,20 @@ mod tests {
         ];
         for command in [ModuleCommand::Stop, ModuleCommand::Shutdown, ModuleCommand::ForceStop] {
             assert_eq!(
-                told(command, &pairs),
+                sequence_of(command, &pairs),
                 ["db@n2", "db@n1", "web@n1", "web@n2"],
                 "{command:?}"
             );
         }
-        assert_eq!(told(ModuleCommand::StopStart, &pairs), ["db@n1", "db@n2", "web@n2", "web@n1"]);
-        assert_eq!(told(ModuleCommand::Swap, &pairs), ["db@n2", "web@n1"], "once each");
+        assert_eq!(
+            sequence_of(ModuleCommand::StopStart, &pairs),
+            ["db@n1", "db@n2", "web@n2", "web@n1"]
+        );
+        assert_eq!(sequence_of(ModuleCommand::Swap, &pairs), ["db@n2", "web@n1"], "once each");
     }
 
     #[test]
-    fn an_order_for_every_module_means_those_that_it_can_change() {
+    fn a_command_for_all_modules_selects_those_that_it_can_affect() {
         let module = |state| ModuleStatus { state, ..samples::module_status("db") };
         let meant = |command, state| concerns(command, &module(state));
         assert!(

@@ -1,4 +1,4 @@
-//! `havre verify`: compares the two copies while the application runs, and repairs them.
+//! `havre verify` compares the two copies while the application runs, and repairs differences.
 
 use std::{
     io::IsTerminal as _,
@@ -18,28 +18,29 @@ use havre_runtime::{
 
 use super::{DaemonTarget, FAILURE, ModuleArg, complain, meant, with_client};
 
-pub(super) const EXAMPLES: &str = "Give it on either node. The run goes on if the command is \
-    interrupted.\nExamples:\n  havre verify -m mymodule\n  havre verify -m mymodule --repair\n\
-    Exit code 0: the copies are equal, 1: they differ, 2: not known.";
+pub(super) const EXAMPLES: &str = "Run this on either node. The comparison continues if the \
+    command is interrupted.\nExamples:\n  havre verify -m mymodule\n  havre verify -m mymodule \
+    --repair\nExit code 0: the copies are equal, 1: they differ, 2: unknown.";
 
 const NOT_KNOWN: u8 = 2;
-/// How long the command waits for a repair whose resync has a problem.
+/// If the resync for a repair reports a problem for this long, the command stops waiting.
 const STUCK_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
-/// Time between two lines of progress, on a terminal and elsewhere.
+/// The interval between progress lines. The first value applies on a terminal, and the second to
+/// any other output.
 const PROGRESS_PERIODS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 
 #[derive(Debug, Args)]
 pub(super) struct VerifyArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// Quarantine the secondary's version of what differs, and copy the primary's.
+    /// Repair the differences: quarantine the secondary's versions and copy the primary's versions.
     #[arg(long, group = "action")]
     repair: bool,
-    /// Show the present or the last run, and start none.
+    /// Show the current or last comparison without starting a new one.
     #[arg(long, group = "action")]
     status: bool,
-    /// End the run that is under way.
+    /// Stop the comparison that is in progress.
     #[arg(long, group = "action")]
     stop: bool,
     /// Print the result as JSON.
@@ -100,7 +101,8 @@ async fn carry_out(
             print(&listed(&before))?;
         }
         report = follow(client, name, VerifyCommand::Repair, before.completed_ms).await?;
-        // Only a run that ended at the limit leaves differences which no repair has tried.
+        // A comparison stops early when it has found the maximum number of differences. Repeat only
+        // in that case, because otherwise the repair has already covered every difference.
         if !before.is_cut_short || report.differences == before.differences {
             break;
         }
@@ -109,7 +111,7 @@ async fn carry_out(
     Ok(report)
 }
 
-/// Gives an order, and shows the progress until a run has ended.
+/// Sends a command, and shows the progress until the comparison or repair has ended.
 async fn follow(
     client: &AdminClient,
     name: &str,
@@ -122,11 +124,13 @@ async fn follow(
     loop {
         let report = client.verification(name).await?;
         if !report.is_primary {
-            bail!("the roles have changed during the run: give the command again");
+            bail!("the roles changed during the verification: run the command again");
         }
         if report.activity == VerificationActivity::Idle {
             if report.completed_ms == completed_before {
-                bail!("the run has ended early: `havre log -m {name}` on the primary says why");
+                bail!(
+                    "the verification ended early: `havre log -m {name}` on the primary says why"
+                );
             }
             return Ok(report);
         }
@@ -134,7 +138,7 @@ async fn follow(
         let problem = if is_repairing { client.module_status(name).await?.problem } else { None };
         match problem {
             Some(problem) if moved_at.elapsed() >= STUCK_LIMIT => {
-                bail!("the repair goes on when this is resolved: {problem}")
+                bail!("the repair will continue once this problem is resolved: {problem}")
             }
             Some(_) => {}
             None => moved_at = Instant::now(),
@@ -174,18 +178,19 @@ fn text_of(name: &str, report: &VerificationReport) -> String {
     let mut lines = Vec::from_iter((!is_idle).then(|| activity(report)));
     let ended = report.completed_ms.map(|ms| stamp(UNIX_EPOCH + Duration::from_millis(ms)));
     lines.push(match (report.differences.len(), ended) {
-        (0, None) => format!("The copies of {name} have never been compared to the end."),
+        (0, None) => format!("The copies of {name} have never been compared completely."),
         (0, Some(ended)) => format!("The copies of {name} are equal, as verified at {ended}."),
         (count, _) => format!(
             "The copies of {name} differ in {count} place(s){}. `havre verify -m {name} --repair` \
-             quarantines the secondary's version and copies the primary's. If the secondary's is \
-             the right one, or a repair has not helped, give `havre swap -m {name}` first.",
-            if report.is_cut_short { ", and the run has ended at that limit" } else { "" },
+             quarantines the secondary's version and copies the primary's. If the secondary \
+             has the correct data, or a repair has not helped, run `havre swap -m {name}` \
+             first.",
+            if report.is_cut_short { ", and the comparison stopped at that limit" } else { "" },
         ),
     });
     lines.extend((report.unchecked_links > 0).then(|| {
         let count = report.unchecked_links;
-        format!("Too many files have hard links: those of {count} names were not compared.")
+        format!("Too many files have hard links, so the links of {count} names were not compared.")
     }));
     listed(report) + &lines.join("\n") + "\n"
 }

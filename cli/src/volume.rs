@@ -1,4 +1,4 @@
-//! `havre volume`: makes, enlarges and shows the virtual disks of this node. Needs no daemon.
+//! `havre volume` creates, enlarges and lists the virtual disks of this node. It needs no daemon.
 
 use std::{
     fs, io,
@@ -26,35 +26,37 @@ use super::{Commands, ModuleArg};
 pub(super) enum VolumeCommand {
     /// Move the files of a replicated directory onto a new virtual disk (Windows).
     #[command(
-        after_help = "Once, on the node whose data are right, with the application stopped.\n\
-        Example: havre volume adopt D:\\data --size 200G"
+        after_help = "Run this once, on the node that has the correct data, while the application \
+            is stopped.\nExample: havre volume adopt D:\\data --size 200G"
     )]
     Adopt {
         #[command(flatten)]
         disk: DiskArgs,
-        /// Of the disk, as 512M, 200G or 2T. Default: that of the drive which holds the directory.
+        /// The size of the disk, such as 512M, 200G or 2T. The default is the size of the drive
+        /// that holds the directory.
         #[arg(long, value_parser = size)]
         size: Option<u64>,
     },
-    /// Make an empty disk for a module with `<rfs type="block">`.
-    #[command(after_help = "Once, on the first primary; the other node gets a copy.\n\
-        Example: havre volume create -m guest --size 40G")]
+    /// Create an empty disk for a module with `<rfs type="block">`.
+    #[command(after_help = "Run this once, on the node that will be the first primary. The other \
+        node gets a copy.\nExample: havre volume create -m guest --size 40G")]
     Create(SizedDiskArgs),
-    /// Make a disk larger, while its module is stopped.
-    #[command(after_help = "On both nodes, so that either can be the primary.\n\
-        Example: havre volume grow -m guest --size 80G")]
+    /// Enlarge a disk while its module is stopped.
+    #[command(after_help = "Run this on both nodes, so that either node can be the \
+        primary.\nExample: havre volume grow -m guest --size 80G")]
     Grow(SizedDiskArgs),
     /// List the virtual disks of this node.
     #[command(after_help = "Example: havre volume list")]
     List(DiskArgs),
-    /// Print where an initiator finds a disk, with the secret. It changes with each takeover.
+    /// Print a disk's iSCSI URL. Its secret changes whenever the primary changes.
     #[command(after_help = "Example: qemu-img info \"$(havre volume url -m guest)\"")]
     Url(DiskArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct DiskArgs {
-    /// The `dir` of a `<replicated>`. May be left out where there is only one.
+    /// The `dir` attribute of a `<replicated>` element. It may be omitted if there is only one
+    /// disk.
     dir: Option<PathBuf>,
     #[command(flatten)]
     module: ModuleArg,
@@ -64,7 +66,8 @@ pub(super) struct DiskArgs {
 pub(super) struct SizedDiskArgs {
     #[command(flatten)]
     disk: DiskArgs,
-    /// Of the disk, as 512M, 200G or 2T. Its image takes room only for what is written.
+    /// The size of the disk, such as 512M, 200G or 2T. The image occupies space only for the data
+    /// that is written.
     #[arg(long, value_parser = size)]
     size: u64,
 }
@@ -79,9 +82,9 @@ pub(super) fn run<C: Commands>(
             let disk = disk.one(state_dir)?;
             ensure!(
                 disk.kind != ReplicatedKind::Block,
-                "a whole disk has no files to adopt: use `create`"
+                "a block volume has no files to adopt: use `create`"
             );
-            make_way(&disk, C::IMAGES)?;
+            remove_empty_image(&disk, C::IMAGES)?;
             commands.adopt(state_dir, &disk, *size)?;
         }
         VolumeCommand::Create(args) => create(&args.disk.one(state_dir)?, C::IMAGES, args.size)?,
@@ -121,14 +124,17 @@ impl DiskArgs {
             self.module.module.as_ref().is_none_or(|name| *name == disk.module.name)
                 && self.dir.as_ref().is_none_or(|dir| plain(dir) == plain(&disk.dir))
         });
-        ensure!(!disks.is_empty(), "no such disk; there is: {known}");
+        ensure!(!disks.is_empty(), "no such disk; the configured disks are: {known}");
         Ok(disks)
     }
 
     fn one(&self, state_dir: &Path) -> Result<ConfiguredDisk> {
         match <[_; 1]>::try_from(self.all(state_dir)?) {
             Ok([only]) => Ok(only),
-            Err(several) => bail!("name the directory of one disk: {}", listed(&several)),
+            Err(several) => bail!(
+                "several disks match; name the directory of one of them: {}",
+                listed(&several)
+            ),
         }
     }
 }
@@ -138,30 +144,31 @@ fn listed(disks: &[ConfiguredDisk]) -> String {
     disks.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// The same for all spellings of a path.
+/// Normalises a path, so that different spellings of it compare as equal.
 fn plain(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_default();
     if cfg!(windows) { path.to_string_lossy().to_lowercase().into() } else { path }
 }
 
-/// `None`: there is no disk yet.
+/// Opens a disk's image. Returns `None` if there is no disk yet.
 fn open_image(disk: &ConfiguredDisk, open: ImageOpener) -> Result<Option<DiskImage>> {
     let (place, name) = (disk.image.display(), &disk.module.name);
     match DiskImage::open(open, &disk.image) {
         Ok(image) => Ok(Some(image).filter(|image| image.size() > 0)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-            bail!("{place} is in use; first: havre -H \"*\" stop -m {name}")
+            bail!("{place} is in use; stop the module first: havre -H \"*\" stop -m {name}")
         }
         Err(error) => bail!("{place}: {error}"),
     }
 }
 
-/// Removes the empty image of a secondary that never met its primary, and refuses any other.
-fn make_way(disk: &ConfiguredDisk, open: ImageOpener) -> Result<()> {
+/// Removes the image file if it is empty, as it is on a secondary that was never synchronised.
+/// Fails if the image holds a disk.
+fn remove_empty_image(disk: &ConfiguredDisk, open: ImageOpener) -> Result<()> {
     let place = disk.image.display();
     if let Some(image) = open_image(disk, open)? {
-        bail!("{place} holds a disk of {} already: move it away first", bytes(image.size()));
+        bail!("{place} already holds a disk of {}: move that file away first", bytes(image.size()));
     }
     if disk.image.exists() {
         fs::remove_file(&disk.image).with_context(|| place.to_string())?;
@@ -172,7 +179,7 @@ fn make_way(disk: &ConfiguredDisk, open: ImageOpener) -> Result<()> {
 fn create(disk: &ConfiguredDisk, open: ImageOpener, size: u64) -> Result<()> {
     let (place, name) = (disk.image.display(), &disk.module.name);
     ensure!(disk.kind == ReplicatedKind::Block, "a directory needs a formatted disk: use `adopt`");
-    make_way(disk, open)?;
+    remove_empty_image(disk, open)?;
     DiskImage::create(open, &disk.image, size).with_context(|| place.to_string())?;
     print(&format!("{place}: an empty disk of {}. Next: havre prim -m {name}\n", bytes(size)))
 }
@@ -181,9 +188,13 @@ fn grow(disk: &ConfiguredDisk, open: ImageOpener, size: u64) -> Result<()> {
     let place = disk.image.display();
     let image =
         open_image(disk, open)?.ok_or_else(|| anyhow!("there is no disk in {place} yet"))?;
-    ensure!(size >= image.size(), "{place} has {}, and is never cut", bytes(image.size()));
+    ensure!(
+        size >= image.size(),
+        "the disk in {place} already has a size of {}, and a disk cannot shrink",
+        bytes(image.size())
+    );
     image.enlarge(size).with_context(|| place.to_string())?;
-    print(&format!("{place}: now {}. Do the same on the other node.\n", bytes(size)))
+    print(&format!("{place}: the size is now {}. Do the same on the other node.\n", bytes(size)))
 }
 
 fn access(disk: &ConfiguredDisk, state_dir: &Path) -> Result<Option<DiskAccess>> {
@@ -213,7 +224,8 @@ fn size(text: &str) -> Result<u64> {
         _ => None,
     };
     let size = unit.and_then(|unit| unit.checked_mul(number.parse().ok()?));
-    let wrong = || format!("write a whole number with its unit, 1M to {}T", DISK_BYTES_MAX >> 40);
+    let wrong =
+        || format!("write a whole number with its unit, from 1M to {}T", DISK_BYTES_MAX >> 40);
     size.filter(|size| (1..=DISK_BYTES_MAX).contains(size)).with_context(wrong)
 }
 

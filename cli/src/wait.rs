@@ -1,4 +1,5 @@
-//! Waits until a module has a state, and gives up when that state cannot come any more.
+//! `havre waitstate`, `waitstart` and `waitstop` wait until a module reaches a state. They give up
+//! early if that state can no longer be reached.
 
 use std::{
     process::ExitCode,
@@ -11,21 +12,21 @@ use havre_core::status::{ModuleStatus, Phase, ReasonCode, State};
 
 use super::{DaemonTarget, ModuleArg, command::are_all, complain, meant, with_client};
 
-/// Exit code if the state was not reached.
+/// The exit code if the state was not reached.
 pub(super) const NOT_REACHED: u8 = 2;
-/// Pause between two requests for the state.
+/// The interval at which the state is polled.
 pub(super) const POLL: Duration = Duration::from_millis(50);
-/// Time without a change after which the present state counts as final.
+/// The current state counts as final if nothing has changed for this long.
 const SETTLED: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct WaitArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// The states: STOP, WAIT, ALONE, PRIM, SECOND, UP.
+    /// The states to wait for, any of: STOP, WAIT, ALONE, PRIM, SECOND, UP.
     #[arg(required = true, value_parser = state_named, ignore_case = true)]
     states: Vec<State>,
-    /// Give up after this many seconds.
+    /// Stop waiting after this many seconds.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
 }
@@ -37,7 +38,7 @@ pub(super) struct WaitEndArgs {
     /// Wait for every module of the node.
     #[arg(long)]
     all: bool,
-    /// Give up after this many seconds.
+    /// Stop waiting after this many seconds.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
 }
@@ -54,18 +55,18 @@ fn state_named(word: &str) -> Result<State> {
     })
 }
 
-/// Waits until the module has one of the states.
+/// Waits until the module reaches one of the states.
 pub(super) fn state(target: &DaemonTarget, args: &WaitArgs) -> Result<ExitCode> {
     wait_for(target, &args.module, false, args.timeout, &args.states)
 }
 
-/// Waits until the module serves or is ready to take over.
+/// Waits until the module runs its application or is ready to take over.
 pub(super) fn start(target: &DaemonTarget, args: &WaitEndArgs) -> Result<ExitCode> {
     let started = [State::Alone, State::Prim, State::Second, State::Up];
     wait_for(target, &args.module, args.all, args.timeout, &started)
 }
 
-/// Waits until the module is stopped.
+/// Waits until the module has stopped.
 pub(super) fn stop(target: &DaemonTarget, args: &WaitEndArgs) -> Result<ExitCode> {
     wait_for(target, &args.module, args.all, args.timeout, &[State::Stop])
 }
@@ -84,7 +85,7 @@ fn wait_for(
             false => vec![meant(&client, module).await?],
         };
         for name in names {
-            let mut grace_period = SettlingObserver::default();
+            let mut observer = SettlingObserver::default();
             loop {
                 let snapshot = client.status().await?;
                 let Some(module) = snapshot.node.modules.iter().find(|m| m.name == name) else {
@@ -99,12 +100,12 @@ fn wait_for(
                     complain(&shown);
                     return Ok(ExitCode::from(NOT_REACHED));
                 }
-                let settled = grace_period.is_over(module);
-                if let Some(why) = hopeless(module, states, settled && end.is_none()) {
+                let settled = observer.has_settled(module);
+                if let Some(why) = why_unreachable(module, states, settled && end.is_none()) {
                     complain(&why);
                     return Ok(ExitCode::from(NOT_REACHED));
                 }
-                if settled && grace_period.tells(&shown) {
+                if settled && observer.is_new_message(&shown) {
                     complain(&format!("{shown}; still waiting"));
                 }
                 tokio::time::sleep(POLL).await;
@@ -117,16 +118,17 @@ fn wait_for(
 pub(super) fn has_reached(module: &ModuleStatus, states: &[State]) -> bool {
     states.contains(&module.state)
         && match module.state {
-            // A waiting module never becomes Ready.
+            // A stopped or waiting module never becomes Ready.
             State::Stop | State::Wait => module.phase == Phase::NotReady,
             _ => module.phase == Phase::Ready,
         }
 }
 
-/// State of a module on this node, then on its peers.
+/// The state and phase of a module on this node, followed by its state and phase on each peer.
 type ObservedStates = (State, Phase, Vec<Option<(State, Phase)>>);
 
-/// Since when a module has not changed, and what the user was told last.
+/// Tracks how long a module's state has been unchanged. It also remembers the last message that was
+/// printed.
 #[derive(Debug, Default)]
 struct SettlingObserver {
     seen: Option<(ObservedStates, Instant)>,
@@ -134,7 +136,7 @@ struct SettlingObserver {
 }
 
 impl SettlingObserver {
-    fn is_over(&mut self, module: &ModuleStatus) -> bool {
+    fn has_settled(&mut self, module: &ModuleStatus) -> bool {
         let peers = module.peers.iter().map(|peer| peer.state).collect();
         let now = (module.state, module.phase, peers);
         match &self.seen {
@@ -146,16 +148,17 @@ impl SettlingObserver {
         }
     }
 
-    /// Whether the user has to be told: the text differs from the last one.
-    fn tells(&mut self, text: &str) -> bool {
+    /// Returns whether `text` differs from the last message, and should therefore be printed.
+    fn is_new_message(&mut self, text: &str) -> bool {
         let new = self.told != text;
         text.clone_into(&mut self.told);
         new
     }
 }
 
-/// Why none of these states can come, if that is certain. `settled`: nothing has changed lately.
-fn hopeless(module: &ModuleStatus, states: &[State], settled: bool) -> Option<String> {
+/// If it is certain that none of the states can be reached, returns the reason. `settled` says
+/// whether the module's state has stopped changing.
+fn why_unreachable(module: &ModuleStatus, states: &[State], settled: bool) -> Option<String> {
     let (name, has) = (&module.name, |state: &State| states.contains(state));
     let (kind, possible) = match module.farm {
         Some(_) => ("farm or light module", &[State::Stop, State::Wait, State::Up][..]),
@@ -168,10 +171,10 @@ fn hopeless(module: &ModuleStatus, states: &[State], settled: bool) -> Option<St
         let possible: Vec<String> = possible.iter().map(ToString::to_string).collect();
         return Some(format!("{name} is a {kind}: its states are {}", possible.join(", ")));
     }
-    let beside = module.peers.first().and_then(|peer| peer.state);
+    let peer_state = module.peers.first().and_then(|peer| peer.state);
     match module.state {
         _ if !settled => None,
-        // It starts by itself after a pause.
+        // In these cases the module will start automatically after a delay, so keep waiting.
         State::Stop
             if module.checks.restart_limit.retry_at.is_some()
                 || module.reason_code() == ReasonCode::DaemonStarted =>
@@ -179,13 +182,13 @@ fn hopeless(module: &ModuleStatus, states: &[State], settled: bool) -> Option<St
             None
         }
         State::Stop if !has(&State::Wait) => Some(format!(
-            "{name} is {}, and nothing starts it: `havre start -m {name}`",
+            "{name} is {}, and it will not start automatically: run `havre start -m {name}`",
             module.reason
         )),
-        State::Prim if has(&State::Alone) && beside == Some((State::Second, Phase::Ready)) => {
+        State::Prim if has(&State::Alone) && peer_state == Some((State::Second, Phase::Ready)) => {
             Some(format!(
-                "{name} was ALONE and is PRIM now: its secondary is synchronised (to take either: \
-                 `havre waitstate -m {name} ALONE PRIM`)"
+                "{name} was ALONE and is PRIM now, because its secondary is synchronised (to \
+                 accept either state: `havre waitstate -m {name} ALONE PRIM`)"
             ))
         }
         _ => None,
@@ -211,29 +214,33 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_is_passed_or_cannot_come_is_told_once_nothing_moves_any_more() {
+    fn an_unreachable_state_is_reported_once_the_module_has_settled() {
         let mut module = samples::module_status("db");
-        let told = |module: &ModuleStatus, state| hopeless(module, &[state], true);
+        let told = |module: &ModuleStatus, state| why_unreachable(module, &[state], true);
         let passed = told(&module, State::Alone).expect("it is PRIM");
         assert!(passed.contains("was ALONE and is PRIM now"), "{passed}");
-        assert_eq!(hopeless(&module, &[State::Alone], false), None, "its secondary may be leaving");
-        let never = hopeless(&module, &[State::Up], false).expect("a mirror");
+        assert_eq!(
+            why_unreachable(&module, &[State::Alone], false),
+            None,
+            "its secondary may be leaving"
+        );
+        let never = why_unreachable(&module, &[State::Up], false).expect("a mirror");
         assert!(never.contains("STOP, WAIT, ALONE, PRIM, SECOND"), "{never}");
         for state in [State::Second, State::Stop] {
-            assert_eq!(told(&module, state), None, "an order leads there");
+            assert_eq!(told(&module, state), None, "a command can lead to this state");
         }
         (module.state, module.phase) = (State::Stop, Phase::NotReady);
         module.reason =
             havre_core::status::StateReason::Told("stopped: start_prim failed".to_owned());
-        let stopped = told(&module, State::Alone).expect("nobody starts it");
+        let stopped = told(&module, State::Alone).expect("it does not start automatically");
         assert!(stopped.contains("start_prim failed") && stopped.contains("havre start -m db"));
     }
 
     #[test]
-    fn what_is_waited_for_is_told_once_for_each_state() {
-        let mut grace_period = SettlingObserver::default();
-        assert!(!grace_period.is_over(&samples::module_status("db")), "it was seen once");
-        assert!(grace_period.tells("db is WAIT") && !grace_period.tells("db is WAIT"));
-        assert!(grace_period.tells("db is STOP"));
+    fn the_waiting_message_is_printed_once_for_each_state() {
+        let mut observer = SettlingObserver::default();
+        assert!(!observer.has_settled(&samples::module_status("db")), "it was seen once");
+        assert!(observer.is_new_message("db is WAIT") && !observer.is_new_message("db is WAIT"));
+        assert!(observer.is_new_message("db is STOP"));
     }
 }

@@ -1,4 +1,4 @@
-//! The command line on Windows: what it adds to that of every system, and what it lacks.
+//! The parts of the command line that are specific to Windows.
 
 pub(crate) mod application;
 pub(crate) mod service;
@@ -22,7 +22,7 @@ pub fn main() -> ExitCode {
     havre_runtime::system::script::decode_output_with(codepage::decode);
     tools::run_if_named();
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    // Hidden commands, with which the daemon and the service manager start this program.
+    // The daemon and the service manager start this program with these hidden commands.
     let own = match arguments.first().and_then(|word| word.to_str()) {
         Some(havre_runtime::system::watchdog::COMMAND) => watchdog::run(&arguments[1..]),
         Some(daemon::service::COMMAND) => {
@@ -44,7 +44,7 @@ impl Commands for WindowsCommands {
     const IMAGES: ImageOpener = image::SYSTEM.open;
 
     fn platform(&self) -> Result<WindowsPlatform> {
-        Ok(WindowsPlatform::new())
+        Ok(WindowsPlatform::install())
     }
 
     fn prepare(&self, state_dir: &Path) -> Result<()> {
@@ -53,7 +53,7 @@ impl Commands for WindowsCommands {
 
     fn kill(&self, args: &KillArgs) -> Result<ExitCode> {
         for (pid, line) in probe::kill(&args.name, args.argregex.as_deref(), args.level)? {
-            crate::print(&format!("{pid} {}\n", terminal::line(&line)))?;
+            terminal::print(&format!("{pid} {}\n", terminal::line(&line)))?;
         }
         Ok(ExitCode::SUCCESS)
     }

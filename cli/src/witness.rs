@@ -1,4 +1,5 @@
-//! `havre witness`: the third-party arbiter as a process.
+//! `havre witness` runs the witness. The witness is a third machine, and its vote decides which
+//! node of a mirror may run the application.
 
 use std::{net::SocketAddr, path::Path, process::ExitCode, rc::Rc};
 
@@ -22,17 +23,17 @@ use tracing::info;
 
 #[derive(Debug, Args)]
 pub(super) struct WitnessArgs {
-    /// Address and UDP port on which nodes are heard; port 4799 of every address of this machine
-    /// unless given.
+    /// The address and UDP port on which the witness listens for nodes. The default is port 4799 on
+    /// every address of this machine.
     #[arg(long, value_name = "ADDR:PORT")]
     listen: Option<SocketAddr>,
-    /// How the witness's own traces look (HAVRE_LOG selects what is traced).
+    /// The format of the witness's own trace output. HAVRE_LOG selects what is traced.
     #[arg(long, value_enum, default_value = "text")]
     pub(super) trace: TraceFormat,
 }
 
 impl WitnessArgs {
-    /// On the usual port of every address.
+    /// Returns the default arguments: listen on the default port, on every address of this machine.
     pub(super) const fn usual(trace: TraceFormat) -> Self {
         Self { listen: None, trace }
     }
@@ -43,7 +44,7 @@ pub(super) fn run<P: Platform>(dir: &Path, args: &WitnessArgs, platform: &P) -> 
     let clusters = disk::clusters(dir)?;
     if clusters.is_empty() {
         bail!(
-            "this machine is no cluster's witness yet: run `havre cluster join \
+            "this machine is not yet the witness of any cluster: run `havre cluster join \
              havre-witness.bundle` with the bundle that `havre cluster init` wrote"
         );
     }

@@ -1,4 +1,5 @@
-//! The command line from nothing to a running pair with a witness, on the loopback network.
+//! Tests the command line by building a running pair with a witness from scratch, on the loopback
+//! network.
 
 use std::{ffi::OsString, fs, path::Path, process::ExitCode};
 
@@ -21,7 +22,7 @@ impl Commands for ToyCommands {
     }
 }
 
-/// Runs one command line under a state directory; its exit code.
+/// Runs one command line with the given state directory, and returns its exit code.
 fn havre(stop: &Stop, dir: &Path, line: &str) -> ExitCode {
     let words = ["havre", "--state-dir", dir.to_str().expect("a plain path")];
     let words = words.into_iter().chain(line.split_whitespace()).map(OsString::from);
@@ -38,7 +39,7 @@ fn free_port() -> u16 {
     socket.local_addr().expect("bound").port()
 }
 
-/// Writes `cluster.xml` and a module; returns the witness's address.
+/// Writes `cluster.xml` and a module, and returns the witness's address.
 fn write_configuration(dir: &Path) -> String {
     let (port, witness) = (free_port(), free_port());
     let cluster = format!(
@@ -56,8 +57,9 @@ fn write_configuration(dir: &Path) -> String {
     format!("127.0.0.3:{witness}")
 }
 
-/// Resources, switches, classes and the loop guard of a primary, which serves before and after.
-fn words_of_checkers(stop: &Stop, dir: &Path) {
+/// Tests the commands for resources, switches, checker classes and the restart limit. The node must
+/// be a primary that runs its application, and is left in that state.
+fn checker_commands_work(stop: &Stop, dir: &Path) {
     for line in [
         "set -r custom.disk -v down -i checker -m db",
         "get -r custom.disk -m db",
@@ -131,7 +133,7 @@ fn commands_lead_from_nothing_to_a_pair_with_a_witness() {
         assert_ne!(havre(&stop, dir, "module config -m db"), ExitCode::SUCCESS, "not installed");
         succeeds(&stop, dir, &format!("module install -m db --id 1 {here}/db"));
         succeeds(&stop, dir, "module list");
-        // The other node would not get it.
+        // Without a daemon this must fail, because the other node would not get the configuration.
         assert_ne!(havre(&stop, dir, "module config -m db"), ExitCode::SUCCESS, "no daemon");
         assert!(!dir.join("active/db").exists());
         succeeds(&stop, dir, "module config -m db --local");
@@ -162,17 +164,17 @@ fn commands_lead_from_nothing_to_a_pair_with_a_witness() {
     assert_eq!(havre(&stop, &b, "waitstate -m db UP"), ExitCode::from(2), "a mirror is never UP");
     let snapshot = toy::status(&AdminClient::of(&a)).expect("answers");
     assert_eq!(snapshot.node.witness, Some(true), "the witness answers");
-    assert!(snapshot.node.modules[0].epoch.is_some(), "the witness granted a right to run");
+    assert!(snapshot.node.modules[0].epoch.is_some(), "the witness granted a lease");
     for line in ["state -v", "state --json", "log -m db", "log --node -A"] {
         succeeds(&stop, &a, line);
     }
-    words_of_checkers(&stop, &a);
+    checker_commands_work(&stop, &a);
     a_running_module_is_configured(&stop, &a);
     for line in ["stop -m web", "stop -m ../db", "state -m web", "log -m web"] {
         assert_ne!(havre(&stop, &a, line), ExitCode::SUCCESS, "havre {line}: no such module");
     }
 
-    several_modules_are_told_at_once(&stop, &b, &here);
+    one_command_applies_to_several_modules(&stop, &b, &here);
 
     stop.stop();
     for process in processes {
@@ -200,8 +202,8 @@ fn a_running_module_is_configured(stop: &Stop, a: &Path) {
     assert_ne!(havre(stop, a, "module config -m db"), ExitCode::SUCCESS, "it runs");
 }
 
-/// `shutdown` means all of them.
-fn several_modules_are_told_at_once(stop: &Stop, b: &Path, here: &str) {
+/// Tests the option `--all` and the command `shutdown`. Both apply to all modules.
+fn one_command_applies_to_several_modules(stop: &Stop, b: &Path, here: &str) {
     succeeds(stop, b, &format!("module install -m web --id 2 {here}/db"));
     succeeds(stop, b, "module config -m web --local");
     succeeds(stop, b, "prim -m web");

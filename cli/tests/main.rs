@@ -1,4 +1,5 @@
-//! Tests of whole daemons and of the command line. Each file is a module of this one program.
+//! Tests of whole daemons and of the command line. Each file is a module of this single test
+//! program.
 
 mod command_line;
 mod pair;

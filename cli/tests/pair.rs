@@ -1,5 +1,6 @@
-//! Two whole daemons on the loopback network, with real nodes, sockets, seals and files under a
-//! toy operating system: scripts, addresses and data paths succeed at once.
+//! Tests of two whole daemons on the loopback network. The nodes, sockets, message authentication
+//! and files are real. The operating system is replaced by a stub (`toy`), in which scripts,
+//! address changes and replication succeed immediately.
 
 use std::{
     fs,
@@ -28,12 +29,12 @@ const MODULE: &str = r#"<safe><service mode="mirror" boot="auto">
     <user/>
 </service></safe>"#;
 
-/// Both daemons share this machine's addresses, so neither can take the usual ports.
+/// Both daemons share this machine's addresses, so neither can use the default ports.
 const NO_PORTS: daemon::Ports = daemon::Ports { health: None, admin: None, console: None };
 
 const PRIM: ModuleCommand = ModuleCommand::Prim { full_resync: false, force: false };
 
-/// One daemon on a thread of its own.
+/// A daemon that runs on its own thread.
 struct Daemon {
     client: AdminClient,
     stop: Stop,
@@ -46,7 +47,7 @@ impl Daemon {
         let platform = ToyPlatform { stop: stop.clone() };
         let thread = Some(std::thread::spawn(move || daemon::run(&platform, &state_dir, NO_PORTS)));
         let daemon = Self { client: AdminClient::of(dir), stop, thread };
-        until("the interface answers", || toy::status(&daemon.client));
+        until("the API answers", || toy::status(&daemon.client));
         daemon
     }
 
@@ -90,7 +91,7 @@ impl Daemon {
     }
 }
 
-/// Two nodes with one installed and applied module each.
+/// Creates the state directories of two nodes, each with one installed and applied module.
 fn new_pair(dir: &Path) -> [PathBuf; 2] {
     let socket = std::net::UdpSocket::bind(("127.0.0.1", 0)).expect("a free port");
     let port = socket.local_addr().expect("bound").port();
@@ -115,7 +116,7 @@ fn new_pair(dir: &Path) -> [PathBuf; 2] {
 }
 
 #[test]
-fn a_pair_starts_swaps_and_outlives_a_node() {
+fn a_pair_starts_switches_over_and_survives_the_loss_of_a_node() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let [a, b] = new_pair(dir.path());
     let (one, two) = (Daemon::start(&a), Daemon::start(&b));
@@ -139,7 +140,8 @@ fn a_pair_starts_swaps_and_outlives_a_node() {
         assert!(log.iter().any(|line| line.starts_with(words)), "{words:?} is not in {log:#?}");
     }
 
-    // It ran when its daemon was stopped, and boot="auto": it comes back by itself.
+    // The module restarts automatically, because it has boot="auto" and was running when its daemon
+    // stopped.
     let two = Daemon::start(&b);
     two.becomes(State::Second, Phase::Ready);
     one.becomes(State::Prim, Phase::Ready);
@@ -152,12 +154,12 @@ fn a_pair_starts_swaps_and_outlives_a_node() {
     one.becomes(State::Stop, Phase::NotReady);
     one.stop();
     two.stop();
-    [a, b].iter().for_each(|state_dir| did_what_its_journal_says(state_dir));
+    [a, b].iter().for_each(|state_dir| assert_journal_replays(state_dir));
 }
 
-/// The same machines do the same again.
+/// Replays a node's journal, and checks that the state machines repeat the recorded run.
 #[track_caller]
-fn did_what_its_journal_says(state_dir: &Path) {
+fn assert_journal_replays(state_dir: &Path) {
     let files = journal::read(state_dir).expect("a journal");
     let replay = replay::<Node>(&files, |_, _, _| {});
     assert!(replay.steps > 20, "{replay:?}");
@@ -165,7 +167,7 @@ fn did_what_its_journal_says(state_dir: &Path) {
 }
 
 #[test]
-fn a_module_comes_changes_and_goes_while_another_one_runs() {
+fn a_module_is_added_changed_and_removed_while_another_one_runs() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let [a, _] = new_pair(dir.path());
     let one = Daemon::start(&a);
@@ -178,7 +180,7 @@ fn a_module_comes_changes_and_goes_while_another_one_runs() {
     modules.install("web", &dir.path().join("db"), None, cluster).expect("installs");
     modules.apply("web", cluster).expect("applies");
     one.reload();
-    let web = one.module_named("web").expect("it has come");
+    let web = one.module_named("web").expect("it has been added");
     assert_eq!((web.state, web.starts), (State::Stop, 0), "boot=\"auto\", and never started");
 
     let command = |command| {
@@ -216,7 +218,7 @@ fn a_module_comes_changes_and_goes_while_another_one_runs() {
     one.command(ModuleCommand::Stop);
     one.becomes(State::Stop, Phase::NotReady);
     one.stop();
-    did_what_its_journal_says(&a);
+    assert_journal_replays(&a);
 }
 
 #[test]

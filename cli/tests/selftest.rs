@@ -1,10 +1,11 @@
-//! `havre selftest` as a user gives it.
+//! Tests `havre selftest` as a user runs it.
 
 use std::{fs, process::Command};
 
 use anyhow::Result;
 
-/// Exit code and all output. Nothing may be left in the folder that it works in.
+/// Runs the self-test, and returns its exit code and all its output. Asserts that it leaves nothing
+/// in its working folder.
 fn selftest(options: &[&str]) -> Result<(Option<i32>, String)> {
     let folder = tempfile::Builder::new().prefix("R&D 100% ").tempdir()?;
     let state = tempfile::tempdir()?;

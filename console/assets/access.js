@@ -1,4 +1,5 @@
-// The lock. The server refuses the orders of a locked session; this asks for the password then.
+// Unlocks an idle session. If the server refuses a command because the session is locked, this
+// script asks for the password.
 on("DOMContentLoaded", () => {
   const dialog = one("#unlock"), sign = one("#locked");
   if (!dialog) return;
@@ -19,7 +20,7 @@ on("DOMContentLoaded", () => {
     if (!dialog.contains(form) || status !== 200) return;
     dialog.close();
     sign.hidden = true;
-    // The order is not sent again by itself: things may have changed meanwhile.
+    // Do not resend the refused command, because the situation may have changed.
     if (refused?.dataset.check) refused.elements[0].dispatchEvent(new Event("input", { bubbles: true }));
   });
   on("formdata", ({ target, formData }) => {

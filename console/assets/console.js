@@ -1,9 +1,10 @@
-// Forms, times, colours. Pages ask for this script's help by attributes:
-//   form[method=post]   is sent in the background; the answer appears in its .answer, or at its end
+// Handles forms, times and the colour theme. A page selects behaviour with these attributes:
+//   form[method=post]   is sent in the background; the reply appears in its .answer, or at its end
 //   form[data-upload]   sends its file as the body, and the other fields as the query
-//   form[data-check=PATH][data-into=ID]   is posted there while people type; then "havre:checked"
-//   [id][data-region]   is replaced when the page has changed: put nothing in it that people type
-//   [data-refresh]      while there is one, regions are also fetched every second
+//   form[data-check=PATH][data-into=ID]   is posted to PATH while the user types;
+//                       the reply appears in #ID, and the event "havre:checked" follows
+//   [id][data-region]   is replaced when the page changes, so it must not contain user input
+//   [data-refresh]      while such an element exists, regions are also fetched every second
 "use strict";
 const one = (selector, within = document) => within.querySelector(selector);
 const all = (selector, within = document) => [...within.querySelectorAll(selector)];
@@ -42,7 +43,7 @@ function complain(place, text) {
   place.replaceChildren(note);
 }
 
-// Only what the server sent as HTML was escaped there.
+// The server escapes only HTML replies, so any other reply is inserted as text.
 function show(place, answer, text) {
   if (answer.headers.get("content-type")?.startsWith("text/html")) place.innerHTML = text;
   else complain(place, text || answer.status);
@@ -93,7 +94,7 @@ on("input", ({ target: { form } }) => {
   }, 250);
 });
 
-// What was typed goes along to another server, another language, or through a new sign-in.
+// Form input is preserved when the user changes server or language, or signs in again.
 const draftFields = () => all("#content :is(input, textarea, select)[name]:not([type=password], [type=file])");
 const isChoice = field => ["radio", "checkbox"].includes(field.type);
 const draftKey = field => [field.form?.getAttribute("action"), field.name, isChoice(field) && field.value].join();

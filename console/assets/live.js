@@ -1,11 +1,12 @@
-// Keeps the page current, and says so when it is not. "havre:session" passes on news of the session.
+// Keeps the page up to date, and shows a warning when it is stale.
+// The event "havre:session" passes the state of the session to other scripts.
 on("DOMContentLoaded", () => {
   const SILENCE_MS = 5000, RETRY_MS = 2000;
   const signedIn = one("#age");
   const rendered = new Map(all("[data-region]").map(region => [region.id, region.outerHTML]));
-  // No revision is believed until the page was fetched after it was told.
-  let stream, told, shown, tickets = {}, fetching = false, ended = false;
-  let confirmed = Date.now(), heard = 0, tried = 0, fetched = Date.now(), graceUntil = 0;
+  // The server announces each revision. It counts as shown only after the page was fetched again.
+  let stream, announced, shown, tickets = {}, fetching = false, ended = false;
+  let confirmed = Date.now(), received = 0, tried = 0, fetched = Date.now(), graceUntil = 0;
 
   function replace(region, next) {
     if (!next || rendered.get(region.id) === next.outerHTML || one("[aria-busy]", region)) return;
@@ -19,14 +20,14 @@ on("DOMContentLoaded", () => {
       summary.parentNode.open ||= open.includes(summary.textContent);
     }
     for (const [form, answer] of answers) (document.getElementById(form) ?? region).append(answer);
-    // By what it says and where it leads: the focus must never slip to another order.
+    // Restore the focus only to an identical element, so it never lands on a different button.
     if (focused) all(focused.tagName, region).find(other => other.isEqualNode(focused))?.focus();
   }
 
   async function refresh() {
     if (fetching) return;
     fetching = true;
-    const wanted = told, begun = Date.now();
+    const wanted = announced, begun = Date.now();
     try {
       const options = { headers: { "havre-refresh": "1" }, signal: AbortSignal.timeout(20000) };
       const answer = await fetch(location.href, options);
@@ -43,31 +44,31 @@ on("DOMContentLoaded", () => {
       shown = wanted;
       confirmed = Math.max(confirmed, begun);
     } catch {
-      // The page's age grows, which is what people are told.
+      // No error is shown here. The page grows stale, and judge() reports that.
     } finally {
       fetching = false;
       fetched = Date.now();
     }
     judge();
-    if (shown === wanted && shown !== told) refresh();
+    if (shown === wanted && shown !== announced) refresh();
   }
 
   function listen() {
     stream?.close();
     tried = Date.now();
-    // A daemon that was restarted counts its revisions anew.
-    told = shown = undefined;
+    // Forget the revisions, because a restarted daemon numbers them differently.
+    announced = shown = undefined;
     stream = new EventSource("/live");
     stream.onerror = ({ target }) => {
-      // Refused rather than unreachable: the page finds out whether its session has ended.
+      // If the server refused the stream, a refresh shows whether the session has ended.
       if (target.readyState === EventSource.CLOSED) refresh();
       target.close();
     };
     stream.onmessage = ({ data }) => {
       const { revision, session } = JSON.parse(data);
-      [heard, told, tickets] = [Date.now(), revision, session.tickets];
+      [received, announced, tickets] = [Date.now(), revision, session.tickets];
       tell("havre:session", session);
-      if (told === shown) confirmed = heard;
+      if (announced === shown) confirmed = received;
       else refresh();
     };
   }
@@ -85,10 +86,10 @@ on("DOMContentLoaded", () => {
   }
 
   function tick() {
-    // Browsers allow six connections to a server: hidden tabs give theirs back.
+    // Browsers allow only six connections to a server, so a hidden tab closes its stream.
     if (document.hidden) return stream?.close();
     const closed = !stream || stream.readyState === EventSource.CLOSED;
-    const silent = Date.now() - Math.max(heard, tried) > SILENCE_MS;
+    const silent = Date.now() - Math.max(received, tried) > SILENCE_MS;
     if (signedIn && (silent || closed && Date.now() - tried > RETRY_MS)) listen();
     if (one("[data-refresh]") && Date.now() - fetched > 1000) refresh();
     judge();

@@ -1,6 +1,7 @@
-// The editor of settings: keeps drafts in this tab, marks findings, carries out corrections.
+// The settings editor. It keeps drafts in this browser tab, highlights errors, and applies
+// suggested corrections.
 on("DOMContentLoaded", () => {
-  // Drafts may hold passwords: they end with the session.
+  // Drafts may contain passwords, so they are deleted when the session ends.
   if (!one("#age")) delete sessionStorage.settings;
   if (one("#withheld")) on("havre:session", ({ detail }) => detail.locked || location.reload());
   const form = one("#settings");
@@ -25,12 +26,13 @@ on("DOMContentLoaded", () => {
   }
   function follow() {
     one("fieldset", form).disabled = !!one("#read-only");
-    // A change that is being applied would look like somebody else's.
+    // Skip the check while the change is being applied. The check would mistake it for a change
+    // by another user.
     if (!form.ariaBusy) check();
   }
 
   form.oninput = ({ isTrusted }) => {
-    // These buttons were made for the text as it was.
+    // Disable these buttons, because they refer to the text as it was before this edit.
     for (const button of all("[formaction], [data-word]", form)) button.disabled = true;
     if (isTrusted) one("#applied")?.remove();
     const edits = Object.entries(values()).filter(([name, value]) => name !== "base" && value !== fresh[name]);

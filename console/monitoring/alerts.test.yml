@@ -13,7 +13,7 @@ tests:
         exp_alerts:
           - exp_labels: { module: db, severity: critical }
             exp_annotations:
-              summary: db runs on both servers. Repair the network, then choose the data.
+              summary: db is running on both servers (split brain). Repair the network, then choose which data to keep.
   - name: a node that is cut off does not make the application count as stopped
     interval: 1m
     input_series:
@@ -25,4 +25,4 @@ tests:
         alertname: HavreNotRunning
         exp_alerts:
           - exp_labels: { module: db, severity: critical }
-            exp_annotations: { summary: db runs nowhere. The console says why. }
+            exp_annotations: { summary: db is not running on any server. See the console for the cause. }

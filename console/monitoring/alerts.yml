@@ -1,4 +1,4 @@
-# Alert rules for Havre. They expect the job and the label `cluster` of prometheus.yml.
+# Alert rules for Havre. They expect the job name and the `cluster` label from prometheus.yml.
 groups:
   - name: havre
     rules:
@@ -9,13 +9,13 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.module }} runs on both servers. Repair the network, then choose the data."
+          summary: "{{ $labels.module }} is running on both servers (split brain). Repair the network, then choose which data to keep."
       - alert: HavreNotRunning
         expr: max by (cluster, module) (havre_serving) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.module }} runs nowhere. The console says why."
+          summary: "{{ $labels.module }} is not running on any server. See the console for the cause."
       - alert: HavreNeedsPerson
         expr: >-
           max by (cluster, module) (havre_verdict_needs_person) == 1
@@ -23,7 +23,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.module }} is not protected. The console says what to do."
+          summary: "{{ $labels.module }} is not protected. See the console for the remedy."
       - alert: HavreLongUnprotected
         expr: >-
           max by (cluster, module) (havre_verdict{protection="unprotected"}) == 1
@@ -42,25 +42,25 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot be read. Check the server and the account."
+          summary: "{{ $labels.instance }} cannot be scraped. Check the server and the account."
       - alert: HavreNetworkLost
         expr: havre_link_up == 0 and ignoring (network) havre_peer_heard == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} hears no heartbeats on {{ $labels.network }}."
+          summary: "{{ $labels.instance }} receives no heartbeats on {{ $labels.network }}."
       - alert: HavreWitnessSilent
         expr: havre_witness_answers == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The witness does not answer {{ $labels.instance }}."
+          summary: "The witness is not responding to {{ $labels.instance }}."
       - alert: HavreChecksOff
         expr: havre_checks_enabled == 0
         for: 4h
         labels: { severity: warning }
         annotations:
-          summary: "Checks of {{ $labels.module }} are still off on {{ $labels.instance }}."
+          summary: "Checks of {{ $labels.module }} are still disabled on {{ $labels.instance }}."
       - alert: HavreCertificateEnds
         expr: havre_certificate_end_timestamp_seconds - time() < 21 * 86400
         for: 1h

@@ -1,5 +1,5 @@
-# An example. `havre console add prometheus --role monitor --generate` prints the password,
-# `havre console authority` the authority.
+# An example configuration. `havre console add prometheus --role monitor --generate` prints the
+# password, and `havre console authority` prints the CA certificate.
 rule_files:
   - alerts.yml
 
@@ -13,7 +13,7 @@ scrape_configs:
       username: prometheus
       password_file: havre-password
     static_configs:
-      # Every node by its own address, never by a virtual one.
+      # List every node by its own address. Never use a virtual IP address.
       - targets: ["192.0.2.1:9452", "192.0.2.2:9452"]
         labels:
           cluster: north

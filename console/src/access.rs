@@ -1,12 +1,17 @@
-//! Who gets in. A request passes, in this order:
+//! Authentication and authorisation. A request passes through these modules in order:
 //!
-//! - `listener`: TLS with a `certificate`, limits, time-outs, headers.
-//! - `hosts`: whether this node is meant.
-//! - `guard`: one of the `sessions` or a password, the role, and whether an order is genuine.
+//! - `listener` terminates TLS with a `certificate`, enforces limits and timeouts, and adds
+//!   security headers.
+//! - `hosts` checks that the request is addressed to this node.
+//! - `guard` checks the session (see `sessions`) or password, and the role. For a command, it also
+//!   rejects forged and repeated requests.
 //!
-//! `signin` makes sessions, from `passwords` (of `accounts` or the `directory`) or from `tickets`.
-//! `changes` does what `command` and the screen `people` ask for; `trust` hands out the authority.
-//! SECURITY.md tells what all this is meant to withstand.
+//! `signin` creates a session from a password. `passwords` checks that password against the local
+//! `accounts` or an LDAP `directory`. `tickets` carries a session over to another node.
+//!
+//! `changes` applies the changes that are requested by `havre console` or on the accounts page
+//! (`people`). `trust` serves the certificate of the console's CA (certificate authority).
+//! SECURITY.md describes the threat model.
 
 pub mod accounts;
 pub mod certificate;
@@ -51,15 +56,15 @@ pub(crate) struct AccessState {
     passwords: passwords::PasswordChecks,
     refusals: Mutex<refusals::RefusalBudget>,
     certificate: certificate::CertificateState,
-    /// Held during a change, so that two admins cannot remove each other.
+    /// Locked during a change, so that two admins cannot remove each other at the same time.
     changing: tokio::sync::Mutex<()>,
 }
 
-/// What an open page is told about its session.
+/// The session state that is sent to an open page.
 #[derive(Serialize)]
 pub(crate) struct SessionEvent {
     locked: bool,
-    /// For going on at each other node.
+    /// A sign-in ticket for each other node, so that the user can continue there.
     pub(crate) tickets: BTreeMap<String, String>,
 }
 
@@ -72,24 +77,24 @@ pub(crate) fn routes(table: &mut RouteTable) {
     trust::routes(table);
 }
 
-/// Serves browsers, if the daemon has a port for them.
+/// Serves browsers, if the daemon has a console port.
 pub(crate) async fn serve(console: Arc<Console>, table: RouteTable) {
     let Some(port) = console.ports.console else { return };
     sessions::start(&console).await;
     let tls = certificate::start(&console).await;
-    let guarded = |audience: RouteAudience, handler: RouteHandler| -> RouteHandler {
+    let protected = |audience: RouteAudience, handler: RouteHandler| -> RouteHandler {
         handler.layer(from_fn_with_state((Arc::clone(&console), audience), guard::check))
     };
     let unknown = any(async |visit: Visit, uri: axum::http::Uri| not_found(&visit, uri.path()));
     let router = table
-        .for_browsers(guarded)
-        .fallback(guarded(RouteAudience::Page(AccountRole::Monitor), unknown))
+        .for_browsers(protected)
+        .fallback(protected(RouteAudience::Page(AccountRole::Monitor), unknown))
         .layer(from_fn_with_state(Arc::clone(&console), hosts::check))
         .with_state(console);
     listener::attend(port, tls, router).await;
 }
 
-/// `None` when the session has ended.
+/// Returns the session state for an open page, or `None` if the session has ended.
 pub(crate) fn event(visit: &Visit) -> Option<SessionEvent> {
     let console = &visit.console;
     let found = sessions::of_visit(visit)?;
@@ -98,9 +103,12 @@ pub(crate) fn event(visit: &Visit) -> Option<SessionEvent> {
     Some(SessionEvent { locked: found.is_locked, tickets: tickets.collect() })
 }
 
-/// Ends a set-up on the machine that the browser talks to: after [`accounts::create`], before the
-/// console starts. The console will show the certificate of [`certificate::unjoined`], and accept
-/// the session of `name` whose `Set-Cookie` value this returns.
+/// Hands the browser over from the set-up to the real console on this machine. Call this function
+/// after [`accounts::create`] and before the console starts.
+///
+/// The console will keep presenting the certificate of [`certificate::unjoined`]. The function also
+/// creates a session for the user `name`, which the console will accept. Returns the `Set-Cookie`
+/// value of that session.
 pub(crate) async fn hand_over(
     state_dir: &Path,
     membership: &ClusterMembership,
@@ -112,12 +120,13 @@ pub(crate) async fn hand_over(
     sessions::store_first(state_dir, membership, account.person(name)).await
 }
 
-/// A handler that panicked must not shut everybody out.
+/// Locks a mutex and ignores poisoning, so that a panic in one handler cannot lock all users out.
 fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether the person has been away, so that somebody else may sit at their browser.
+/// Returns whether the session is locked because its user has been inactive. Another person may
+/// then be using the browser.
 pub(crate) fn is_locked(visit: &Visit) -> bool {
     sessions::of_visit(visit).is_none_or(|found| found.is_locked)
 }

@@ -1,9 +1,11 @@
-//! Alarms: a message when the verdict of a module changes, and after each failure that interrupted
-//! its application.
+//! Alarms by mail, webhook or SNMP trap. A module's *verdict* says whether the module is protected.
+//! An alarm is sent when the verdict changes, and after each failure that interrupted the
+//! application.
 //!
-//! Every node watches by itself, because any may be the last one. [`changes`] decides what is worth
-//! a message, [`watcher`] puts it into the [`outbox`], and [`courier`] sends it unless another node
-//! has. Nodes that cannot ask each other both send: two messages are better than none.
+//! Every node watches independently, because any node may be the last one alive. [`changes`]
+//! decides which changes deserve an alarm, and [`watcher`] puts the alarm into the [`outbox`].
+//! [`courier`] sends it, unless another node has already done so. If two nodes cannot reach each
+//! other, both send the alarm, because a duplicate is better than no alarm.
 
 pub mod api;
 mod changes;

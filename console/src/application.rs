@@ -1,5 +1,5 @@
-//! One application: what can I do here? Actions with their consequences, what is watched, and
-//! maintenance.
+//! The page of one application: its state, the available actions with their consequences, the
+//! results of its checks, and maintenance mode.
 
 pub(crate) mod action;
 pub(crate) mod maintenance;
@@ -17,12 +17,19 @@ use maud::{Markup, html};
 
 use self::action::ActionOffer;
 use crate::{
-    card, overview, page,
-    page::{Screen, answer::not_found},
+    card,
+    cluster_status::{ClusterStatus, ModuleOverview, sentences},
+    page,
+    page::{
+        Screen,
+        answer::not_found,
+        parts::{Tone, note},
+    },
     quarantine,
     routes::RouteTable,
     verification,
     visit::{AccountRole, Visit},
+    words::Language,
 };
 
 pub(crate) fn routes(table: &mut RouteTable) {
@@ -45,7 +52,7 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
             a href={ "/modules/" (name) "/settings" } { (page::words::settings(l)) }
         }
         section #state .card data-region {
-            (overview::verdict(l, &cluster_status, module))
+            (verdict(l, &cluster_status, module))
             (card::servers(l, &cluster_status, module))
         }
         section #actions .card data-region {
@@ -53,7 +60,7 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
                 h2 { (words::actions(l)) }
                 (quarantine::link(&visit, &cluster_status, module))
                 (verification::review(&visit, module))
-                (overview::choice(&visit, module))
+                (choice(&visit, module))
             }
             (actions(&visit, &ActionOffer::all(&visit, &cluster_status, module)))
         }
@@ -63,7 +70,7 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::Application, &name, content).into_response()
 }
 
-/// An action that is not possible stays in sight, with the reason.
+/// Renders the table of actions. An action that is not possible stays visible, with the reason.
 fn actions(visit: &Visit, offers: &[ActionOffer<'_>]) -> Markup {
     let table = |rare: bool| {
         html! {
@@ -83,5 +90,32 @@ fn actions(visit: &Visit, offers: &[ActionOffer<'_>]) -> Markup {
     html! {
         (table(false))
         details { summary { (words::more_actions(visit.language)) } (table(true)) }
+    }
+}
+
+/// Renders the verdict of one application, for pages that do not show it as their headline.
+pub(crate) fn verdict(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Markup {
+    let (texts, protection) = (sentences::of(l, cluster_status, module), module.verdict.protection);
+    let word = sentences::protection(l, protection);
+    note(
+        Tone::of_module(module),
+        html! { strong { (word) "." } " " (texts.cause) " " (texts.remedy) },
+    )
+}
+
+/// Renders the links to the pages for choosing data and for re-enabling the witness, if they apply.
+pub(crate) fn choice(visit: &Visit, module: &ModuleOverview) -> Markup {
+    let (l, must) = (visit.language, ActionOffer::waits_for_choice(module));
+    html! {
+        @if module.verdict.needs_choice_of_data() && visit.may(AccountRole::Control) {
+            a.btn.main[must] href={ "/modules/" (module.name) "/data" } {
+                @if must { (words::choose_data(l)) } @else { (words::last_resort(l)) }
+            }
+        }
+        (crate::card::witness::offer(l, module))
     }
 }

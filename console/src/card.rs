@@ -1,5 +1,6 @@
-//! The servers of one application side by side: who runs it, who could take over, how fresh the
-//! data are. SafeKit's words stand small beside ours.
+//! The card that shows the servers of one application side by side. It shows which server runs the
+//! application, which could take over, and whether their data is up to date. Beside each role,
+//! SafeKit's state (PRIM, SECOND, …) appears in small print.
 
 pub(crate) mod witness;
 pub(crate) mod words;
@@ -16,7 +17,7 @@ use crate::{
     words::Language,
 };
 
-/// Parts into which a farm divides its clients.
+/// The number of buckets into which a farm divides its clients.
 const BUCKETS: u32 = 256;
 
 fn statuses<'a>(
@@ -26,7 +27,8 @@ fn statuses<'a>(
     module.members.iter().filter_map(|node| cluster_status.status(node, &module.name))
 }
 
-/// The state of a node as it says, or else as its heartbeats do; `None` if it is silent.
+/// Returns the state that a node reports to the console. Without such a report, returns the state
+/// that its peers see in its heartbeats. Returns `None` if the node is not responding at all.
 pub(crate) fn seen(
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,
@@ -35,9 +37,10 @@ pub(crate) fn seen(
     if matches!(&module.verdict.cause, VerdictCause::Overdue { node: late, .. } if late == node) {
         return None;
     }
-    let said = cluster_status.status(node, &module.name).map(|status| (status.state, status.phase));
+    let reported =
+        cluster_status.status(node, &module.name).map(|status| (status.state, status.phase));
     let mut peers = statuses(cluster_status, module).flat_map(|status| &status.peers);
-    said.or_else(|| peers.find(|peer| peer.name == node && peer.alive)?.state)
+    reported.or_else(|| peers.find(|peer| peer.name == node && peer.alive)?.state)
 }
 
 pub(crate) fn is_stopped(
@@ -81,12 +84,12 @@ fn server(
     module: &ModuleOverview,
     node: &String,
 ) -> Markup {
-    let (seen, said) =
+    let (seen, reported) =
         (seen(cluster_status, module, node), cluster_status.status(node, &module.name));
-    let status = seen.and(said);
+    let status = seen.and(reported);
     let serves = module.verdict.serving.contains(node);
-    let answers =
-        said.is_none() && cluster_status.node(node).is_some_and(|node| node.current().is_some());
+    let answers = reported.is_none()
+        && cluster_status.node(node).is_some_and(|node| node.current().is_some());
     let role = match seen {
         None if answers => words::not_configured(l),
         None => words::silent(l),
@@ -127,9 +130,9 @@ fn facts(
     node: &str,
     status: &ModuleStatus,
 ) -> Markup {
-    // After a split brain, each node takes its own copy for the newest.
-    let has_parted = module.verdict.choice == Some(DataChoice::Diverged);
-    // A node that hears nobody cannot know whether the other went on without it.
+    // After a split brain, each node believes that its own copy is up to date.
+    let has_diverged = module.verdict.choice == Some(DataChoice::Diverged);
+    // A node that receives no heartbeats cannot know whether its peer has continued without it.
     let is_sure = status.application || status.peers.iter().all(|peer| peer.alive);
     html! {
         @if let Some(farm) = status.farm.as_ref().filter(|_| status.state == State::Up) {
@@ -137,7 +140,7 @@ fn facts(
         }
         @match (has_data(status), status.up_to_date, is_sure) {
             (false, ..) => {}
-            _ if has_parted => (fact(Tone::Warn, words::parted(l))),
+            _ if has_diverged => (fact(Tone::Warn, words::parted(l))),
             (_, true, true) => (fact(Tone::Ok, words::up_to_date(l))),
             (_, true, false) => (fact(Tone::Off, words::may_be_old(l))),
             (_, false, _) => (fact(Tone::Warn, words::not_up_to_date(l))),
@@ -164,7 +167,7 @@ fn share(l: Language, farm: &FarmStatus) -> Markup {
     }
 }
 
-/// What passes between the two servers of a mirror.
+/// Renders the link between the two servers of a mirror: replicating, resyncing, idle or cut.
 fn wire(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
     const CUT: &str = "M4 15h46m40 0h46M60 4l20 22m0-22L60 26";
     const IDLE: &str = "M4 15h132";
@@ -181,19 +184,20 @@ fn wire(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) ->
     } else if any(has_data)
         && any(|s| matches!((s.state, s.phase), (State::Prim, _) | (State::Second, Phase::Ready)))
     {
-        (arrow, words::copied_at_once(l))
+        (arrow, words::replicating(l))
     } else {
-        (IDLE, words::hear_each_other(l))
+        (IDLE, words::heartbeat_ok(l))
     };
     html! { div.wire { svg viewBox="0 0 140 30" aria-hidden="true" { path d=(shape) {} } (text) } }
 }
 
-/// Only the primary knows how far a copy is.
+/// Renders the progress of a resync. Only the primary knows the progress.
 fn progress(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
     let known = statuses(cluster_status, module).filter_map(|status| status.resync);
     let known = known.max_by_key(|copy| copy.bytes_total).filter(|copy| copy.bytes_total > 0);
     let Some(copy) = known else { return Markup::default() };
-    // The total counts comparing and copying: as bytes it would exceed the size of the data.
+    // Show a percentage, not bytes. The total counts both the bytes to compare and the bytes to
+    // copy, so it would exceed the size of the data.
     let percent = (copy.bytes_done.saturating_mul(100) / copy.bytes_total).min(100);
     html! {
         label.help {

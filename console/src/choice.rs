@@ -1,6 +1,9 @@
-//! Screen 3: which server has the right data? For the first start, a split brain, a half copy, a
-//! lost server and a lost quorum. The verdict says whether there is anything to choose; [`facts`]
-//! tells what each copy holds, and [`procedure`] gives the orders.
+//! The page on which an operator chooses which server's data to keep.
+//!
+//! A choice may be needed at the first start, after a split brain, when a copy is inconsistent,
+//! when a server is lost, and when the quorum is lost. The module's verdict says whether there is
+//! anything to choose. [`facts`] reports what each copy contains, and [`procedure`] sends the
+//! commands that apply the choice.
 
 pub(crate) mod facts;
 mod page;
@@ -35,7 +38,8 @@ use crate::{
 };
 
 const PATH: &str = "/modules/{name}/data";
-/// After this time the browser is answered, and the orders go on without it.
+/// If the procedure takes longer than this, the browser gets a reply and the procedure continues in
+/// the background.
 const ANSWER_LIMIT: Duration = Duration::from_secs(25);
 
 pub(crate) fn routes(table: &mut RouteTable) {
@@ -45,11 +49,11 @@ pub(crate) fn routes(table: &mut RouteTable) {
     witness::routes(table);
 }
 
-/// A mirror whose data can be chosen.
+/// A mirror for which an operator can choose the data to keep.
 struct OpenChoice<'a> {
     module: &'a str,
     kind: DataChoice,
-    /// Each node, with its status unless it is silent.
+    /// Each node with its status. The status is `None` if the node is not responding.
     copies: [(&'a str, Option<&'a ModuleStatus>); 2],
 }
 
@@ -57,27 +61,29 @@ impl<'a> OpenChoice<'a> {
     fn of(cluster_status: &'a ClusterStatus, name: &str) -> Option<Self> {
         let module = cluster_status.module(name)?;
         let [one, other] = &module.members[..] else { return None };
-        let hears = |node: &str| {
+        let has_heartbeat = |node: &str| {
             Some(cluster_status.status(node, name)?.peers.iter().any(|peer| peer.alive))
         };
         let confirmed = |node: &str| Some(cluster_status.node(node)?.current()?.confirmed);
         let copies = [(one, other), (other, one)].map(|(node, peer)| {
-            // For some seconds the picture keeps the last word of a node that has died.
-            let died = (hears(node), hears(peer)) == (Some(true), Some(false))
+            // The cluster status keeps a dead node's last report for a few seconds. Ignore that
+            // report.
+            let died = (has_heartbeat(node), has_heartbeat(peer)) == (Some(true), Some(false))
                 && confirmed(node) < confirmed(peer);
             (node.as_str(), cluster_status.status(node, name).filter(|_| !died))
         });
         Some(Self { module: &module.name, kind: module.verdict.choice?, copies })
     }
 
-    /// Changes when a person who decided on the earlier facts must look again.
+    /// Returns a hash of the facts that the choice depends on. If the hash changes, the operator
+    /// must review the page again.
     fn fingerprint(&self) -> String {
         let copies =
             self.copies.map(|(_, status)| status.map(|own| (&own.lineage, own.application)));
         blake3::hash(format!("{:?}{copies:?}", self.kind).as_bytes()).to_hex()[..16].to_owned()
     }
 
-    /// Whether the node can run only if its settings stop asking for the witness.
+    /// Returns whether the chosen node can run only if the witness is disabled in its settings.
     fn drops_witness(&self) -> bool {
         let mut known =
             self.copies.iter().filter_map(|(_, status)| status.as_ref()?.safeguards.as_ref());
@@ -93,9 +99,10 @@ impl<'a> OpenChoice<'a> {
 #[serde(default)]
 struct ChoiceForm {
     keep: String,
-    /// The same name, as the person typed it.
+    /// The name of the server to keep, as the operator typed it to confirm.
     typed: String,
-    /// Without quorum: the typed name of the server that is off for certain.
+    /// Used if the quorum is lost. The operator types the name of the other server here, to confirm
+    /// that it is powered off.
     off: String,
     /// The fingerprint of what the page showed.
     seen: String,
@@ -134,7 +141,7 @@ async fn choose(
 
 async fn carry_out(visit: Visit, chosen: ChosenData) -> FormResult {
     let l = visit.language;
-    // In a task of its own: a browser that goes away must not leave both servers stopped.
+    // Use a separate task, so that closing the browser cannot leave both servers stopped.
     let work = tokio::spawn(async move { chosen.carry_out(&visit.console, &visit.caller()).await });
     match tokio::time::timeout(ANSWER_LIMIT, work).await {
         Ok(Ok(Ok(()))) => Ok(FormAnswer::GoTo("/".to_owned())),

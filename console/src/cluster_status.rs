@@ -1,5 +1,7 @@
-//! The picture: what every node says, how old that is, and the verdict of each module. Pages,
-//! interface, metrics and alarms all read this one value; [`watcher`] keeps it current.
+//! The cluster status: the latest report of every node, the age of each report, and the verdict of
+//! each module. (A verdict says whether a module would survive a failure now, and why.)
+//!
+//! Pages, the API, metrics and alarms all read this one value. [`watcher`] keeps it up to date.
 
 pub(crate) mod sentences;
 
@@ -17,7 +19,8 @@ use havre_runtime::{
 /// The cluster as this node knows it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterStatus {
-    /// Grows when something changes that a page shows; not with ages and renewed leases.
+    /// Increases whenever something changes that a page shows. It does not increase when reports
+    /// merely grow older or a lease is renewed.
     pub(crate) revision: u64,
     /// In the order of `cluster.xml`.
     pub(crate) nodes: Vec<NodeOverview>,
@@ -28,11 +31,11 @@ pub(crate) struct ClusterStatus {
 #[derive(Debug, Clone)]
 pub(crate) struct NodeOverview {
     pub(crate) name: String,
-    /// What it said last, even if it has been silent since.
+    /// The node's last reply, which is kept even if the node has stopped responding.
     pub(crate) answer: Option<NodeAnswer>,
-    /// Why it does not answer now; `None`: it does.
+    /// Why the node is not responding, or `None` if it is responding.
     pub(crate) silence: Option<String>,
-    /// Grows when it says something new, or falls silent.
+    /// Increases when the node reports a change or stops responding.
     pub(crate) edition: u64,
 }
 
@@ -42,21 +45,23 @@ pub(crate) struct NodeAnswer {
     pub(crate) about: NodeDescription,
     /// When the node last confirmed the snapshot.
     pub(crate) confirmed: Instant,
-    /// The snapshot's `now` on this node's wall clock, in milliseconds since 1970.
+    /// The time at which the snapshot was taken, converted to the local wall clock. It is in
+    /// milliseconds since 1970.
     pub(crate) taken_ms: u64,
-    /// How far its wall clock is ahead of this node's; `None`: its release does not tell.
+    /// How far the node's wall clock is ahead of the local clock. `None` if the node runs a release
+    /// that does not report its clock.
     pub(crate) clock_offset_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct ModuleOverview {
     pub(crate) name: String,
-    /// Names of its nodes.
+    /// The names of the module's nodes.
     pub(crate) members: Vec<String>,
     pub(crate) verdict: Verdict,
-    /// Since when it has this protection, in milliseconds since 1970.
+    /// When the module's protection last changed, in milliseconds since 1970.
     pub(crate) since_ms: u64,
-    /// Its active configuration, if this node has one.
+    /// The module's active configuration, if the local node has one.
     pub(crate) installed: Option<Arc<InstalledModule>>,
 }
 
@@ -69,37 +74,41 @@ impl ClusterStatus {
         self.modules.iter().find(|module| module.name == name)
     }
 
-    /// What a node says of a module now; `None` if it is silent.
+    /// Returns the current status of a module on one node. Returns `None` if the node is not
+    /// responding or does not have the module.
     pub(crate) fn status(&self, node: &str, module: &str) -> Option<&ModuleStatus> {
         let modules = &self.node(node)?.current()?.snapshot.node.modules;
         modules.iter().find(|status| status.name == module)
     }
 
-    /// Whether a node of the module waits for the confirmation of a resync.
+    /// Returns whether a node of the module is waiting for an operator to confirm a resync.
     pub(crate) fn is_resync_paused(&self, module: &ModuleOverview) -> bool {
         let mut answers = module.members.iter().filter_map(|node| self.node(node)?.current());
         answers.any(|answer| answer.snapshot.is_resync_paused(&module.name))
     }
 
-    /// Whether all is as configured, so that nothing is expected to change without an event.
+    /// Returns whether all modules are in their configured state. If so, nothing is expected to
+    /// change unless an event occurs.
     pub(crate) fn is_calm(&self) -> bool {
         self.modules.iter().all(|module| module.verdict.responsible == Responsible::Nobody)
     }
 
-    /// The worst of all modules; `None` if there is none.
+    /// Returns the worst protection of all modules, or `None` if there is no module.
     pub(crate) fn protection(&self) -> Option<Protection> {
         self.modules.first().map(|module| module.verdict.protection)
     }
 }
 
 impl ModuleOverview {
-    /// Its virtual IP addresses, if this node has its configuration.
+    /// Returns the module's virtual IP addresses. The list is empty if the local node does not have
+    /// the module's configuration.
     pub(crate) fn addresses(&self) -> Vec<std::net::IpAddr> {
         let interfaces = self.installed.iter().flat_map(|installed| &installed.config.interfaces);
         interfaces.flat_map(|interface| &interface.addresses).map(|address| address.addr).collect()
     }
 
-    /// The nodes that have unacknowledged quarantined files, once for each folder, with the count.
+    /// Returns the quarantine folders that no operator has acknowledged yet. Each is given as its
+    /// node and its number of files.
     pub(crate) fn quarantines(&self) -> impl Iterator<Item = (&str, u64)> {
         self.verdict.advice.iter().filter_map(|advice| match advice {
             VerdictAdvice::QuarantinedFiles { node, files, .. } => Some((node.as_str(), *files)),
@@ -113,14 +122,15 @@ impl ModuleOverview {
 }
 
 impl NodeOverview {
-    /// Its answer, unless it has been silent since.
+    /// Returns the node's last reply, or `None` if the node has stopped responding since.
     pub(crate) fn current(&self) -> Option<&NodeAnswer> {
         self.answer.as_ref().filter(|_| self.silence.is_none())
     }
 }
 
 impl NodeAnswer {
-    /// A past moment of that node on this node's wall clock, in milliseconds since 1970.
+    /// Converts a past instant from the replying node's clock to the local wall clock. The result
+    /// is in milliseconds since 1970.
     pub(crate) fn wall_ms(&self, moment: havre_core::time::Instant) -> u64 {
         let ago = self.snapshot.now.since(moment).as_millis();
         self.taken_ms.saturating_sub(u64::try_from(ago).unwrap_or(u64::MAX))

@@ -1,4 +1,5 @@
-//! One order for several nodes, in the safe [`sequence`], with one result for each.
+//! Sends one command to several nodes in a safe order (see [`sequence`]), and returns one result
+//! for each node.
 
 use axum::{
     Extension, Json,
@@ -25,11 +26,12 @@ use crate::{
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct NodeCommandOutcome {
     pub(crate) node: String,
-    /// Why the node does not carry the order out; absent if it has accepted it.
+    /// Why the node does not execute the command. Absent if the node has accepted it.
     pub(crate) error: Option<String>,
 }
 
-/// Returns when every node has accepted or refused; what the order begins may take longer.
+/// Sends `command` to the nodes, and returns when every node has accepted or refused it. The nodes
+/// may still be carrying out the command at that point.
 pub(crate) async fn give(
     console: &Console,
     caller: &Caller,
@@ -54,7 +56,7 @@ pub(crate) async fn give(
     for (at, (node, status)) in places.into_iter().enumerate() {
         let client = console.client(&node).on_behalf(&caller.0);
         let error = match &halt {
-            Some(why) => Some(format!("left as it is: {why}")),
+            Some(why) => Some(format!("skipped: {why}")),
             None => client.give(module, command, None).await.err().map(|error| error.to_string()),
         };
         if error.is_none() && at + 1 < count && sequence::one_by_one(command, &status) {
@@ -65,29 +67,30 @@ pub(crate) async fn give(
     outcomes
 }
 
-/// Asked anew: the sequence depends on who is primary at this moment.
+/// The query parameters of a command to the cluster.
 #[derive(Deserialize, JsonSchema)]
 struct ClusterCommandQuery {
-    /// This node only; `prim`, `second` and `drain` need it.
+    /// Send the command to this node only. Required for `prim`, `second` and `drain`.
     node: Option<String>,
-    /// `prim`, `second`: copy everything.
+    /// For `prim` and `second`: run a full resync.
     #[serde(default)]
     full: bool,
-    /// `prim`: accept a half copy.
+    /// For `prim`: accept an inconsistent copy.
     #[serde(default)]
     force: bool,
 }
 
 pub(crate) fn routes(table: &mut RouteTable) {
     let operation = ApiOperation::post(
-        "/api/v1/cluster/modules/{name}/orders/{order}",
-        "Gives an order (start, stop, swap, restart ...) to the module's nodes in a safe sequence.",
+        "/api/v1/cluster/modules/{name}/orders/{order}", // Stored name.
+        "Sends a command (start, stop, swap, restart ...) to the module's nodes in a safe \
+         sequence.",
     );
     let operation = operation.query::<ClusterCommandQuery>().answers::<Vec<NodeCommandOutcome>>();
-    table.api(operation.open_to(AccountRole::Control), post(commanded));
+    table.api(operation.open_to(AccountRole::Control), post(run_command));
 }
 
-async fn commanded(
+async fn run_command(
     State(console): ConsoleState,
     Extension(caller): Extension<Caller>,
     Path((name, word)): Path<(String, String)>,
@@ -97,7 +100,7 @@ async fn commanded(
         RefusedRequest::new(StatusCode::NOT_FOUND, format!("\"{name}\" is not {what}"))
     };
     let command = command_named(&word, query.full, query.force);
-    let command = command.ok_or_else(|| unknown(&word, "an order"))?;
+    let command = command.ok_or_else(|| unknown(&word, "a command"))?;
     let cluster_status = console.cluster_status();
     let module = cluster_status.module(&name).ok_or_else(|| unknown(&name, "a module"))?;
     let nodes = match (query.node, command) {
@@ -107,14 +110,15 @@ async fn commanded(
             None,
             ModuleCommand::Prim { .. } | ModuleCommand::Second { .. } | ModuleCommand::Drain { .. },
         ) => {
-            let text = format!("{word} is for one node: name it with ?node=");
+            let text = format!("{word} applies to one node: specify the node with ?node=");
             return Err(RefusedRequest::new(StatusCode::BAD_REQUEST, text));
         }
         (None, _) => module.members.clone(),
     };
-    // A task of its own: a caller that goes away must not leave half of the nodes stopped.
+    // Use a separate task, so that the work continues if the client disconnects. Otherwise only
+    // some of the nodes might be stopped.
     let given = tokio::spawn(async move { give(&console, &caller, &name, command, &nodes).await });
-    let outcomes = given.await.expect("it is never aborted");
+    let outcomes = given.await.expect("the task is never aborted");
     let refusal = |one: &NodeCommandOutcome| Some(format!("{}: {}", one.node, one.error.as_ref()?));
     match outcomes.iter().map(refusal).collect::<Option<Vec<_>>>() {
         Some(of_all) => Err(RefusedRequest::new(StatusCode::CONFLICT, of_all.join("; "))),

@@ -16,14 +16,14 @@ use tokio::sync::watch;
 use crate::{cluster_status::ClusterStatus, machine::SetupMachine, shared::SharedSettings};
 
 pub(crate) struct Console {
-    /// The daemon's inbox, clock, log and neighbours.
+    /// The daemon's inbox, clock and log, and its connections to the other nodes.
     pub(crate) api: Api,
     pub(crate) membership: ClusterMembership,
     pub(crate) machine: &'static dyn SetupMachine,
     pub(crate) ports: Ports,
     pub(crate) status_updates: watch::Sender<Arc<ClusterStatus>>,
     pub(crate) shared: SharedSettings,
-    /// What each part of the console keeps in memory, by type: see [`Self::state`].
+    /// The in-memory state of each part of the console, by type. See [`Self::state`].
     pub(crate) states: Extensions,
 }
 
@@ -31,8 +31,8 @@ pub(crate) struct Console {
 pub(crate) type ConsoleState = State<Arc<Console>>;
 
 impl Console {
-    /// The state of one part of the console. It is stored by its type, so that this file does not
-    /// depend on the parts.
+    /// Returns the state of one part of the console. Each state is looked up by its Rust type, so
+    /// that this file does not have to import the parts.
     pub(crate) fn state<T: Send + Sync + 'static>(&self) -> &T {
         self.states.get::<Arc<T>>().expect("`service::start` adds the state of every part")
     }
@@ -41,7 +41,7 @@ impl Console {
         self.membership.name()
     }
 
-    /// All nodes, this one included.
+    /// Returns the names of all nodes, including this one.
     pub(crate) fn nodes(&self) -> &[String] {
         &self.membership.config().nodes
     }
@@ -54,13 +54,13 @@ impl Console {
         Arc::clone(&self.status_updates.borrow())
     }
 
-    /// The interface of a node, which may be this one.
+    /// Returns an API client for a node, which may be the local node.
     pub(crate) fn client(&self, node: &str) -> AdminClient {
         let own = AdminClient::of(self.state_dir());
         if node == self.own_name() { own } else { own.on_node(node) }
     }
 
-    /// Writes into the command log who did what, and with what outcome.
+    /// Writes the caller, the action and its outcome to the command log.
     pub(crate) fn note(&self, caller: &Caller, what: &str, outcome: &str) {
         caller.note(&self.api.log, what, outcome);
     }

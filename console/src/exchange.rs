@@ -1,5 +1,8 @@
-//! Brings the shared settings to the other nodes: at the start and after each change, again and
-//! again until the node has taken them. Its answer has its own.
+//! Replicates the shared settings (accounts, alarm receivers and so on) to the other nodes.
+//!
+//! The settings are sent at start-up and after each change. The request is retried until the other
+//! node has stored them. The reply contains that node's settings, and this node merges them into
+//! its own.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,12 +17,12 @@ use crate::{
 };
 
 const PATH: &str = "/api/v1/shared";
-/// Pauses after failed exchanges: the first, doubled up to the last.
+/// The first and the longest pause after a failed exchange. The pause doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    let operation = ApiOperation::post(PATH, "Exchanges the settings that every node keeps.");
+    let operation = ApiOperation::post(PATH, "Exchanges the settings that all nodes share.");
     table.api(operation.takes::<SharedEntries>().answers::<SharedEntries>(), post(take));
 }
 
@@ -46,14 +49,14 @@ async fn keep_with(console: Arc<Console>, node: String) {
     while changes.changed().await.is_ok() {
         let mut pause = PAUSE_MIN;
         while let Err(error) = with(&console, &node).await {
-            debug!(peer = node, %error, "the console's settings were not exchanged");
+            debug!(peer = node, %error, "cannot exchange the console's settings");
             tokio::time::sleep(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
         }
     }
 }
 
-/// One exchange; afterwards both nodes have the same, durably.
+/// Exchanges the settings with one node. Afterwards both nodes have the same settings on disk.
 pub(crate) async fn with(console: &Console, node: &str) -> anyhow::Result<()> {
     let theirs = console.client(node).post(PATH, &console.shared.all()).await?;
     Ok(console.shared.merge(theirs).await?)

@@ -1,7 +1,9 @@
-//! Screen 4: what happened last night? The logs of all nodes as one story, on this node's clock.
+//! The history pages. They merge the logs of all nodes into one account of what happened, with all
+//! times converted to the local clock.
 //!
-//! [`logs`] fetches and keeps them, [`story`] merges them, [`timeline`] finds out what each node
-//! did when, [`incident`] cuts that into incidents, and [`telling`] puts those into words.
+//! [`logs`] fetches and caches the logs, [`story`] merges them, and [`timeline`] works out what
+//! each node was doing at each time. [`incident`] splits the timeline into incidents, and
+//! [`telling`] describes the incidents in sentences.
 
 mod api;
 mod bars;
@@ -23,7 +25,7 @@ use self::incident::{Incident, IncidentCause, WaitPrecision};
 pub(crate) use self::story::HistoryState;
 use crate::{context::Console, routes::RouteTable, visit::AccountRole, words::Language};
 
-/// Earlier waits that a question before an order names.
+/// The number of earlier interruptions that a confirmation page lists.
 const GAPS_MAX: usize = 3;
 
 pub(crate) fn routes(table: &mut RouteTable) {
@@ -32,7 +34,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
     api::routes(table);
 }
 
-/// How long users waited at the last swaps or restarts, newest first.
+/// Returns how long users waited during the last switchovers or restarts, newest first.
 pub(crate) async fn recent_gaps(
     console: &Console,
     module: &str,
@@ -52,7 +54,7 @@ pub(crate) async fn recent_gaps(
     story.incidents.iter().rev().filter_map(gap).take(GAPS_MAX).collect()
 }
 
-/// When the last incident began, in milliseconds since 1970, and its headline and consequences.
+/// Returns the start of the last incident, in milliseconds since 1970, and its summary.
 pub(crate) async fn last_incident(
     console: &Console,
     language: Language,
@@ -62,8 +64,10 @@ pub(crate) async fn last_incident(
     story.incidents.last().map(|last| (last.began_ms, telling::summary(language, last)))
 }
 
-/// The last incident after a moment that nobody ordered and that users may have noticed: when it
-/// began, and its summary in the order of [`Language::ALL`].
+/// Finds the last failure after `after_ms`. Only failures that interrupted the application on some
+/// node count. Incidents caused by a command do not count.
+///
+/// Returns the start of the incident, and its summary in each language of [`Language::ALL`].
 pub(crate) async fn failure_after(
     console: &Console,
     module: &str,

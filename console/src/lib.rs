@@ -1,21 +1,46 @@
-//! The console: is my application safe right now? Every node serves all of it, on a thread of its
-//! own. It decides nothing: the verdict and the reasons for refusals come from `havre_core`, and
-//! orders go through the same interface as those of the command line.
+//! The web console, which shows whether each application is protected and lets operators act on it.
 //!
-//! **Frame**
-//! - `service`: what all parts share, and the thread. `commands`: what they add to `havre`.
-//! - `routes`: who may ask what; the OpenAPI description. `visit`: who asks.
-//! - `picture`: what every node says, and the verdicts. `shared`: settings that all nodes keep.
-//! - `page`: the frame of each page, its parts, and what forms answer. `live`: keeps pages current.
-//! - `words`: texts in four languages.
+//! Every node serves the whole console, on a separate thread. The console makes no decisions: the
+//! *verdict* of a module (whether it would survive a failure now, and why) and the reasons for
+//! refusing a command come from `havre_core`. Commands go through the same API as those of the
+//! command line. The subcommands of `havre` that manage the console are in the crate `cli`.
 //!
-//! **Parts**: each has its routes, its pages and its `words.rs`
-//! - `overview`, `application` (with `orders`), `choice` (which data are right), `history`.
-//! - `setup`, `settings`, `servers`.
-//! - `access`: listener, certificates, accounts, sessions.
-//! - `alarms`, `metrics`.
+//! # Map
 //!
-//! `assets/console.js` begins with the attributes by which pages ask for its help.
+//! The modules form layers, lowest first. A module uses only modules of lower layers, which `cargo
+//! xtask tidy` checks.
+//!
+//! | layer | module | purpose |
+//! |---|---|---|
+//! | 1 | `words` | texts in English, French, German and Spanish |
+//! | | `shared` | settings that all nodes share: accounts, alarm receivers, the CA |
+//! | | `machine` | what the set-up needs from the operating system |
+//! | 2 | `cluster_status` | the last report of every node, and the verdicts in words |
+//! | 3 | `context` | the `Console` value that every handler and task receives |
+//! | 4 | `visit` | the signed-in user of a request, and the roles |
+//! | 5 | `routes` | the route table with the role of each route; OpenAPI |
+//! | 6 | `page` | the page frame, common elements, and replies to forms |
+//! | | `exchange` | replicates the shared settings between nodes |
+//! | | `watcher` | keeps the cluster status up to date |
+//! | | `commands` | sends one command to several nodes in a safe order |
+//! | 7 | `access` | TLS, certificates, accounts and sessions |
+//! | | `card` | the servers of one application side by side |
+//! | | `history` | incidents and logs |
+//! | | `quarantine` | quarantined files, and the confirmation of a paused resync |
+//! | | `servers` | connections, recovery steps and the support archive |
+//! | | `verification` | the comparison of the two copies |
+//! | 8 | `alarms` | alarms by mail, webhook and SNMP trap |
+//! | | `application` | the actions, checks and maintenance mode of one application |
+//! | | `live` | the event stream that keeps open pages up to date |
+//! | | `settings` | the editor for a module's configuration and scripts |
+//! | 9 | `choice` | the choice of which server's data to keep |
+//! | | `metrics` | metrics for Prometheus |
+//! | 10 | `overview` | the start page |
+//! | | `setup` | the wizard that creates a cluster and protects an application |
+//! | 11 | `service` | collects all routes, and starts the thread and its tasks |
+//!
+//! A module with pages has a function `routes`, and keeps its texts in its own `words.rs`. The head
+//! of `assets/console.js` lists the HTML attributes with which pages select script behaviour.
 
 pub mod access;
 pub mod alarms;

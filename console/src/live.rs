@@ -1,6 +1,9 @@
-//! Keeps open pages current. A stream of server-sent events tells each page the revision of what
-//! pages show, at once after a change and as a sign of life in between; a page with another
-//! revision fetches itself again. Nothing is queued for a page that does not read.
+//! Keeps open pages up to date.
+//!
+//! Each page receives a stream of server-sent events. An event carries the current revision, a
+//! number that increases whenever the displayed state changes. An event is sent immediately after a
+//! change, and periodically as a keep-alive. If a page shows a different revision, it fetches
+//! itself again. No events are queued for a page that is not reading.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -20,9 +23,10 @@ use crate::{
     visit::{AccountRole, Visit},
 };
 
-/// Time between signs of life; a page gives its node up after 5 s.
+/// The interval between keep-alive events. A page considers its node lost after 5 s without an
+/// event.
 const PULSE_MS: u64 = 2_000;
-/// A takeover is many changes in a row, which are told as one.
+/// How long to wait after a change, so that the many changes of a failover are sent as one event.
 const GATHER: Duration = Duration::from_millis(100);
 
 pub(crate) fn routes(table: &mut RouteTable) {
@@ -33,13 +37,14 @@ fn revision(console: &Console) -> u64 {
     console.status_updates.borrow().revision + *console.shared.changes().borrow()
 }
 
-/// The stream ends with the session.
+/// Serves the event stream. The stream ends when the session ends.
 async fn events(visit: Visit) -> impl IntoResponse {
-    Sse::new(stream::unfold((visit, None), |(visit, told)| async move {
-        if let Some(told) = told {
-            // All pages at the same moment, so that the thread wakes once for them.
+    Sse::new(stream::unfold((visit, None), |(visit, last_sent)| async move {
+        if let Some(last_sent) = last_sent {
+            // Send the keep-alives of all pages at the same moment, so that the thread wakes up
+            // only once.
             let pulse = Duration::from_millis(PULSE_MS - now_ms() % PULSE_MS);
-            if tokio::time::timeout(pulse, changed(&visit.console, told)).await.is_ok() {
+            if tokio::time::timeout(pulse, changed(&visit.console, last_sent)).await.is_ok() {
                 sleep(GATHER).await;
             }
         }
@@ -52,10 +57,10 @@ async fn events(visit: Visit) -> impl IntoResponse {
     }))
 }
 
-async fn changed(console: &Console, told: u64) {
+async fn changed(console: &Console, last_sent: u64) {
     let (mut status_updates, mut settings) =
         (console.status_updates.subscribe(), console.shared.changes());
-    while revision(console) == told {
+    while revision(console) == last_sent {
         tokio::select! {
             _ = status_updates.changed() => {}
             _ = settings.changed() => {}

@@ -1,4 +1,4 @@
-//! What the set-up needs of the operating system. Every call may block for some seconds.
+//! What the set-up needs from the operating system. Every call may block for a few seconds.
 
 use std::{
     io,
@@ -10,27 +10,28 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub trait SetupMachine: Sync {
-    /// The addresses at which other machines may reach this one.
+    /// Returns the addresses at which other machines can reach this machine.
     fn addresses(&self) -> Vec<IpAddr>;
 
-    /// Whether an address could be a virtual one here.
+    /// Checks whether an address could be used as a virtual IP address on this machine.
     fn address_use(&self, address: IpAddr) -> io::Result<AddressUse>;
 
-    /// Free bytes on the file system of a folder.
+    /// Returns the number of free bytes on the file system that holds `folder`.
     fn room(&self, folder: &Path) -> io::Result<u64>;
 
-    /// All bytes of the file system of a folder. Asked only on systems without `df`.
+    /// Returns the total size, in bytes, of the file system that holds the folder. This is called
+    /// only on systems without `df`.
     fn capacity(&self, _folder: &Path) -> io::Result<u64> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// What a program prints when it is asked for its version with this option.
+    /// Runs a program with the option that prints its version, and returns the output.
     fn version(&self, program: &str, option: &str) -> io::Result<String>;
 
-    /// `None`: there is no such service.
+    /// Returns facts about a service, or `None` if there is no such service.
     fn service(&self, name: &str) -> io::Result<Option<ServiceFacts>>;
 
-    /// Keeps a service from starting with the machine. It runs on.
+    /// Disables the automatic start of a service at boot. It does not stop the service.
     fn disable(&self, service: &str) -> io::Result<()>;
 
     fn stop(&self, service: &str) -> io::Result<()>;
@@ -40,9 +41,9 @@ pub trait SetupMachine: Sync {
 #[serde(rename_all = "snake_case")]
 pub enum AddressUse {
     Free,
-    /// This machine or another one has it.
+    /// This machine or another machine already uses the address.
     Taken,
-    /// It is no address for a host of this machine's networks.
+    /// The address is not a valid host address in any network of this machine.
     Outside,
 }
 
@@ -50,6 +51,6 @@ pub enum AddressUse {
 pub struct ServiceFacts {
     pub starts_at_boot: bool,
     pub runs: bool,
-    /// Where its main process takes TCP connections.
+    /// The addresses at which the service's main process accepts TCP connections.
     pub listens: Vec<SocketAddr>,
 }

@@ -1,5 +1,6 @@
-//! `/metrics` for Prometheus. Each node gives the verdicts as it sees them, and its own state.
-//! `console/monitoring` has alert rules and a dashboard for them.
+//! Serves `/metrics` for Prometheus. Each node reports its own state. It also reports the verdict
+//! of each module (whether it is protected), as seen from that node. `console/monitoring` has alert
+//! rules and a dashboard for these metrics.
 
 mod families;
 mod sheet;
@@ -33,7 +34,7 @@ async fn scrape(State(console): ConsoleState) -> impl IntoResponse {
     let (mut sheet, cluster_status) = (MetricSheet::default(), console.cluster_status());
     of_console(&mut sheet, &console);
     of_cluster(&mut sheet, &cluster_status);
-    // A daemon that hangs has no state rather than an old one.
+    // If the daemon is hanging, report no state rather than a stale one.
     if let Some(own) = cluster_status.node(console.own_name()).and_then(|own| own.current()) {
         let node = &own.snapshot.node;
         sheet.put(M::Problems, &[], node.problems.len() as f64);

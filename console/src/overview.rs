@@ -1,5 +1,5 @@
-//! The overview: is my application safe right now? The worst verdict, then a card for each
-//! application, worst first.
+//! The overview page, which shows whether the applications are protected right now. It begins with
+//! the worst verdict. Then comes a card for each application, worst first.
 
 pub(crate) mod words;
 
@@ -19,7 +19,7 @@ use crate::{
     history,
     page::{
         self, Screen,
-        parts::{Tone, banner, fact, icon, moment, note},
+        parts::{Tone, banner, fact, icon, moment},
     },
     quarantine,
     routes::RouteTable,
@@ -28,9 +28,10 @@ use crate::{
     words::Language,
 };
 
-/// Applications that get a card; the others get a line.
+/// The maximum number of applications that get a card. Each further application gets one line.
 const CARDS_MAX: usize = 6;
-/// The verdict does not wait longer for the logs.
+/// How long the page waits for the logs. The wait is short, so that slow logs cannot delay the
+/// verdict.
 const HISTORY_LIMIT: Duration = Duration::from_millis(200);
 
 pub(crate) fn routes(table: &mut RouteTable) {
@@ -49,7 +50,9 @@ async fn overview(visit: Visit) -> Markup {
             @for (module, incident) in cards.iter().zip(incidents) {
                 section.card aria-label=(module.name) {
                     div.head { h2 { (module.name) } (card::addresses(l, module)) }
-                    @if cards.len() > 1 { (verdict(l, &cluster_status, module)) }
+                    @if cards.len() > 1 {
+                        (crate::application::verdict(l, &cluster_status, module))
+                    }
                     (card::servers(l, &cluster_status, module))
                     (maintenance::notice(&visit, &module.name))
                     (next_steps(&visit, &cluster_status, module))
@@ -66,7 +69,7 @@ async fn overview(visit: Visit) -> Markup {
     page::whole(&visit, Screen::Overview, &title, content)
 }
 
-/// `None` while the logs are still being read.
+/// Renders the module's last incident. Returns `None` while the logs are still being read.
 async fn last_incident(visit: &Visit, module: &ModuleOverview) -> Option<Markup> {
     let (l, console, name) = (visit.language, visit.console.clone(), module.name.clone());
     let read = tokio::spawn(async move { history::last_incident(&console, l, &name).await });
@@ -88,12 +91,12 @@ fn summary(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
             }
         };
     };
-    let (said, protection) = (sentences::of(l, cluster_status, worst), worst.verdict.protection);
+    let (texts, protection) = (sentences::of(l, cluster_status, worst), worst.verdict.protection);
     let tone = Tone::of_module(worst);
     let (headline, cause) = match (cluster_status.modules.len(), tone) {
-        (1, _) => (said.headline, said.cause),
+        (1, _) => (texts.headline, texts.cause),
         (count, Tone::Ok) => (words::all_protected(l, count), words::all_go_on(l)),
-        _ => (format!("{}: {}", worst.name, said.headline), said.cause),
+        _ => (format!("{}: {}", worst.name, texts.headline), texts.cause),
     };
     html! {
         section #verdict .verdict.(tone.class()) data-protection=(protection.word()) {
@@ -101,24 +104,10 @@ fn summary(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
             div {
                 h1 { (headline) }
                 p { (cause) }
-                @if !said.remedy.is_empty() { p { strong { (said.remedy) } } }
+                @if !texts.remedy.is_empty() { p { strong { (texts.remedy) } } }
             }
         }
     }
-}
-
-/// The verdict of one application among others.
-pub(crate) fn verdict(
-    l: Language,
-    cluster_status: &ClusterStatus,
-    module: &ModuleOverview,
-) -> Markup {
-    let (said, protection) = (sentences::of(l, cluster_status, module), module.verdict.protection);
-    let word = sentences::protection(l, protection);
-    note(
-        Tone::of_module(module),
-        html! { strong { (word) "." } " " (said.cause) " " (said.remedy) },
-    )
 }
 
 fn line(l: Language, module: &ModuleOverview) -> Markup {
@@ -127,12 +116,12 @@ fn line(l: Language, module: &ModuleOverview) -> Markup {
     fact(Tone::of_module(module), html! { a href={ "/modules/" (name) } { (name) } ": " (word) })
 }
 
-/// The remedy first; what may cost data comes second.
+/// Renders the buttons of a card. The safe remedy comes before any option that may lose data.
 fn next_steps(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
     let (l, name) = (visit.language, &module.name);
     let offer = |kind, node| ActionOffer::new(visit, cluster_status, module, kind, node);
     let link = |path: &str, label: String| html! { a.btn.main href=(path) { (label) } };
-    let mut silent =
+    let mut unresponsive =
         module.members.iter().filter(|node| card::seen(cluster_status, module, node).is_none());
     let stopped =
         module.members.iter().filter(|node| card::is_stopped(cluster_status, module, node));
@@ -147,32 +136,21 @@ fn next_steps(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOver
                 }
                 VerdictCause::Contradiction { .. }
                 | VerdictCause::NotHeard { .. }
-                | VerdictCause::TwoPrimaries => (link("/servers", words::who_hears(l))),
+                | VerdictCause::TwoPrimaries => (link("/servers", words::check_connections(l))),
                 VerdictCause::PairReady { secondary: node, .. }
                 | VerdictCause::Resynchronising { node, .. } => {
                     (offer(ActionKind::Move, node).explained())
                 }
                 _ => @for node in stopped { (offer(ActionKind::Start, node).explained()) },
             }
-            @if let Some(node) = silent.next() { (link("/servers#back", words::get_back(l, node))) }
+            @if let Some(node) = unresponsive.next() {
+                (link("/servers#back", words::get_back(l, node)))
+            }
             (quarantine::link(visit, cluster_status, module))
             (verification::review(visit, module))
-            (choice(visit, module))
+            (crate::application::choice(visit, module))
             a.btn href={ "/modules/" (name) } { (words::details(l)) }
             a href={ "/history?module=" (name) } { (words::what_happened(l)) }
         }
-    }
-}
-
-/// The way to the choice of data, if that leads on.
-pub(crate) fn choice(visit: &Visit, module: &ModuleOverview) -> Markup {
-    let (l, must) = (visit.language, ActionOffer::waits_for_choice(module));
-    html! {
-        @if module.verdict.needs_choice_of_data() && visit.may(AccountRole::Control) {
-            a.btn.main[must] href={ "/modules/" (module.name) "/data" } {
-                @if must { (words::choose_data(l)) } @else { (words::last_resort(l)) }
-            }
-        }
-        (crate::card::witness::offer(l, module))
     }
 }

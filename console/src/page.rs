@@ -1,5 +1,5 @@
-//! The frame of every page: navigation, the verdict as a strip, and what is shown when the page
-//! has lost its node.
+//! The frame of every page. It contains the navigation and a strip with the worst verdict. It also
+//! contains a notice, which appears when the page loses the connection to its node.
 
 pub(crate) mod answer;
 pub(crate) mod assets;
@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Screen {
     Overview,
-    /// A page below the overview.
+    /// The page of one application, which is reached from the overview.
     Application,
     History,
     Settings,
@@ -39,7 +39,7 @@ const NAVIGATION: [(Screen, &str, Label); 6] = [
     (Screen::People, "/people", words::people),
 ];
 
-/// A page for a person who is signed in. `content` brings its own `h1`.
+/// Renders a page for a signed-in user. `content` must contain the page's `h1`.
 pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup) -> Markup {
     let (l, console) = (visit.language, &visit.console);
     let body = html! {
@@ -70,7 +70,8 @@ pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup)
     document(l, title, body)
 }
 
-/// A page for somebody who is not signed in. Only its `data-refresh` regions are kept current.
+/// Renders a page for a visitor who is not signed in. Only its `data-refresh` regions are kept up
+/// to date.
 pub(crate) fn bare(language: Language, title: &str, content: Markup) -> Markup {
     let body = html! {
         header.top { span.brand { "Havre" } }
@@ -110,7 +111,7 @@ fn document(l: Language, title: &str, body: Markup) -> Markup {
     }
 }
 
-/// Who is signed in, and the dialog that unlocks an idle session.
+/// Renders the name of the signed-in user, and the dialog that unlocks an idle session.
 fn account(visit: &Visit) -> Markup {
     let l = visit.language;
     html! {
@@ -144,14 +145,16 @@ fn strip(visit: &Visit) -> Markup {
                 @let tone = Tone::of_module(worst);
                 a #verdict .note.(tone.class()) href="/" data-protection=(protection.word()) {
                     (icon(tone))
-                    (worst.name) ": " (sentences::of(visit.language, &cluster_status, worst).headline)
+                    (worst.name) ": "
+                    (sentences::of(visit.language, &cluster_status, worst).headline)
                 }
             }
         }
     }
 }
 
-/// Comes with every page: when it is needed, nobody is there to send it.
+/// Renders the hidden notice for a lost connection. Every page includes the notice in advance,
+/// because the node could not send it after the connection is lost.
 fn lost(visit: &Visit) -> Markup {
     let (l, console) = (visit.language, &visit.console);
     html! {

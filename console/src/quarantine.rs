@@ -1,5 +1,6 @@
-//! The quarantine of one application: the files that each server kept instead of overwriting them,
-//! and the question of a resync that is paused.
+//! The quarantine page of one application. During a resync, a server may quarantine files, that is,
+//! save them instead of overwriting them. This page lists those files, and lets an operator confirm
+//! a paused resync.
 
 mod words;
 
@@ -33,7 +34,8 @@ use crate::{
 };
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    // The names of an application's files are not for everybody who may watch it.
+    // The monitor role is not enough, because these pages reveal the names of the application's
+    // files.
     table.page(AccountRole::Control, "/modules/{name}/quarantine", get(show));
     table.page(AccountRole::Control, "/modules/{name}/quarantine/acknowledge", post(acknowledge));
     table.page(AccountRole::Control, "/modules/{name}/quarantine/confirm", post(confirm));
@@ -43,7 +45,7 @@ fn path_of(module: &str) -> String {
     format!("/modules/{module}/quarantine")
 }
 
-/// The button that leads to this page, while it has something to decide.
+/// Renders the button that leads to this page, if there are files or a paused resync to review.
 pub(crate) fn link(
     visit: &Visit,
     cluster_status: &ClusterStatus,
@@ -60,7 +62,8 @@ pub(crate) fn link(
     }
 }
 
-/// Both sides of a replacement that needs a confirmation. The wizard shows the same sentences.
+/// Describes both copies, for an operator who must confirm that one copy may replace the other. The
+/// set-up wizard shows the same text.
 pub(crate) fn concern_text(
     l: Language,
     place: &str,
@@ -86,7 +89,7 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let Some(module) = cluster_status.module(&name) else { return not_found(&visit, &name) };
     let reports = module.members.iter().map(async |node| {
-        // Waiting for a silent server would only delay the page.
+        // Skip a server that is not responding, because waiting for it would only delay the page.
         cluster_status.status(node, &name).ok_or_else(|| words::no_answer(l, node))?;
         let report = visit.console.client(node).quarantine(&name).await;
         report.map_err(|error| words::not_done(l, node, error))
@@ -168,7 +171,7 @@ fn folder(l: Language, folder: &QuarantineFolder) -> Markup {
 #[derive(Deserialize)]
 struct QuarantineForm {
     node: String,
-    /// Present if the files are not to be quarantined.
+    /// Present if the files are to be erased instead of quarantined.
     discard: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Every route of the console with who may ask it. A route cannot be added without saying that.
+//! The table of the console's routes. A route cannot be added without stating who may call it.
 
 mod daemon;
 pub(crate) mod operation;
@@ -12,14 +12,16 @@ use crate::{context::Console, visit::AccountRole};
 
 pub(crate) type RouteHandler = MethodRouter<Arc<Console>>;
 
-/// Who may ask a route on the console's port.
+/// Who may call a route on the console port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RouteAudience {
-    /// Anybody: the sign-in, and what it needs.
+    /// Any client, without authentication. This is for the sign-in page and the files that it
+    /// needs.
     Open,
     /// A browser with a session. The handler gets a [`Visit`](crate::visit::Visit).
     Page(AccountRole),
-    /// A program with name and password, or a session. The handler gets an `Extension<Caller>`.
+    /// A program that sends a name and password, or any client with a session. The handler gets an
+    /// `Extension<Caller>`.
     Program(AccountRole),
 }
 
@@ -31,7 +33,8 @@ pub(crate) struct RouteTable {
 }
 
 impl RouteTable {
-    /// A table that describes the routes which the daemon serves itself.
+    /// Creates a table without handlers. It only describes the routes that the daemon itself
+    /// serves.
     pub(crate) fn of_daemon() -> Self {
         Self { operations: daemon::operations(), ..Self::default() }
     }
@@ -40,12 +43,13 @@ impl RouteTable {
         self.for_browsers.push((RouteAudience::Open, path, handler));
     }
 
-    /// A page, or what one of its forms posts to. A path may have other roles for other methods.
+    /// Adds a page, or a route to which one of its forms posts. A path may be added twice, for
+    /// different HTTP methods with different roles.
     pub(crate) fn page(&mut self, role: AccountRole, path: &'static str, handler: RouteHandler) {
         self.for_browsers.push((RouteAudience::Page(role), path, handler));
     }
 
-    /// A route of the interface: for root, for the other nodes, and for the role that the
+    /// Adds an API route. It is open to root, to the other nodes, and to the role that the
     /// operation names. The handler gets an `Extension<Caller>`, and fails with `RefusedRequest`.
     pub(crate) fn api(&mut self, operation: ApiOperation, handler: RouteHandler) {
         if let Some(role) = operation.role {
@@ -55,13 +59,14 @@ impl RouteTable {
         self.operations.push(operation);
     }
 
-    /// The routes of the daemon's socket and of the port between nodes.
+    /// Returns the routes that are served on the daemon's local socket and on the port that nodes
+    /// use to talk to each other.
     pub(crate) fn for_members(&self) -> Router<Arc<Console>> {
         let routes = self.for_members.iter();
         routes.fold(Router::new(), |all, (path, handler)| all.route(path, handler.clone()))
     }
 
-    /// The routes of the console's port, each behind its `guard`.
+    /// Returns the routes for the console port, each wrapped by `guard`.
     pub(crate) fn for_browsers(
         self,
         guard: impl Fn(RouteAudience, RouteHandler) -> RouteHandler,

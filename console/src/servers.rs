@@ -1,7 +1,9 @@
-//! The servers: do they hear each other, and are they fit?
+//! The Servers page, which shows the connections between the servers and the health of each server.
 //!
-//! `hearing` and `machines` are the two tables, `finding` what is wrong in them, `steps` the ways
-//! back, `support` the file for those who help. `facts` fetches what the picture does not hold.
+//! `hearing` renders the heartbeat connections, and `machines` renders the table of servers.
+//! `finding` detects problems between the servers. `steps` gives recovery instructions, and
+//! `support` builds the support archive. `facts` fetches the data that the cluster status does not
+//! contain.
 
 pub(crate) mod facts;
 mod finding;
@@ -37,7 +39,7 @@ async fn show(visit: Visit) -> Markup {
     let content = html! {
         div #findings .stacked data-region {
             @for (at, finding) in findings.iter().enumerate() {
-                @let (tone, headline, text) = finding.told(l, console);
+                @let (tone, headline, text) = finding.describe(l, console);
                 @if at == 0 {
                     (banner(tone, &headline, text))
                 } @else {
@@ -45,7 +47,7 @@ async fn show(visit: Visit) -> Markup {
                 }
             }
             @for node in &cluster_status.nodes {
-                @let problems = node.current().map(|said| &said.snapshot.node.problems);
+                @let problems = node.current().map(|answer| &answer.snapshot.node.problems);
                 @for problem in problems.into_iter().flatten() {
                     (note(Tone::Bad, html! { (node.name) ": " span lang="en" { (problem) } }))
                 }

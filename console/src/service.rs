@@ -18,10 +18,10 @@ use crate::{
     shared::SharedSettings, visit::AccountRole,
 };
 
-/// Starts the console of a daemon. Verdicts and alarms work without a port for browsers, too.
+/// Starts the console of a daemon. Verdicts and alarms work even if there is no port for browsers.
 ///
 /// # Errors
-/// The shared settings cannot be read, or no thread can be started.
+/// Fails if the shared settings cannot be read, or if the thread cannot be started.
 pub fn start(
     context: ConsoleContext,
     machine: &'static dyn SetupMachine,
@@ -85,7 +85,7 @@ fn describe_api(table: &mut RouteTable) {
     table.api(operation.open_to(AccountRole::Monitor).answers_media(JSON), handler);
 }
 
-/// The OpenAPI 3.1 description of the whole API, as JSON.
+/// Returns the OpenAPI 3.1 document for the whole API, as JSON.
 pub fn openapi() -> String {
     crate::routes::operation::openapi(all_routes())
 }

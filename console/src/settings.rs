@@ -1,11 +1,13 @@
-//! The settings of a module: what would change, and is it right?
+//! The editor for a module's settings. It validates a change, shows its effect, and applies it.
 //!
 //! ```text
-//! stored (what runs) + draft (what was typed) -> plan (differences, obstacles) -> apply
+//! stored (active settings) + draft (user's edits) -> plan (differences, obstacles) -> apply
 //! ```
-//! A draft lives in the browser and names the version on which it was made; a `claim` on every node
-//! keeps two people from applying at once. `editor`, `form` and `review` are the page, `api` the
-//! same for programs. Settings hold passwords, and scripts run as root: only admins see them.
+//! A draft is kept in the browser, and names the version that it is based on. A `claim` on every
+//! node prevents two users from applying changes at the same time. `editor`, `form` and `review`
+//! make up the page, and `api` offers the same functions to programs.
+//!
+//! Only admins can see settings, because settings contain passwords and scripts run as root.
 
 mod api;
 mod apply;
@@ -37,7 +39,8 @@ use crate::{
     visit::{AccountRole, Visit},
 };
 
-/// The largest text, percent-encoded, and the fields beside it.
+/// The size limit for a request body. It leaves space for the largest allowed text in
+/// percent-encoded form, plus the other fields.
 const BODY_LIMIT: DefaultBodyLimit = DefaultBodyLimit::max(4 * TEXT_BYTES_MAX);
 
 pub(crate) fn routes(table: &mut RouteTable) {

@@ -1,15 +1,17 @@
-//! From fresh servers to a protected application, in a browser ([`pages`]) or a [`terminal`]. Both
-//! take the same steps:
+//! The set-up, which leads from fresh servers to a protected application. The browser ([`pages`])
+//! and `havre setup` in the crate `cli` take the same steps:
 //!
-//! 1. [`joining`]: machines without a cluster become one, by their codes.
-//! 2. [`applications`]: what can be protected; or a package with its [`blanks`].
-//! 3. [`plan`]: the answers to each [`question`], and the module that they make. Between two pages
-//!    it lies in [`drafts`].
-//! 4. [`checks`] of each server's [`survey`], some with a [`repair`].
-//! 5. [`protect`]: with the data of the chosen server.
+//! 1. [`joining`]: the machines form a cluster, and authenticate each other with setup codes.
+//! 2. [`applications`]: the user picks a known application, or imports a package whose [`blanks`]
+//!    must be filled in.
+//! 3. [`plan`]: the user answers each [`question`], and the answers produce a module. Between two
+//!    pages, the plan is stored in [`drafts`].
+//! 4. [`checks`]: each server reports a [`survey`], which is checked. Some problems have an
+//!    automatic [`repair`].
+//! 5. [`protect`]: the module is installed, and started with the data of the chosen server.
 //!
-//! From step 2 on it is a client of the nodes' interfaces ([`site`]). What it needs of the
-//! operating system is in [`machine`].
+//! From step 2 on, the set-up is a client of the nodes' APIs (see [`site`]). [`crate::machine`]
+//! defines what it needs from the operating system.
 
 pub mod applications;
 mod blanks;
@@ -39,7 +41,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
     survey::routes(table);
 }
 
-/// Why a step was not taken and what to do, in the reader's language. The step can be repeated.
+/// Why a step failed and what to do, in the user's language. The user can repeat the step.
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub struct SetupRefusal(String);
@@ -47,7 +49,7 @@ pub struct SetupRefusal(String);
 type SetupResult<T> = Result<T, SetupRefusal>;
 
 impl SetupRefusal {
-    /// Of an error that names place and remedy itself.
+    /// Wraps an error whose message already names the location and the remedy.
     fn quoting(error: impl Display) -> Self {
         Self(format!("{error:#}"))
     }
@@ -71,7 +73,7 @@ impl From<SetupRefusal> for RefusedRequest {
     }
 }
 
-/// Does work that blocks, away from the thread that serves.
+/// Runs blocking work outside the thread that serves requests.
 async fn blocking<T: Send + 'static, E: Display>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> SetupResult<T> {

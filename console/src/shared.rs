@@ -1,9 +1,12 @@
-//! Settings that every node keeps: accounts, alarms, the console's authority. They can be read and
-//! changed on a node that is alone; of two changes of one key the later wins. [`exchange`] brings
-//! them to the other nodes.
+//! The settings that all nodes share: accounts, alarm receivers and the console's CA.
 //!
-//! They hold secrets, and are one record of mode 0600 in `STATE/console`, named after the cluster:
-//! a machine that joins another cluster takes no account along.
+//! Every node has a full copy, so the settings can be read and changed on a node that is alone. If
+//! a key is changed twice, the later change wins. [`crate::exchange`] replicates the settings to
+//! the other nodes.
+//!
+//! The settings contain secrets, and are stored as one record with mode 0600 in `STATE/console`.
+//! The record is named after the cluster, so a machine that joins another cluster keeps no
+//! accounts.
 
 use std::{
     collections::BTreeMap,
@@ -22,27 +25,30 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// Size of all settings together from which on no further change is taken.
+/// The maximum size of all settings together. A change that would exceed it is refused.
 const BYTES_MAX: usize = 512 * 1024;
 
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct SharedEntry {
-    /// The wall clock at the change, and above the version that it replaced whatever that shows.
+    /// The wall-clock time of the change. If the clock is behind, the value is raised so that it is
+    /// higher than the previous version.
     version: u64,
-    /// Where it was changed; decides between equal versions.
+    /// The node that made the change. If two versions are equal, the node's name breaks the tie.
     node: String,
-    /// Null: removed. The entry stays, or a node that was away would bring the value back.
+    /// The value, or null if the key was removed. A removed key keeps its entry. Otherwise a node
+    /// that was offline would bring the old value back.
     value: Value,
 }
 
 pub(crate) type SharedEntries = BTreeMap<String, SharedEntry>;
 
-/// Nothing was changed.
+/// Why the shared settings could not be read or changed. After such an error, the settings are
+/// unchanged.
 #[derive(Debug, Error)]
 pub(crate) enum SharedError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the console's settings are damaged ({0}): remove `console` in the state directory")]
+    #[error("the console's settings are damaged ({0}): remove `console` from the state directory")]
     Damaged(#[from] serde_json::Error),
     #[error("the console's settings would exceed {BYTES_MAX} bytes: remove accounts or alarms")]
     Full,
@@ -55,7 +61,7 @@ pub(crate) struct SharedSettings {
     node: String,
     record: String,
     store: Arc<Mutex<Store>>,
-    /// What is durable.
+    /// The entries that are durably stored.
     entries: watch::Sender<SharedEntries>,
     /// Counts the changes.
     changes: watch::Sender<u64>,
@@ -79,7 +85,7 @@ impl SharedSettings {
         Option::deserialize(&self.entries.borrow().get(key)?.value).ok()?
     }
 
-    /// The values whose keys begin with `prefix`, by the rest of their keys.
+    /// Returns the values whose keys begin with `prefix`, indexed by the rest of the key.
     pub(crate) fn under<T: DeserializeOwned>(&self, prefix: &str) -> BTreeMap<String, T> {
         let read = |(key, entry): (&String, &SharedEntry)| {
             Some((key.strip_prefix(prefix)?.to_owned(), Option::deserialize(&entry.value).ok()??))
@@ -87,17 +93,18 @@ impl SharedSettings {
         self.entries.borrow().iter().filter_map(read).collect()
     }
 
-    /// Differs after each change of the key. A form carries it, to notice somebody else's change.
+    /// Returns a number that changes whenever the key changes. A form includes it to detect
+    /// concurrent changes.
     pub(crate) fn version(&self, key: &str) -> u64 {
         self.entries.borrow().get(key).map_or(0, |entry| entry.version)
     }
 
-    /// Wakes after each change, made here or elsewhere.
+    /// Returns a receiver that is notified after each change, whether local or from another node.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// Returns when the value is durable on this node.
+    /// Sets a value, and returns when it is durable on this node.
     pub(crate) async fn set(&self, key: &str, value: &impl Serialize) -> Result<(), SharedError> {
         let (key, node, value) = (key.to_owned(), self.node.clone(), serde_json::to_value(value)?);
         self.change(move |entries| {
@@ -114,7 +121,7 @@ impl SharedSettings {
         self.set(key, &Value::Null).await
     }
 
-    /// Takes what is newer on another node.
+    /// Merges another node's entries, and keeps the newer version of each key.
     pub(crate) async fn merge(&self, theirs: SharedEntries) -> Result<(), SharedError> {
         self.change(move |entries| {
             for (key, new) in theirs {
@@ -132,7 +139,8 @@ impl SharedSettings {
         self.entries.borrow().clone()
     }
 
-    /// Runs to its end even if the caller goes away, so that disk and memory agree.
+    /// Applies and stores an edit. It runs to completion even if the caller is cancelled, so that
+    /// disk and memory stay consistent.
     async fn change(
         &self,
         edit: impl FnOnce(&mut SharedEntries) -> Result<(), SharedError> + Send + 'static,
@@ -158,7 +166,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nodes_that_were_apart_end_alike_and_what_was_removed_stays_removed() {
+    async fn separated_nodes_converge_and_removed_keys_stay_removed() {
         let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
         let open = |at: usize, cluster| {
             SharedSettings::open_as(dirs[at].path(), cluster, ["a", "b"][at]).expect("opens")

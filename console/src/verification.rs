@@ -1,4 +1,5 @@
-//! The comparison of an application's two copies: its progress, what differs, and the repair.
+//! The verification page, which compares the two copies of an application's data. It shows the
+//! progress and the differences, and offers a repair.
 
 mod words;
 
@@ -32,7 +33,8 @@ use crate::{
 };
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    // The names of an application's files are not for everybody who may watch it.
+    // The monitor role is not enough, because this page reveals the names of the application's
+    // files.
     table.page(AccountRole::Control, "/modules/{name}/verification", get(show).post(submit));
 }
 
@@ -40,7 +42,7 @@ fn path_of(module: &str) -> String {
     format!("/modules/{module}/verification")
 }
 
-/// The way to this page from the page of an application that replicates data.
+/// Renders the link to this page, if the application replicates data.
 pub(crate) fn link(
     visit: &Visit,
     cluster_status: &ClusterStatus,
@@ -56,7 +58,7 @@ pub(crate) fn link(
     }
 }
 
-/// The button that leads to this page while the copies differ.
+/// Renders the button that leads to this page, if the copies differ.
 pub(crate) fn review(visit: &Visit, module: &ModuleOverview) -> Markup {
     let differs = matches!(
         module.verdict.cause,
@@ -141,10 +143,10 @@ fn state(l: Language, report: &VerificationReport) -> Markup {
 
 fn commands(l: Language, module: &str, report: &VerificationReport) -> Markup {
     use VerificationActivity::{Idle, Paused, Repairing, Running, RunningSlowly};
-    let button = |module_command: VerifyCommand, class: &str, label: String| {
+    let button = |verify_command: VerifyCommand, class: &str, label: String| {
         html! {
             form method="post" action=(path_of(module)) {
-                input type="hidden" name="order" value=(module_command.word());
+                input type="hidden" name="order" value=(verify_command.word());
                 button class=(class) { (label) }
             }
         }

@@ -1,4 +1,5 @@
-//! Who asks for a page. [`crate::access`] finds that out and adds it to the request.
+//! The user who requests a page. [`crate::access`] identifies the user and attaches a `Visit` to
+//! the request.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{context::Console, words::Language};
 
-/// What a person may do; each role includes those before it.
+/// What a user may do. Each role includes the rights of the roles before it.
 #[derive(
     Debug,
     Clone,
@@ -28,15 +29,15 @@ use crate::{context::Console, words::Language};
 )]
 #[serde(rename_all = "lowercase")]
 pub enum AccountRole {
-    /// Look.
+    /// View only.
     Monitor,
-    /// Start, stop, move.
+    /// Start, stop and switch over.
     Control,
     /// Change settings and scripts, which run as root.
     Admin,
 }
 
-/// A request of a person who is signed in.
+/// A request from a signed-in user.
 #[derive(Clone)]
 pub(crate) struct Visit {
     pub(crate) console: Arc<Console>,
@@ -44,11 +45,11 @@ pub(crate) struct Visit {
     pub(crate) name: String,
     pub(crate) role: AccountRole,
     pub(crate) address: IpAddr,
-    /// The session's secret that every order must carry; other sites cannot read it.
+    /// The session's secret token, which every command must carry. Other sites cannot read it.
     pub(crate) token: String,
-    /// The session was idle for so long that its buttons ask for the password.
+    /// Whether the session has been idle for so long that commands need the password.
     pub(crate) is_locked: bool,
-    /// Where the person can continue if this node stops responding.
+    /// The consoles on which the user can continue if this node stops responding.
     pub(crate) other_consoles: Vec<OtherConsole>,
 }
 
@@ -57,12 +58,12 @@ pub(crate) struct Visit {
 pub(crate) struct OtherConsole {
     pub(crate) node: String,
     pub(crate) url: String,
-    /// Signs the person in there without a password.
+    /// A ticket that signs the user in to that console without a password.
     pub(crate) ticket: Option<String>,
 }
 
 impl Visit {
-    /// The person, as the command log names them.
+    /// Returns the user as named in the command log.
     pub(crate) fn caller(&self) -> Caller {
         Caller(format!("{}, from {}", self.name, self.address.to_canonical()))
     }

@@ -1,7 +1,11 @@
-//! Keeps the picture current. One task listens to the own agent, one to each other node, one reads
-//! the active configurations; so whatever hangs makes only its own part of the picture silent.
+//! Keeps the cluster status up to date.
 //!
-//! Those who wait on `console.pictures` are woken when the revision grows, not when ages change.
+//! One task follows the local agent (the daemon's event loop), one task follows each other node,
+//! and one task reads the active configurations. If one of these sources hangs, only its part of
+//! the cluster status is affected.
+//!
+//! Subscribers of `console.status_updates` are woken when the revision increases. They are not
+//! woken when reports merely grow older.
 
 mod api;
 mod peer;
@@ -17,7 +21,6 @@ use havre_runtime::{
     api::{NodeDescription, NodeSnapshot},
     events::time::now_ms,
     packages::ModuleFolders,
-    system::host::SHOW_TRACE,
 };
 use tokio::{
     sync::{Notify, mpsc},
@@ -29,24 +32,28 @@ pub(crate) use self::api::routes;
 use self::revision::{ClusterStatusDraft, ClusterStatusEvent};
 use crate::{cluster_status::NodeAnswer, context::Console};
 
-/// Some changes come without an event, as the progress of a resynchronisation.
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
-/// While all is well, a look only finds overdue heartbeats; each costs time for every module.
-const CALM_LOOK_PERIOD: Duration = Duration::from_secs(2);
-/// A takeover is many events in a row: the agent is not asked after each.
-const LOOK_GAP: Duration = Duration::from_millis(40);
-/// An agent that takes longer counts as silent.
+/// How often the agent is polled. Polling is needed because some changes, such as the progress of a
+/// resync, raise no event.
+const POLL_PERIOD: Duration = Duration::from_millis(500);
+/// The polling period while all modules are healthy. It is longer, because the only thing that a
+/// poll can then discover is an overdue heartbeat. Each poll also costs CPU time for every module.
+const CALM_POLL_PERIOD: Duration = Duration::from_secs(2);
+/// The minimum time between two polls, so that the many events of a failover do not cause one poll
+/// each.
+const POLL_GAP: Duration = Duration::from_millis(40);
+/// If the agent takes longer than this to reply, it counts as not responding.
 const AGENT_WAIT_LIMIT: Duration = Duration::from_secs(3);
-/// Least and longest time between two readings of the active configurations.
+/// The minimum and maximum time between two reads of the active configurations.
 const READ_GAP: Duration = Duration::from_millis(500);
 const READ_PERIOD: Duration = Duration::from_secs(60);
-/// News that wait to be drawn; a further sender waits.
+/// At most this many events can be queued for the cluster status. Senders wait while the queue is
+/// full.
 const EVENTS_MAX: usize = 64;
 
 type EventSender = mpsc::Sender<ClusterStatusEvent>;
 
 pub(crate) async fn keep(console: Arc<Console>) {
-    let (sender, mut event) = mpsc::channel(EVENTS_MAX);
+    let (sender, mut receiver) = mpsc::channel(EVENTS_MAX);
     let reread = Arc::new(Notify::new());
     tokio::spawn(follow_agent(Arc::clone(&console), sender.clone(), Arc::clone(&reread)));
     tokio::spawn(follow_folders(Arc::clone(&console), sender.clone(), reread));
@@ -55,7 +62,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
     }
     let mut draft = ClusterStatusDraft::new(console.nodes(), now_ms());
     let mut batch = Vec::new();
-    while event.recv_many(&mut batch, EVENTS_MAX).await > 0 {
+    while receiver.recv_many(&mut batch, EVENTS_MAX).await > 0 {
         let cluster_status = Arc::new(draft.draw(batch.drain(..), Instant::now(), now_ms()));
         console.status_updates.send_if_modified(|shown| {
             std::mem::replace(shown, cluster_status).revision != shown.revision
@@ -63,26 +70,28 @@ pub(crate) async fn keep(console: Arc<Console>) {
     }
 }
 
-/// Ends with `None` when nobody takes its news any more.
+/// Reports the status of the local node. Returns when the agent or the receiver of the events is
+/// gone.
 async fn follow_agent(
     console: Arc<Console>,
-    event: EventSender,
+    sender: EventSender,
     reread: Arc<Notify>,
 ) -> Option<()> {
-    let tell = |heard| event.send(ClusterStatusEvent::Node(console.own_name().to_owned(), heard));
+    let report =
+        |reply| sender.send(ClusterStatusEvent::Node(console.own_name().to_owned(), reply));
     let about = NodeDescription::own();
-    let mut events = console.api.inbox.clone();
+    let mut inbox = console.api.inbox.clone();
     let (mut signatures, mut had_event) = (Vec::new(), true);
     loop {
         let (confirmed, now, taken_ms) = (Instant::now(), (console.api.clock)(), now_ms());
-        let mut asked = pin!(console.api.inbox.status());
-        let status = match timeout(AGENT_WAIT_LIMIT, &mut asked).await {
+        let mut request = pin!(console.api.inbox.status());
+        let status = match timeout(AGENT_WAIT_LIMIT, &mut request).await {
             Ok(Ok(status)) => status,
-            Ok(Err(gone)) => return tell(Err(gone.to_string())).await.ok(),
+            Ok(Err(gone)) => return report(Err(gone.into())).await.ok(),
             Err(_) => {
-                tell(Err(format!("its daemon hangs: see `{SHOW_TRACE}`"))).await.ok()?;
-                // Further questions would pile up in its inbox.
-                drop(asked.await);
+                report(Err(peer::Unanswered::Hanging)).await.ok()?;
+                // Wait for the reply, because further requests would pile up in the agent's inbox.
+                drop(request.await);
                 continue;
             }
         };
@@ -92,22 +101,23 @@ async fn follow_agent(
         }
         let (snapshot, about) = (Arc::new(NodeSnapshot::of(now, status)), about.clone());
         let answer = NodeAnswer { snapshot, about, confirmed, taken_ms, clock_offset_ms: Some(0) };
-        tell(Ok(answer)).await.ok()?;
-        // After an event the picture is not drawn yet, and may look calmer than it is.
+        report(Ok(answer)).await.ok()?;
+        // Right after an event the cluster status has not been updated yet, so it may wrongly look
+        // healthy.
         let is_calm = !had_event && console.cluster_status().is_calm();
-        let period = if is_calm { CALM_LOOK_PERIOD } else { LOOK_PERIOD };
-        had_event = timeout(period, events.event()).await.is_ok();
+        let period = if is_calm { CALM_POLL_PERIOD } else { POLL_PERIOD };
+        had_event = timeout(period, inbox.event()).await.is_ok();
         if had_event {
-            // Settings that change while a module runs show as an event only.
+            // When settings change while a module runs, an event is the only sign of the change.
             reread.notify_one();
-            sleep(LOOK_GAP).await;
+            sleep(POLL_GAP).await;
         }
     }
 }
 
 async fn follow_folders(
     console: Arc<Console>,
-    event: EventSender,
+    sender: EventSender,
     reread: Arc<Notify>,
 ) -> Option<()> {
     loop {
@@ -116,10 +126,11 @@ async fn follow_folders(
         match tokio::task::spawn_blocking(read).await.ok()? {
             Ok(modules) => {
                 let modules = modules.into_values().map(Arc::new).collect();
-                event.send(ClusterStatusEvent::Installed(modules)).await.ok()?;
+                sender.send(ClusterStatusEvent::Installed(modules)).await.ok()?;
             }
-            // The daemon goes on with what it read last, and so does the picture.
-            Err(error) => debug!(%error, "the active configurations cannot be read"),
+            // After this error the daemon keeps using the configurations that it read last, so the
+            // cluster status keeps them too.
+            Err(error) => debug!(%error, "cannot read the active configurations"),
         }
         sleep(READ_GAP).await;
         let _ = timeout(READ_PERIOD, reread.notified()).await;

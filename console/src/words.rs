@@ -1,5 +1,5 @@
-//! Texts in English, French, German and Spanish. A text that lacks a language, or one of its
-//! values in a language, does not compile.
+//! Support for texts in English, French, German and Spanish. A text does not compile if it lacks a
+//! language, or if one of its translations lacks a placeholder.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -26,8 +26,8 @@ pub enum Language {
     Es,
 }
 
-/// Makes a function `name(language, value, ...) -> String` of each entry
-/// `name(value, ...) "English {value}" "French" "German" "Spanish";`.
+/// Generates one function for each text. The entry `name(value, ...) "English {value}" "French"
+/// "German" "Spanish";` becomes `name(language, value, ...) -> String`.
 macro_rules! words {
     ($($name:ident($($value:ident),*) $en:literal $fr:literal $de:literal $es:literal;)*) => {$(
         // The command line uses a few of these functions.
@@ -37,7 +37,7 @@ macro_rules! words {
             $($value: impl std::fmt::Display),*
         ) -> String {
             use $crate::words::Language;
-            // One body for all types of values.
+            // A non-generic inner function, so that the body is compiled once for all value types.
             fn text(language: Language, $($value: &dyn std::fmt::Display),*) -> String {
                 match language {
                     Language::En => format!($en, $($value = $value),*),
@@ -63,7 +63,8 @@ impl Language {
         ["English", "Français", "Deutsch", "Español"][self as usize]
     }
 
-    /// The one that was chosen on a page, or else the first that the browser names.
+    /// Returns the language that the user selected on a page, or else the first supported language
+    /// in the browser's `Accept-Language`.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         let accepted = headers.get(ACCEPT_LANGUAGE).and_then(|value| value.to_str().ok());
         let wanted = cookie(headers, "havre-language").into_iter();
@@ -75,14 +76,14 @@ impl Language {
         wanted.find_map(known).unwrap_or_default()
     }
 
-    /// `4.1`, or `4,1`; whole numbers from 10 on.
+    /// Formats a number as `4.1` or `4,1`. Numbers from 10 on are rounded to integers.
     fn number(self, number: f64) -> String {
         let text = if number < 9.95 { format!("{number:.1}") } else { format!("{number:.0}") };
         let text = text.trim_end_matches(".0");
         if self == Self::En { text.to_owned() } else { text.replace('.', ",") }
     }
 
-    /// `4.1 s`, `12 min`, `3 h`.
+    /// Formats a duration as `4.1 s`, `12 min` or `3 h`.
     pub(crate) fn span(self, span: Duration) -> String {
         match span.as_secs() {
             0..120 => format!("{} s", self.number(span.as_secs_f64())),
@@ -92,7 +93,7 @@ impl Language {
         }
     }
 
-    /// `1.3 GiB`.
+    /// Formats a size as `1.3 GiB`.
     pub(crate) fn bytes(self, count: u64) -> String {
         let power = (count.max(1).ilog2() / 10).min(5);
         let prefix = ["", "Ki", "Mi", "Gi", "Ti", "Pi"][power as usize];
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chosen_language_goes_before_the_first_known_one_of_the_browser() {
+    fn a_selected_language_takes_precedence_over_the_browser_languages() {
         let mut headers = HeaderMap::new();
         assert_eq!(Language::of(&headers), Language::En);
         headers.insert(ACCEPT_LANGUAGE, "ja, de-CH;q=0.9, en;q=0.8".parse().expect("a header"));
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_written_as_each_language_does() {
+    fn amounts_are_formatted_for_each_language() {
         assert_eq!(Language::En.bytes(0), "0 B");
         assert_eq!(Language::Fr.bytes(1536 << 20), "1,5 Gio");
         assert_eq!(Language::En.bytes(100 << 20), "100 MiB");

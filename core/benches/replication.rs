@@ -1,5 +1,9 @@
-//! Cost of one change on the source's fast path (mark durable, shipped, acknowledged in batches),
-//! next to an update of a `BTreeMap` of the same size.
+//! Measures the cost of one change on the fast path of the source (the node whose application
+//! writes). On the fast path, the changed region is already recorded on disk as dirty. The source
+//! sends the change to the other node and receives acknowledgements in batches.
+//!
+//! For comparison, the benchmark also measures an update of a `BTreeMap` with one key per dirty
+//! region.
 //!
 //! `cargo bench -p havre-core --bench replication`
 
@@ -22,12 +26,12 @@ use havre_core::{
     time::Instant,
 };
 
-const MARKS: u64 = 1_000;
+const DIRTY_REGIONS: u64 = 1_000;
 const CHANGES: u64 = 2_000_000;
 
 fn main() {
     let reference = map_update();
-    println!("BTreeMap update, {MARKS} keys: {reference:.0} ns");
+    println!("BTreeMap update, {DIRTY_REGIONS} keys: {reference:.0} ns");
     for (name, in_sync) in [("without target", false), ("shipped to a target", true)] {
         let cost = changes(in_sync);
         println!("change {name}: {cost:.0} ns = {:.1} x the map update", cost / reference);
@@ -43,9 +47,9 @@ fn measure(mut act: impl FnMut(u64)) -> f64 {
 }
 
 fn map_update() -> f64 {
-    let mut map: BTreeMap<u64, u64> = (0..MARKS).map(|key| (key, 0)).collect();
+    let mut map: BTreeMap<u64, u64> = (0..DIRTY_REGIONS).map(|key| (key, 0)).collect();
     measure(|n| {
-        if let Some(value) = map.get_mut(&(mix(n) % MARKS)) {
+        if let Some(value) = map.get_mut(&(mix(n) % DIRTY_REGIONS)) {
             *value = black_box(n);
         }
     })
@@ -60,7 +64,7 @@ fn changes(in_sync: bool) -> f64 {
         now += 1_000;
         let at = Instant::from_nanos(now);
         let ticket = RequestTicket((n % 16) as u32);
-        let dirty_regions = DirtyRegionSet::one(DirtyRegionId(mix(n) % MARKS));
+        let dirty_regions = DirtyRegionSet::one(DirtyRegionId(mix(n) % DIRTY_REGIONS));
         let change = SourceRequest {
             kind: SourceRequestKind::Change,
             bytes: 4_096,
@@ -108,7 +112,7 @@ fn source(in_sync: bool, out: &mut Out<SourceAction>) -> ReplicationSource {
         checkpoint_period: Duration::from_secs(10),
         syncs_prove: true,
     };
-    let intent = Intent::recovered((0..MARKS).map(DirtyRegionId));
+    let intent = Intent::recovered((0..DIRTY_REGIONS).map(DirtyRegionId));
     let mut source = ReplicationSource::new(config, generation, intent, Rng::new(1));
     if in_sync {
         enter_sync(&mut source, generation, out);
@@ -134,8 +138,8 @@ fn enter_sync(source: &mut ReplicationSource, generation: Generation, out: &mut 
         source.handle(Instant::from_nanos(1), input, out);
     }
     while source.mode() != SourceMode::InSync {
-        let commands: Vec<SourceAction> = out.drain().collect();
-        for command in commands {
+        let actions: Vec<SourceAction> = out.drain().collect();
+        for command in actions {
             if let SourceAction::CopyItem { item } = command {
                 let (bytes_compared, bytes_copied) = (1, 0);
                 let done = ResyncInput::Done { item, bytes_compared, bytes_copied };

@@ -1,5 +1,5 @@
-//! Cost of one evaluation of a thousand rules over a thousand resources, and of one change of one
-//! resource through the whole machine.
+//! Measures the cost of evaluating a thousand failover rules over a thousand resources: first with
+//! all resources up, then with one resource down.
 //!
 //! `cargo bench -p havre-core --bench rules`
 
@@ -39,7 +39,7 @@ fn main() {
     println!("{RESOURCES} resources, the last down: {:.1} us", micros(&bound, &resources));
 }
 
-/// Time of one evaluation.
+/// Returns the mean time of one evaluation, in microseconds.
 #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "a benchmark measures")]
 fn micros(bound: &BoundRules, resources: &Resources) -> f64 {
     let begun = std::time::Instant::now();

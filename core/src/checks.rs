@@ -1,13 +1,18 @@
-//! Detect, decide, repair: the checks of one module on one node.
+//! The health checks of one module (a protected application) on one node: they detect failures,
+//! decide on an action and request the repair.
 //!
 //! ```text
 //!  probes, watches -> checkers -> resources -> rules -> failover machine --+
 //!                        |  <errd>, <module>: act directly                 v
-//!                        +------------------------------------------> loop guard -> call
+//!                        +---------------------------------------> restart limit -> call
 //! ```
-//! A *call* asks the module's mirror or farm to restart, stop, wait and so on. The loop guard
-//! counts it, and it is made only when the count is durable. Left to others: whether the module can
-//! do it in its present state (if it refuses, it is asked again later).
+//! A *checker* monitors one thing, such as a process or a port, and reports the result as the state
+//! of a *resource*. Each checker has a *class*, which says in which states of the module it runs.
+//!
+//! A *call* asks the module's mirror or farm state machine to restart, stop, wait and so on. The
+//! restart limit counts each call. The count is saved in a file, the *record*, before the call is
+//! made. The module itself decides whether it can perform the action in its current state. If the
+//! module refuses, the call is repeated later.
 
 pub mod checker;
 mod command;
@@ -43,64 +48,72 @@ use self::{
 
 pub use self::{command::ChecksCommand, repair::RefusedRepairs};
 
-/// Set in the [`OpId`] of every order of the checks, clear in those of the module's other parts.
+/// This bit is set in the [`OpId`] of every operation that the checks start. It is clear for the
+/// operations of the module's other parts.
 const OP_BIT: u64 = 1 << 46;
-/// Most evaluations after one change: rules that set resources may trigger each other for ever.
+/// The maximum number of rule evaluations after one change. The limit is needed because rules that
+/// set resources could trigger each other for ever.
 const ROUNDS_MAX: u32 = 8;
 
 #[derive(Debug, Clone)]
 pub enum ChecksInput {
-    /// What the module does now: which classes run, and whether it has a role.
+    /// The module's current activity: which classes of checkers should run, and whether the module
+    /// has a role such as primary.
     Posture {
         classes: RunningClasses,
         running: bool,
     },
-    /// Repairs that the module would refuse now.
+    /// The repairs that the module would refuse in its current state.
     Refused(RefusedRepairs),
-    /// Whether a disk of the module does not answer.
+    /// Whether one of the module's disks is not responding.
     DiskStalls(bool),
-    /// A watch reports a change by itself, between two probes.
+    /// The operating system has reported a change in the thing that this checker monitors, without
+    /// waiting for the next probe.
     Checked(CheckerId, Finding),
     Completed(OpId, Outcome),
-    /// Whether heartbeats of the other node arrive on any network.
+    /// Whether heartbeats from the peer arrive on any network.
     PeerHeard(bool),
-    /// The other node's states of the exported resources, in the order of [`Checks::exported`].
+    /// The peer's states of the resources that are sent in heartbeats, in the order of
+    /// [`Checks::exported`].
     PeerResources(Vec<ResourceState>),
-    /// Havre sets a resource of its own, such as `rfs.uptodate` or `heartbeat.flow`.
+    /// Havre sets one of its built-in resources, such as `rfs.uptodate` or `heartbeat.flow`.
     Component(ResourceName, ResourceState),
-    /// Another module on this node: its name, whether it is Ready, and how often it was started.
+    /// The state of another module on this node: its name, whether it is Ready, and how many times
+    /// it has been started.
     Neighbour(String, bool, u64),
-    /// An administrator gave the module an order: the loop guard counts from zero again.
+    /// An administrator has sent a command to the module. Such a command resets the restart limit's
+    /// count.
     Administered,
-    /// A detector outside Havre ordered this action (`-i`); the text is the detector's name.
+    /// A detector outside Havre has requested this action (option `-i`). The string is the
+    /// detector's name.
     Detected(RuleAction, String),
-    /// The start script of this name failed.
+    /// The start script with this name has failed.
     StartFailed(&'static str),
-    /// An administrator or a script gives an order that concerns the checks.
+    /// A command for the checks, from an administrator or a script.
     Asked(crate::ids::RequestId, ChecksCommand),
 }
 
-/// What the module is asked to do.
+/// An action that the checks request from the module.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ModuleCall {
     pub verb: ModuleAction,
-    /// Who asks, and why.
+    /// The origin of the request and its cause.
     pub by: Actor,
-    /// Restart only these services (`restart_services`); `None`: the whole application.
+    /// The services to restart (`restart_services`), or `None` to restart the whole application.
     pub services: Option<String>,
-    /// What to show as the reason for waiting; set only if `verb` is `Wait`.
+    /// The reason to show while the module waits. It is set only if `verb` is `Wait`.
     pub wait: Option<WaitReason>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum ChecksOutput {
-    /// For the runtime.
+    /// An effect for the runtime to perform.
     Effect(Effect),
-    /// For the module's mirror or farm.
+    /// A request to the module's mirror or farm state machine.
     Call(ModuleCall),
-    /// Stay in WAIT for this reason; `None`: go on.
+    /// The module must stay in WAIT for this reason. With `None`, the module may continue.
     Hold(Option<WaitReason>),
-    /// An administrator turned the switch `failover` on or off.
+    /// An administrator has turned the `failover` switch on or off.
     Failover(bool),
 }
 
@@ -108,36 +121,39 @@ pub enum ChecksOutput {
 pub struct Checks {
     module: ModuleId,
     settings: ChecksSettings,
-    /// Number of the last order.
+    /// The sequence number of the most recently started operation.
     ops: u64,
     resources: Resources,
-    /// Position in `resources` of each checker's resource, in the order of `checkers`.
+    /// The index in `resources` of each checker's resource, in the order of `checkers`.
     places: Vec<usize>,
-    /// Positions in `resources` of the states that travel in heartbeats.
+    /// The indices in `resources` of the resources whose states are sent in heartbeats.
     exported: Vec<usize>,
     checkers: Vec<Checker>,
-    /// The classes in `record` come from an earlier run of the daemon. A module that starts afresh
-    /// drops them; one whose application kept running keeps them.
+    /// Whether `record` was loaded with classes that had been switched on or off manually before
+    /// the daemon restarted. These manual settings are dropped if the module starts from scratch.
+    /// They are kept if the application is still running.
     inherited: bool,
     failover: FailoverMachine,
     restart_limit: RestartLimit,
     record: ChecksRecord,
-    /// Writes of the record that are under way, each with the call to make when it has ended.
+    /// The unfinished writes of `record` to disk. Each may have a call that must wait for that
+    /// write.
     writes: VecDeque<(OpId, Option<ModuleCall>)>,
-    /// Repair programs that run, with the index of the checker that each works for.
+    /// The running repair programs, each with the index of the checker that started it.
     handlers: BTreeMap<OpId, usize>,
-    /// Recent repairs by a program, by index of the checker.
+    /// The recent repairs by repair programs, keyed by checker index.
     tries: BTreeMap<usize, RepeatedRepairs>,
     classes: RunningClasses,
     posture: ModuleActivity,
     peer_heard: bool,
     refused: RefusedRepairs,
-    /// The checkers of the application pause meanwhile: a restart would repair nothing, and a few
-    /// snapshots would exhaust `maxloop`.
+    /// Whether a disk is not responding. The application's checkers pause while this is set,
+    /// because restarting the application would not help. Without the pause, a few snapshots that
+    /// stall the disk would be enough to exceed the restart limit (`maxloop`).
     disk_stalls: bool,
 }
 
-/// Who has set a resource, and why.
+/// Says who set a resource (a checker, a rule or a user) and why.
 #[derive(Debug, Clone, Copy)]
 pub struct ResourceCause<'a> {
     pub by: &'a str,
@@ -186,34 +202,35 @@ impl Checks {
         checks
     }
 
-    /// Numbers orders from `last` + 1 on, so that none has the number of an earlier order.
+    /// Numbers new operations from `last` + 1, so that no number of an earlier operation is reused.
     #[must_use]
     pub fn numbered_after(mut self, last: u64) -> Self {
         self.ops = last;
         self
     }
 
-    /// Whether no write of the record is under way.
+    /// Returns whether all writes of the record have finished.
     pub fn is_durable(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// Whether the checks gave this order.
+    /// Returns whether the checks started the operation `op`.
     pub fn owns(op: OpId) -> bool {
         op.0 & OP_BIT != 0
     }
 
-    /// The record as it was last written; the write may still be under way.
+    /// Returns the most recent record. Its write to disk may still be in progress.
     pub fn record(&self) -> &ChecksRecord {
         &self.record
     }
 
-    /// Whether a started module stays in WAIT until [`ChecksOutput::Hold`] says `None`.
+    /// Returns whether a newly started module must stay in WAIT until the checks emit
+    /// [`ChecksOutput::Hold`] with `None`.
     pub fn holds(&self) -> bool {
         self.settings.holds()
     }
 
-    /// States of the resources that travel in heartbeats.
+    /// Returns the states of the resources that are sent to the peer in heartbeats.
     pub fn exported(&self) -> Vec<ResourceState> {
         self.exported.iter().map(|place| self.resources.state(*place)).collect()
     }
@@ -238,7 +255,7 @@ impl Checks {
         out.push(ChecksOutput::Effect(Effect::Notify(event)));
     }
 
-    /// Writes the record, and makes the call when the write has ended.
+    /// Writes the record to disk. If there is a `call`, it is made once the write has finished.
     fn persist(&mut self, now: Instant, call: Option<ModuleCall>, out: &mut Out<ChecksOutput>) {
         self.restart_limit.save(now, &mut self.record);
         let op = Self::take_op(&mut self.ops, self.module);
@@ -254,11 +271,14 @@ impl Checks {
         if let Some(place) = self.writes.iter().position(|(written, _)| *written == op) {
             let call = self.writes.remove(place).and_then(|(_, call)| call);
             if let Outcome::Failed(error) = &outcome {
-                let text = format!("state directory: {error}; detections are not counted durably");
+                let text = format!(
+                    "cannot write to the state directory: {error}; the count of detected failures \
+                     is not saved"
+                );
                 self.notify(EventKind::Failure(text), out);
             }
-            // Also after a failed write: a full disk must not keep an application from being
-            // repaired.
+            // Make the call even if the write failed, because a full disk must not prevent the
+            // repair of an application.
             if let Some(call) = call {
                 self.make(call, out);
             }
@@ -267,28 +287,28 @@ impl Checks {
         let finding = match outcome {
             Outcome::Probed(finding) => finding,
             Outcome::Failed(error) => Finding::Unable(error),
-            _ => Finding::Unable("the question was not answered".to_owned()),
+            _ => Finding::Unable("the probe returned no result".to_owned()),
         };
         if let Some(index) = self.handlers.remove(&op) {
             return self.handled(now, index, &finding, out);
         }
         for index in 0..self.checkers.len() {
-            let mut said = Out::new();
-            if self.checkers[index].answered(now, op, &finding, &mut said) {
-                return self.said(now, index, said, out);
+            let mut outputs = Out::new();
+            if self.checkers[index].answered(now, op, &finding, &mut outputs) {
+                return self.apply_checker_output(now, index, outputs, out);
             }
         }
     }
 
-    fn said(
+    fn apply_checker_output(
         &mut self,
         now: Instant,
         index: usize,
-        mut said: Out<checker::CheckerOutput>,
+        mut outputs: Out<checker::CheckerOutput>,
         out: &mut Out<ChecksOutput>,
     ) {
         let by = self.checkers[index].settings().by;
-        for action in said.drain() {
+        for action in outputs.drain() {
             match action {
                 checker::CheckerOutput::Effect(effect) => out.push(ChecksOutput::Effect(effect)),
                 checker::CheckerOutput::Report(state, detail) => {
@@ -305,7 +325,7 @@ impl Checks {
         }
     }
 
-    /// Sets a resource, and notifies if its state changed.
+    /// Sets the state of a resource, and emits an event if the state changed.
     fn set(
         &mut self,
         now: Instant,
@@ -323,10 +343,10 @@ impl Checks {
 
     fn ask(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
         for index in 0..self.checkers.len() {
-            let mut said = Out::new();
+            let mut outputs = Out::new();
             let (ops, module) = (&mut self.ops, self.module);
-            self.checkers[index].ask(now, || Self::take_op(ops, module), &mut said);
-            self.said(now, index, said, out);
+            self.checkers[index].ask(now, || Self::take_op(ops, module), &mut outputs);
+            self.apply_checker_output(now, index, outputs, out);
         }
     }
 
@@ -335,7 +355,8 @@ impl Checks {
         evaluate(&self.failover.bound, &self.resources, self.peer_heard, able)
     }
 
-    /// Evaluates the rules, again as long as they set resources, and carries out what follows.
+    /// Evaluates the rules and carries out the resulting action. The evaluation is repeated while
+    /// rules keep setting resources, up to [`ROUNDS_MAX`] times.
     fn evaluate(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
         self.failover.bound.refresh(&self.resources);
         let mut found = self.verdicts();
@@ -357,8 +378,8 @@ impl Checks {
             self.failover.bound.refresh(&self.resources);
             found = self.verdicts();
         }
-        for say in self.failover.look(now, &found, self.posture) {
-            match say {
+        for output in self.failover.look(now, &found, self.posture) {
+            match output {
                 FailoverOutput::Hold(reason) => out.push(ChecksOutput::Hold(reason)),
                 FailoverOutput::Wakeup(rule) => {
                     let by = Actor::Rule(rule);
@@ -395,10 +416,10 @@ impl Machine for Checks {
             }
             ChecksInput::Checked(id, finding) => {
                 let index = usize::from(id.0);
-                let mut said = Out::new();
+                let mut outputs = Out::new();
                 if let Some(checker) = self.checkers.get_mut(index) {
-                    checker.found(now, &finding, &mut said);
-                    self.said(now, index, said, out);
+                    checker.found(now, &finding, &mut outputs);
+                    self.apply_checker_output(now, index, outputs, out);
                 }
             }
             ChecksInput::Completed(op, outcome) => self.completed(now, op, outcome, out),

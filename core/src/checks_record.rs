@@ -1,4 +1,5 @@
-//! The durable record of the checks, and their status as command line and console show it.
+//! Two views of a module's health checks: the state that is saved on disk, and the status that the
+//! command line and the console show.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,37 +8,41 @@ use serde::{Deserialize, Serialize};
 
 use crate::{resource::ResourceStatus, time::Instant};
 
-/// The durable record of the checks of one module on one node.
+/// The state of one module's checks that a node saves on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChecksRecord {
-    /// Detections counted in the present window.
+    /// The number of failures detected in the current window of the restart limit.
     pub count: u32,
-    /// Age of the window when this was written. Time without power does not count.
+    /// How long that window had been open when this record was written. Time during which the
+    /// machine was off does not count.
     pub age: Duration,
-    /// Automatic starts after stops by `maxloop`; each doubles the next pause. An administrator's
-    /// order or a window without detections sets it to 0.
+    /// How many times the module was started automatically after the restart limit (`maxloop`) had
+    /// stopped it. Each automatic start doubles the delay before the next one. The number returns
+    /// to 0 after a command from an administrator, or after a window without failures.
     pub retries: u32,
-    /// The module was stopped by `maxloop`, and nobody has started it since.
+    /// Whether the restart limit has stopped the module and the module has not been started since.
     pub stopped: bool,
     pub switches: SwitchPositions,
-    /// Classes switched on or off with `errd enable` and `errd disable`, until the module stops.
+    /// The classes (groups of checkers) that were switched on with `errd enable` or off with `errd
+    /// disable`. These settings last until the module stops.
     #[serde(default)]
     pub classes: BTreeMap<String, bool>,
 }
 
-/// A maintenance switch.
+/// A switch with which an administrator turns an automatic function on or off for maintenance.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum MaintenanceSwitch {
-    /// Watching processes and services.
+    /// Monitoring of processes and services.
     Errd,
-    /// Every other checker.
+    /// All checkers other than those of processes and services.
     Checker,
-    /// Taking over by itself.
+    /// Automatic failover.
     Failover,
-    /// Starting with the daemon, where the configuration leaves it to this switch.
+    /// Starting the module with the daemon. The switch applies only if the configuration has
+    /// `boot="ignore"`.
     Boot,
 }
 
@@ -52,16 +57,16 @@ impl MaintenanceSwitch {
     }
 }
 
-/// Positions of the maintenance switches. They outlive a restart.
+/// The positions of the maintenance switches. They survive a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SwitchPositions {
-    /// Processes and services are watched.
+    /// Whether processes and services are monitored.
     pub errd: bool,
-    /// Other checkers run.
+    /// Whether the other checkers run.
     pub checker: bool,
-    /// A secondary takes over by itself; `None`: as configured.
+    /// Whether a secondary takes over automatically. If unset, the configuration decides.
     pub failover: Option<bool>,
-    /// The module starts with the daemon; `None`: as configured.
+    /// Whether the module starts with the daemon. If unset, the configuration decides.
     pub boot: Option<bool>,
 }
 
@@ -71,49 +76,53 @@ impl Default for SwitchPositions {
     }
 }
 
-/// The loop guard as it is shown.
+/// The status of the restart limit (`maxloop`), which stops a module that keeps failing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LoopStatus {
-    /// Detections counted in the present window.
+    /// The number of failures detected in the current window.
     pub count: u32,
-    /// How many are allowed (`maxloop`).
+    /// The number of failures allowed in one window (`maxloop`).
     pub max: u32,
     /// Whether `count` exceeds `max`, which stops the module.
     pub reached: bool,
-    /// When the window ends; `None`: no window is open, or the guard is switched off.
+    /// The end of the current window. It is unset if no window is open or the restart limit is
+    /// disabled.
     pub until: Option<Instant>,
-    /// When the module is started again after a stop by `maxloop`.
+    /// When the module will be started automatically, if the restart limit has stopped it.
     pub retry_at: Option<Instant>,
 }
 
-/// A rule that holds a module or is about to act.
+/// A failover rule that holds a module in WAIT or is about to act.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleStatus {
     pub rule: String,
-    /// Its action, as rules write it: `wait`, `stopstart` ...
+    /// The rule's action as it is written in rules, such as `wait` or `stopstart`.
     pub action: String,
-    /// The resources that decide, with their states.
+    /// The resources that made the rule fire, with their states.
     pub resources: Vec<String>,
-    /// When it acts, if nothing changes; `None`: it has acted.
+    /// The time at which the rule will act if nothing changes. It is unset if the rule has already
+    /// acted.
     pub at: Option<Instant>,
 }
 
-/// The checks of a module as they are shown.
+/// The status of a module's health checks.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChecksStatus {
     /// Every resource, sorted by name.
     pub resources: Vec<ResourceStatus>,
-    /// The rule that decides at present.
+    /// The rule that is about to act or that holds the module in WAIT.
     pub rule: Option<RuleStatus>,
     #[serde(rename = "guard")]
     pub restart_limit: LoopStatus,
     pub switches: SwitchPositions,
-    /// Checkers of a custom class that nobody has enabled or disabled since the module started.
+    /// The checkers that do not run because their user-defined class is waiting for `errd enable`.
+    /// A checker is no longer listed after its class has been explicitly enabled or disabled, until
+    /// the module stops.
     #[serde(default)]
     pub never_enabled: Vec<IdleChecker>,
 }
 
-/// A checker that waits for `errd enable`.
+/// A checker that does not run until its class is enabled with `errd enable`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IdleChecker {
     pub resource: String,

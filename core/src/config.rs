@@ -1,12 +1,12 @@
-//! Configuration: `cluster.xml` and `userconfig.xml`, from text to types that cannot be wrong.
+//! Parses the configuration files `cluster.xml` and `userconfig.xml` into validated types.
 //!
 //! ```text
-//! text -> xml (repair, tree with places) -> macros -> read (schema: names, values) -> types
+//! text -> xml (repair, tree with positions) -> macros -> read (schema: names, values) -> types
 //! ```
 //!
-//! [`cluster::parse`] and [`module::parse`] report every error of a file at once, each with
-//! file, line, column and remedy. One table ([`schema`]) drives the parser and the manual.
-//! Left to others: reading files and the environment, showing the findings.
+//! [`cluster::parse`] and [`module::parse`] report all errors of a file in one pass, each with
+//! file, line, column and remedy. One table ([`schema`]) drives both the parser and the reference
+//! manual. The caller reads the files and the environment, and displays the diagnostics.
 //! Source: docs/user/reference/userconfig.md
 
 pub mod checker;

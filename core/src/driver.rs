@@ -1,15 +1,16 @@
-//! Writes a journal: what a machine is told, and a digest of what it orders. A replay of the
-//! journal repeats the run, and shows whether it is the same ([`replay`]).
+//! Defines the journal format. A journal records every input of a state machine. With each input,
+//! it stores a digest of the commands that the machine emitted in response. [`replay`] feeds the
+//! inputs to the machine again and checks that it emits the same commands.
 //!
 //! ```text
-//! journal  = segment ...      a replay of a segment needs nothing that was before it
+//! journal  = segment ...      each segment can be replayed without the earlier ones
 //! segment  = MARK, version, '\n', opening, step ...
-//! opening  = moment on the node's clock (8), the same in us since 1970 (8), continues (1),
-//!            length (4), image of the machine
-//! step     = length (4), Entry, digest of the orders that followed (4)
+//! opening  = time on the node's clock (8), the same time in us since 1970 (8), continues (1),
+//!            length (4), image (the encoded state of the machine)
+//! step     = length (4), Entry, digest of the resulting commands (4)
 //! ```
-//! Numbers are little-endian. The last step of a segment may be torn, or without a digest if the
-//! daemon ended during that step.
+//! The numbers in brackets are sizes in bytes, and integers are little-endian. If the daemon exited
+//! during a step, the last step of a segment may be truncated or lack its digest.
 
 mod replay;
 
@@ -19,33 +20,34 @@ use crate::{config::fnv1a, time::Instant};
 
 pub use self::replay::{Difference, JournalMoment, Replay, ReplayEvent, SkippedPart, replay};
 
-/// Longest journal entry that is read back, in bytes.
+/// The maximum size of a journal entry that a replay reads, in bytes.
 pub const ENTRY_BYTES_MAX: usize = 1 << 24;
-/// Version of Havre: only the version that wrote a journal can replay it.
+/// The version of Havre. Only the version that wrote a journal can replay it.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Begins each segment, so that a replay finds the next one after any damage.
+/// The marker at the start of each segment. It lets a replay find the next segment after a damaged
+/// part.
 const MARK: &[u8] = b"\nhavre input journal of version ";
 
-/// One step of a machine: a fact, or the passing of time.
+/// One step of a machine: an input or a timeout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalEntry<I> {
     pub now: Instant,
-    /// `None`: time passed.
+    /// The input, or `None` for a timeout.
     pub input: Option<I>,
 }
 
-/// Where a segment begins.
+/// The header of a journal segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentOpening {
     pub now: Instant,
-    /// The same moment of the calendar, in microseconds since 1970.
+    /// The wall-clock time that corresponds to `now`, in microseconds since 1970.
     pub unix_us: u64,
-    /// Whether the machine is unchanged since the end of the last segment.
+    /// Whether the machine is unchanged since the end of the previous segment.
     pub continues: bool,
 }
 
 impl SegmentOpening {
-    /// Writes the beginning of a segment, with the image of the machine as it is now.
+    /// Writes the segment header, followed by `image`, the machine's current state.
     pub fn encode(&self, image: &[u8], bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(MARK);
         bytes.extend_from_slice(VERSION.as_bytes());
@@ -57,7 +59,8 @@ impl SegmentOpening {
         bytes.extend_from_slice(image);
     }
 
-    /// A later moment of the node in microseconds since 1970, if nobody set its calendar clock.
+    /// Converts `now`, a later time on the node's clock, into microseconds since 1970. The result
+    /// assumes that the wall clock has not been changed since the segment began.
     pub fn unix_us_at(&self, now: Instant) -> u64 {
         let since = now.since(self.now).as_micros();
         self.unix_us.saturating_add(u64::try_from(since).unwrap_or(u64::MAX))
@@ -65,8 +68,8 @@ impl SegmentOpening {
 }
 
 impl<I: Serialize> JournalEntry<I> {
-    /// Writes an entry; [`digest`] of the orders must follow it. False: it has no encoding, and
-    /// nothing was written.
+    /// Appends the entry to `bytes`. The caller must then append the [`digest`] of the resulting
+    /// commands. Returns `false` and writes nothing if the entry cannot be encoded.
     #[must_use]
     pub fn encode(&self, bytes: &mut Vec<u8>) -> bool {
         let Ok(body) = bincode::serde::encode_to_vec(self, bincode::config::standard()) else {
@@ -82,10 +85,11 @@ fn length(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-/// Digest of the orders that a machine gave in one step.
+/// Returns a digest of the commands that a machine emitted in one step.
 pub fn digest<A: Serialize>(commands: &[A]) -> [u8; 4] {
-    // Orders that cannot be encoded hash as empty bytes: unlike an empty list, and the same in both
-    // runs.
+    // If the commands cannot be encoded, hash an empty byte string instead. The resulting digest is
+    // the same in the original run and in the replay, and it differs from the digest of an empty
+    // list of commands.
     let bytes = bincode::serde::encode_to_vec(commands, bincode::config::standard());
     let digest = fnv1a(&bytes.unwrap_or_default());
     ((digest >> 32 ^ digest) as u32).to_le_bytes()

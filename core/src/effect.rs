@@ -1,6 +1,8 @@
-//! The whole vocabulary of a node with the outside: facts in ([`NodeInput`]), orders out
-//! ([`Effect`]), results back ([`Outcome`]). Nothing else enters or leaves, so a journal of
-//! inputs replays a node exactly.
+//! The types through which a node communicates with the outside world.
+//!
+//! A node receives a [`NodeInput`], requests an [`Effect`], and learns the [`Outcome`] of the
+//! effect through another input. Nothing else enters or leaves a node, so a journal of its inputs
+//! is enough to replay the node exactly.
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
@@ -32,77 +34,72 @@ mod script;
 pub use command::{ModuleCommand, RestartLimitCommand};
 pub use script::{ScriptAction, ScriptCall, ScriptEnd, ScriptName};
 
-/// Something that happened outside, told to a node.
+/// An input that informs a node of something that happened outside it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum NodeInput {
     /// The daemon started.
     Booted {
         incarnation: Incarnation,
-        /// What earlier runs made durable.
+        /// The state that earlier runs of the daemon made durable.
         saved: SavedState,
     },
     /// A datagram arrived, already decrypted and authenticated.
     Received {
-        /// The sender, as authenticated by the seal.
+        /// The authenticated sender.
         from: NodeId,
         link: LinkId,
         message: Message,
     },
-    /// A command of a person or a program.
+    /// A user or a program sent a command.
     Asked {
-        /// Number under which the answer is expected.
+        /// The id that the reply must carry.
         request: RequestId,
         command: Command,
     },
     /// An [`Effect`] was carried out, or failed.
     Completed {
-        /// The number that the effect carried.
+        /// The id of the effect.
         op: OpId,
         outcome: Outcome,
     },
-    /// A module's data path has news.
+    /// A module's data path reported an event.
     Volume {
         module: ModuleId,
-        /// What happened.
         #[serde(rename = "news")]
         event: VolumeEvent,
     },
-    /// A module's packet filter has news.
+    /// A module's packet filter reported an event.
     Filter {
         module: ModuleId,
-        /// What happened.
         #[serde(rename = "news")]
         event: FilterEvent,
     },
-    /// A checker that is watched ([`Effect::Watch`]) reports.
-    Checked {
-        module: ModuleId,
-        checker: CheckerId,
-        /// What the test of the checker found.
-        finding: Finding,
-    },
-    /// A datagram names a member of this cluster as its sender, comes from the address of that
-    /// member, and is sealed with another key. It proves only that somebody is there.
+    /// A checker that was started with [`Effect::Watch`] reported a result.
+    Checked { module: ModuleId, checker: CheckerId, finding: Finding },
+    /// A datagram arrived that is sealed with a different key. It names a member of this cluster as
+    /// its sender, and comes from that member's address. The datagram proves only that some host is
+    /// active at that address.
     OtherKey {
-        /// The member that it names.
+        /// The member that the datagram names as its sender.
         from: NodeId,
     },
 }
 
-/// What survives a restart, read before anything is decided.
+/// The state that survives a restart of the daemon. It is read before the node makes any decision.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SavedState {
-    /// One record per module that ever ran here.
+    /// The record of each module that has ever run on this node.
     pub modules: BTreeMap<ModuleId, ModuleRecord>,
-    /// What the checks of each module remember.
+    /// The record of each module's checks.
     pub checks: BTreeMap<ModuleId, ChecksRecord>,
-    /// Modules whose application, address and mount an earlier run of the daemon left in place, and
-    /// until when the guard lets each go on. Determined at start, not durable.
+    /// The modules that are still running from an earlier run of the daemon, with their
+    /// application, address and mount in place. Each value is the time at which the watchdog will
+    /// stop the module. This field is not stored, but is determined when the daemon starts.
     pub running: BTreeMap<ModuleId, Instant>,
 }
 
 impl SavedState {
-    /// What is durable of one module.
+    /// Returns the saved state of one module.
     pub fn of(&self, module: ModuleId) -> SavedModule {
         SavedModule {
             record: self.modules.get(&module).cloned().unwrap_or_else(ModuleRecord::blank),
@@ -111,30 +108,30 @@ impl SavedState {
     }
 }
 
-/// What is durable of one module on one node.
+/// The saved state of one module on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedModule {
     pub record: ModuleRecord,
-    /// What its checks remember.
     pub checks: ChecksRecord,
 }
 
 /// The durable record of one module on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModuleRecord {
-    /// History of the local copy.
+    /// The history of the local copy.
     pub lineage: Lineage,
-    /// Whether this node was the last of the two to be primary, as far as it knows.
+    /// Whether this node was the most recent primary, as far as it knows.
     pub was_primary: bool,
     /// Whether the module was started (and not stopped by an administrator).
     pub started: bool,
-    /// Highest epoch under which this node held the right to run.
+    /// The highest epoch in which this node held the lease.
     pub epoch: Epoch,
-    /// The copy became `Outdated` while it was `NotFlushed`, so it may still lack what was received
-    /// last.
+    /// Whether the copy became `Outdated` while it was `NotFlushed`. If so, the copy may lack the
+    /// most recently received writes.
     #[serde(default)]
     pub unflushed: bool,
-    /// Zero in records of earlier releases.
+    /// The editions of both nodes, which are counters that reveal a restored snapshot. They are
+    /// zero in records from earlier releases.
     #[serde(default)]
     pub editions: Editions,
     #[serde(default)]
@@ -145,38 +142,43 @@ pub struct ModuleRecord {
     pub unfinished: UnfinishedWork,
 }
 
-/// What a former primary still has to do, also after a restart.
+/// The work that a former primary must still do, even after a restart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfinishedWork {
-    /// `stop_prim` has not succeeded, so a container or a guest may still run.
+    /// Whether `stop_prim` has yet to succeed. If so, a container or a virtual machine may still be
+    /// running.
     pub stop: bool,
-    /// The peer waits for the data of a start that was given up.
+    /// Whether a failback is pending. An abandoned start may have changed the data, so the peer
+    /// must be resynchronised from this node.
     pub failback: bool,
 }
 
-/// What went wrong when this node last became primary. A restart does not repair it.
+/// The failures that occurred when this node last became primary. They are stored because a restart
+/// does not repair them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeoverFailure {
     /// The start script that failed.
     pub script: Option<String>,
-    /// Why the data path could not be opened.
+    /// The reason why the data path could not be opened.
     pub data_path: Option<String>,
 }
 
-/// What a daemon that finds the application of an earlier one in place may assume of it.
+/// The state of the application. A restarted daemon uses this state to decide whether it may adopt
+/// the running application.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ApplicationCondition {
-    /// Its start has ended. Earlier releases always assume that.
+    /// The application has finished starting. Earlier releases always assume this state.
     #[default]
     Started,
-    /// A start script has failed, and the module has gone on.
+    /// A start script failed, but the module kept running.
     StartFailed,
-    /// It is being started or stopped, or does not run: nobody knows how far the scripts have come.
+    /// The application is starting, stopping or not running, so it is unknown how far the scripts
+    /// got.
     Changing,
 }
 
 impl ModuleRecord {
-    /// The record of a module that never ran here.
+    /// Returns the record of a module that has never run on this node.
     pub const fn blank() -> Self {
         Self {
             lineage: Lineage::blank(),
@@ -192,85 +194,74 @@ impl ModuleRecord {
     }
 }
 
-/// What the witness remembers of one module of one cluster.
+/// The record that the witness keeps for one module of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WitnessRecord {
-    /// Number of the newest lease.
+    /// The number of the newest lease.
     pub epoch: Epoch,
-    /// Who was given it.
+    /// The node that was granted the newest lease.
     pub holder: Option<NodeId>,
-    /// Longest lease ever granted, in milliseconds: what to wait for after a restart.
+    /// The length of the longest lease ever granted, in milliseconds. After a restart, the witness
+    /// waits this long for old leases to expire.
     pub lease_ms_max: u32,
     pub generation: Option<Generation>,
-    /// Nodes that hold every acknowledged write of it.
+    /// The nodes that hold every acknowledged write of `generation`.
     pub in_sync: Vec<NodeId>,
-    /// The holder overrode `in_sync` and has not recorded a generation of its own yet.
+    /// Whether the holder obtained the lease by force, regardless of `in_sync`, and has not yet
+    /// recorded its own generation.
     pub forced: bool,
 }
 
-/// A record to be made durable: replaces the earlier one of the same key, or fails and leaves it.
+/// A record to be written durably. The write either replaces the earlier record with the same key,
+/// or fails and leaves the earlier record intact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
     /// The state of one module.
-    Module {
-        module: ModuleId,
-        /// Its new record.
-        record: ModuleRecord,
-    },
-    /// What the checks of one module remember.
-    Checks {
-        module: ModuleId,
-        /// Its new record.
-        record: ChecksRecord,
-    },
+    Module { module: ModuleId, record: ModuleRecord },
+    /// The state of one module's checks.
+    Checks { module: ModuleId, record: ChecksRecord },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The status of the node.
+    /// Return the status of the node.
     Status,
-    /// New settings of a module that runs.
+    /// Apply new settings to a running module.
     Configure {
         module: ModuleId,
         name: String,
-        /// Digest of what its nodes must agree about.
+        /// The digest of the settings on which the module's nodes must agree.
         signature: u64,
-        /// Its whole configuration.
         config: Box<ModuleConfig>,
     },
-    /// A module that this node runs from now on, beside those that it runs already. It is
-    /// stopped at first.
+    /// Add a module to this node, alongside the existing modules. The new module begins in STOP.
     Install {
         module: ModuleId,
         name: String,
-        /// Digest of what its nodes must agree about.
+        /// The digest of the settings on which the module's nodes must agree.
         signature: u64,
-        /// Its whole configuration.
         config: Box<ModuleConfig>,
-        /// What is durable of it.
         saved: Box<SavedModule>,
     },
-    /// Run a module no more. Refused unless it is stopped and everything of it is durable.
+    /// Remove a module from this node. The command is refused unless the module is stopped and all
+    /// its records are durable.
     Remove { module: ModuleId },
-    /// An order to one module.
+    /// Pass a command to one module.
     Module {
         module: ModuleId,
         #[serde(rename = "order")]
         command: ModuleCommand,
     },
-    /// Which node of a farm takes a packet, and why.
-    Explain {
-        module: ModuleId,
-        /// The packet.
-        question: PacketQuestion,
-    },
-    /// An order that a detector outside gives (`-i`): counted by the loop guard.
+    /// Explain which node of a farm accepts a packet, and why.
+    Explain { module: ModuleId, question: PacketQuestion },
+    /// Pass a command from an external detector (`-i`) to a module. The command counts towards the
+    /// restart limit.
     ModuleBy {
         module: ModuleId,
-        /// The order: restart, stopstart, stop or swap.
+        /// The command, which must be `restart`, `stopstart`, `stop` or `swap`.
         #[serde(rename = "order")]
         command: ModuleCommand,
-        /// Who found something.
+        /// The name of the detector.
         detector: String,
     },
     /// Set a resource of a module (`set -r`).
@@ -278,26 +269,16 @@ pub enum Command {
         module: ModuleId,
         resource: ResourceName,
         state: ResourceState,
-        /// Who says so.
+        /// The name of the user or program that sets the resource.
         by: String,
         /// Whether the change is kept in the history.
         history: bool,
     },
-    /// Turn a maintenance switch of a module.
-    Switch {
-        module: ModuleId,
-        switch: MaintenanceSwitch,
-        /// Its new position.
-        on: bool,
-    },
+    /// Turn a maintenance switch of a module on or off.
+    Switch { module: ModuleId, switch: MaintenanceSwitch, on: bool },
     /// Switch the checkers of one class on or off (`errd enable`, `errd disable`).
-    Class {
-        module: ModuleId,
-        class: String,
-        /// New position.
-        on: bool,
-    },
-    /// Ask or change the loop guard of a module.
+    Class { module: ModuleId, class: String, on: bool },
+    /// Query or change the counter of a module's restart limit.
     Loop { module: ModuleId, verb: RestartLimitCommand },
 }
 
@@ -307,26 +288,27 @@ impl Answer {
     }
 }
 
-/// The answer to a [`Command`].
+/// The reply to a [`Command`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
     /// The status of the node.
     Status(NodeStatus),
-    /// Which node of a farm takes a packet.
+    /// The explanation of which node of a farm accepts a packet.
     Explained {
         explanation: Explanation,
-        /// The explanation for people.
+        /// The explanation as text for users.
         words: String,
     },
-    /// The order was accepted and is under way.
+    /// The command was accepted and is being carried out.
     Accepted,
-    /// The order was refused; the text says why and what to do.
+    /// The command was refused. The text gives the reason and the remedy.
     Refused(Refusal),
-    /// The state of the loop guard, after the command.
+    /// The state of the restart limit after the command.
     Loop(LoopStatus),
 }
 
-/// Something that a node orders from the outside.
+/// An action that a node asks the runtime to carry out. If the action has an `op`, the runtime
+/// reports the result in a [`NodeInput::Completed`] with the same `op`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Effect {
     /// Send a datagram.
@@ -334,92 +316,68 @@ pub enum Effect {
         to: NodeId,
         route: Route,
         message: Message,
-        /// Not before this record is durable; if it fails, not at all.
+        /// If set, the id of an [`Effect::Persist`]. The datagram is sent only after that record is
+        /// durable. If the write fails, the datagram is dropped.
         after: Option<OpId>,
     },
-    /// Make a record durable (written, fsynced, directory fsynced), then report.
+    /// Write a record, and fsync both the file and its directory before reporting the result.
     Persist {
-        /// Reported by `Completed { op, Outcome::Done | Outcome::Failed }`.
+        /// The id under which `Completed` reports `Outcome::Done` or `Outcome::Failed`.
         op: OpId,
         record: Record,
     },
-    /// An order to a module's data path. Orders to one module are carried out in sequence.
-    Volume {
-        /// Reported by `Completed`.
-        op: OpId,
-        module: ModuleId,
-        request: VolumeRequest,
-    },
+    /// Send a request to a module's data path. The requests for one module are carried out in
+    /// order.
+    Volume { op: OpId, module: ModuleId, request: VolumeRequest },
     RunScript {
-        /// Reported by `Completed { op, Outcome::Script(..) }`.
+        /// The id under which `Completed` reports `Outcome::Script`.
         op: OpId,
         module: ModuleId,
         call: ScriptCall,
     },
-    /// Kill every process that scripts of this module started and that still runs in the
-    /// process groups of those scripts.
-    KillScripts {
-        /// Reported by `Completed`.
-        op: OpId,
-        module: ModuleId,
-    },
-    /// Set, remove or announce the module's virtual addresses.
-    Address {
-        /// Reported by `Completed`.
-        op: OpId,
-        module: ModuleId,
-        request: AddressRequest,
-    },
-    /// Change how packets to the module's virtual addresses are judged. Carried out in sequence.
-    Filter {
-        /// Reported by `Completed`.
-        op: OpId,
-        module: ModuleId,
-        request: FilterRequest,
-    },
+    /// Kill all processes that are still running in the process groups of this module's scripts.
+    KillScripts { op: OpId, module: ModuleId },
+    /// Add, remove or announce the module's virtual IP addresses.
+    Address { op: OpId, module: ModuleId, request: AddressRequest },
+    /// Change the packet filter for the module's virtual IPs. The requests are carried out in
+    /// order.
+    Filter { op: OpId, module: ModuleId, request: FilterRequest },
     /// Find out whether any of these hosts answers a ping.
     Ping {
-        /// Reported by `Completed { op, Outcome::Reached(bool) }`.
+        /// The id under which `Completed` reports `Outcome::Reached`.
         op: OpId,
         targets: Vec<IpAddr>,
         limit: Duration,
     },
     /// Run the test of a checker once.
     Probe {
-        /// Reported by `Completed { op, Outcome::Probed(..) }`.
+        /// The id under which `Completed` reports `Outcome::Probed`.
         op: OpId,
         module: ModuleId,
         checker: CheckerId,
         what: Probe,
-        /// Time limit; `None`: none.
+        /// The timeout, or `None` for no timeout.
         limit: Option<Duration>,
     },
-    /// Report by [`NodeInput::Checked`] whenever the result of a checker changes, until
-    /// [`Effect::Unwatch`].
-    Watch {
-        module: ModuleId,
-        checker: CheckerId,
-        /// What is watched.
-        what: Probe,
-    },
-    /// End the watch and any running test of a checker; its program is killed.
+    /// Send [`NodeInput::Checked`] whenever the result of a checker changes, until
+    /// [`Effect::Unwatch`] ends the watch.
+    Watch { module: ModuleId, checker: CheckerId, what: Probe },
+    /// End the watch and any running test of a checker, and kill the checker's program.
     Unwatch { module: ModuleId, checker: CheckerId },
     /// Reboot this machine (`automatic_reboot`).
-    Reboot {
-        /// The module that asks for it.
-        module: ModuleId,
-    },
-    /// Tell the independent guard until when the module may serve here. If that moment comes and
-    /// nothing more was said, the guard removes address and application, whatever the daemon does.
+    Reboot { module: ModuleId },
+    /// Set the deadline of the watchdog, which is a separate process. If the deadline passes
+    /// without being extended, the watchdog removes the virtual IP and kills the application,
+    /// regardless of what the daemon does.
     #[serde(rename = "Guard")]
     Watchdog {
         module: ModuleId,
-        /// `None`: nothing serves here, the guard need not watch.
+        /// The deadline, or `None` if the module is not serving and need not be watched.
         until: Option<Instant>,
     },
-    /// Answer a command.
+    /// Reply to a command.
     Answer {
-        /// As in [`NodeInput::Asked`].
+        /// The id from [`NodeInput::Asked`].
         request: RequestId,
         answer: Answer,
     },
@@ -436,123 +394,128 @@ pub enum Route {
     Link(LinkId),
 }
 
-/// Orders to a module's data path.
+/// The requests to a module's data path, which is the component that replicates the files.
 ///
-/// A data path is idle, source (the application writes here) or target (follows a source).
-/// Resynchronisation and shipping run between the two data paths without the control loop.
+/// A data path is idle, a *source* (the application writes on this node) or a *target* (it
+/// replicates a source). The two data paths resynchronise and ship changes directly, without
+/// involving the node's state machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeRequest {
-    /// Check the directories and read what is known to possibly differ from the peer. Ends in
-    /// [`Outcome::Foreign`] if they hold another copy than the one that was here last.
+    /// Check the directories and load the dirty regions. The result is [`Outcome::Foreign`] if the
+    /// directories no longer hold the copy that was last on this node.
     Prepare,
-    /// Become source: finish and make durable everything received, then let the application in.
+    /// Become the source: apply all received changes, make them durable, and then give the
+    /// application access.
     ///
-    /// Until `Admit`, nothing is shipped and every change is durably marked before it is made.
+    /// Until `Admit`, nothing is sent to the peer. Before each change is made, its region is
+    /// durably marked as dirty.
     Serve {
         /// The generation under which changes are made.
         generation: Generation,
-        /// That generation is not on record yet: nothing is acknowledged before `Standalone`, and
-        /// [`VolumeEvent::BarrierHeld`] tells when something waits for it.
+        /// Whether the generation has yet to be recorded. If so, nothing is acknowledged until
+        /// `Standalone`, and [`VolumeEvent::BarrierHeld`] reports when a request is waiting.
         held: bool,
     },
-    /// Source: let the peer's data path connect, resynchronise it, then ship changes to it.
-    /// The data path reports `CaughtUp` at the moment from which it completes barriers only
-    /// when the peer has them too.
+    /// On a source: let the peer's data path connect, resynchronise the peer, and then ship changes
+    /// to it. The data path reports `CaughtUp` when barriers start to wait for the peer.
     Admit {
         peer: NodeId,
-        /// Copy everything, whatever is marked.
+        /// Whether to resynchronise everything instead of only the dirty regions.
         full: bool,
     },
-    /// Source: barriers no longer wait for the peer; changes are marked. Ordered only once
-    /// the new generation is durable wherever it must be.
+    /// On a source: continue without the peer. Barriers no longer wait for the peer, and changes
+    /// are tracked as dirty regions. This request is sent only after every required record of the
+    /// new generation is durable.
     #[serde(rename = "Solo")]
-    Standalone {
-        /// The generation from now on.
-        generation: Generation,
-    },
-    /// Become target: hide the directories from writers, connect to the source, resynchronise.
+    Standalone { generation: Generation },
+    /// Become the target: block local writers from the directories, connect to the source and
+    /// resynchronise.
     Follow {
         source: NodeId,
         /// The source's generation.
         generation: Generation,
-        /// Quarantine differing files under this generation's name. It differs from `generation`
-        /// only after a split brain.
+        /// If set, differing files are quarantined under this generation's name. The value differs
+        /// from `generation` only after a split brain.
         #[serde(rename = "keep_aside")]
         quarantine_as: Option<Generation>,
-        /// Compare everything: the dirty regions do not cover what differs.
+        /// Whether to compare everything, because the dirty regions do not cover all differences.
         full: bool,
     },
-    /// Complete no further change of the application as successful, at once.
+    /// From now on, do not report any of the application's writes or other changes as successful.
     Fence,
-    /// Become idle: make everything durable, unmount. `clean`: on a source, first wait until
-    /// the peer holds everything (bounded by the data path's own time limits).
+    /// Become idle: make everything durable and unmount.
     Close {
-        /// Whether to wait for the peer.
+        /// Whether a source first waits until the peer has all data. The data path's own timeouts
+        /// limit the wait.
         clean: bool,
     },
-    /// Target: receive no more, carry out and make durable what was received. `Serve` or `Close`
-    /// follows.
+    /// On a target: stop receiving, apply the received changes and make them durable. The next
+    /// request is `Serve` or `Close`.
     Settle,
-    /// Test storage, at once and beside all other orders. Ends in [`Outcome::Failed`] if the disk
-    /// is broken, and not at all while it hangs. A disk that is only full passes.
+    /// Test the storage immediately, in parallel with all other requests. The result is
+    /// [`Outcome::Failed`] if the disk is broken, and no result arrives while the disk hangs. A
+    /// disk that is merely full does not fail the test.
     Probe(StorageProbe),
 }
 
-/// One test of storage: a small write and a sync on a disk, or a question to the data path, which
-/// a source answers with [`Outcome::Source`].
+/// One test of the storage. A disk is tested with a small write and a sync. The data path is tested
+/// with a request, to which a source replies with [`Outcome::Source`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageProbe {
     pub target: StorageTarget,
-    /// A probe of the same disk for another module will do if it is no older than this.
+    /// The result of another module's probe of the same disk may be reused if it is no older than
+    /// this.
     pub max_age: Duration,
 }
 
-/// What a source tells of its stream when it is probed.
+/// The state of the replication stream, which a source reports when it is probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SourceActivity {
-    /// The last position of the stream: it moves whenever data change.
+    /// The latest position in the stream. It advances whenever the data change.
     pub position: Seq,
-    /// How long requests of the application have been waiting without a word of the target.
+    /// How long the application's requests have been waiting without any message from the target.
     pub waited: Duration,
-    /// They wait for the target to receive something, not for the target's disk.
+    /// Whether the requests are waiting for the target to receive data, rather than for the
+    /// target's disk.
     pub unreceived: bool,
 }
 
-/// News of a data path that nobody ordered.
+/// An event that a data path reports on its own initiative.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeEvent {
-    /// Resynchronisation goes on.
+    /// The resync has made progress.
     Progress(ResyncProgress),
-    /// Source: the peer holds everything durably, and barriers wait for it from now on.
-    /// Target: the copy equals the source's as of a moment after `Follow`, durably.
+    /// The resync has finished. On a source, this means that all data are durable on the peer, and
+    /// that barriers wait for the peer from now on. On a target, it means that the copy is durable
+    /// and matches a state that the source's copy had after `Follow`.
     CaughtUp {
         /// The source's generation.
         generation: Generation,
-        /// Bytes that were sent because they differed.
+        /// The number of bytes that were sent because they differed.
         bytes_copied: u64,
     },
-    /// The other data path is gone, refuses, or is too slow. A source that was caught up
-    /// completes no barrier until `Standalone` or until the peer is caught up again.
+    /// The peer's data path is gone, refuses the connection, or is too slow. If the peer was in
+    /// sync, the source completes no barrier until it receives `Standalone` or the peer is in sync
+    /// again.
     PeerLost { reason: String },
-    /// The first request waits for `Standalone` at a source that was opened with `held`.
+    /// The source was opened with `held`, and a request of the application is now waiting for
+    /// `Standalone`. Only the first such request is reported.
     BarrierHeld,
-    /// The local disk or mount failed: this copy cannot be relied on until it is
+    /// The local disk or mount failed. The local copy is unreliable until it has been
     /// resynchronised.
-    Failed {
-        /// What the operating system said.
-        error: String,
-    },
-    /// The unacknowledged quarantine folders of this node; replaces what was said before.
+    Failed { error: String },
+    /// All quarantine folders on this node that have not been acknowledged by an administrator.
+    /// This list replaces the previous list.
     #[serde(rename = "KeptAside")]
     QuarantinedFiles(Vec<QuarantinedFiles>),
-    /// The two data paths cannot connect or resynchronise, and go on trying.
+    /// The two data paths cannot connect or cannot resynchronise, and keep retrying.
     Trouble {
-        /// Why, and what to do.
+        /// The reason and the remedy.
         reason: String,
     },
-    /// Something may go wrong later: what, and what to do.
+    /// A problem may occur later. The text describes the problem and the remedy.
     Warning(String),
-    /// What the verification of the copies knows; replaces what was said before.
+    /// The current result of the verification of the copies. It replaces the previous result.
     Verification {
         differences: u32,
         /// A line for the log.
@@ -560,38 +523,39 @@ pub enum VolumeEvent {
     },
 }
 
-/// Orders about virtual addresses.
+/// The requests that concern virtual IP addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AddressRequest {
-    /// Set and announce them; fails if another host answers for one of them.
+    /// Add and announce the addresses. The request fails if another host responds on one of them.
     Add(Vec<VirtualIp>),
-    /// As `Add`, right after the other node of the pair has said that it gave them up: a quick
-    /// look for other hosts suffices.
+    /// Like `Add`, but with only a quick check for other hosts, because the peer has just reported
+    /// that it released the addresses.
     Take(Vec<VirtualIp>),
-    /// Remove them; one that is not there is no error.
+    /// Remove the addresses. It is not an error if an address is already absent.
     Remove(Vec<VirtualIp>),
-    /// Announce them again (gratuitous ARP, unsolicited neighbour advertisement).
+    /// Announce the addresses again (gratuitous ARP, unsolicited neighbour advertisement).
     Announce(Vec<VirtualIp>),
-    /// Check that there is a network interface for each, and set none.
+    /// Check that each address has a network interface, without adding any address.
     Look(Vec<VirtualIp>),
 }
 
-/// How an order ended.
+/// The result of an effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It was carried out; a record is durable.
+    /// The effect succeeded. For a write of a record, this means that the record is durable.
     Done,
-    /// It was not; the text says why and what to do. What it would have replaced still stands.
+    /// The effect failed, and whatever it would have replaced is unchanged. The text gives the
+    /// reason and the remedy.
     Failed(String),
     Script(ScriptEnd),
-    /// Whether any host answered.
+    /// Whether any host answered the ping.
     Reached(bool),
-    /// What the test of a checker found.
+    /// The result of a checker's test.
     Probed(Finding),
-    /// The directories of a data path can be used, and hold another copy than the record tells of:
-    /// why that is so, and what to do.
+    /// The replicated directories are usable, but do not hold the copy that the record describes.
+    /// The text gives the reason and the remedy.
     Foreign(String),
-    /// The answer of a source to a probe.
+    /// A source's reply to a probe.
     Source(SourceActivity),
     /// The probed disk works, but the file system of this path has no free space.
     Full(String),

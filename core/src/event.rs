@@ -1,5 +1,5 @@
-//! Typed events: log lines, console, metrics and the checkers of the simulator all read these
-//! values.
+//! The typed events that a node emits. The log, the console, the metrics and the simulator's checks
+//! all read these values.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,54 +11,56 @@ use crate::{
     status::{Phase, QuarantinedFiles, State, StateReason, WaitReason},
 };
 
-/// Why a detection orders an action, and how many there were before.
+/// The detected failure that caused an action, and the number of failures so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cause {
-    /// The part of Havre, or the program, that found it.
+    /// The component of Havre, or the external program, that detected the failure.
     pub detector: String,
-    /// The rule that fired, if one did.
+    /// The failover rule that fired, if any.
     pub rule: Option<String>,
-    /// The resources that decided, with what was seen.
+    /// The resources that triggered the action, each with its observed state.
     pub resources: Vec<String>,
-    /// Detections counted so far, this one included.
+    /// The number of failures counted so far, including this failure.
     pub count: u32,
-    /// How many are allowed.
+    /// The number of failures that the restart limit allows.
     pub max: u32,
 }
 
-/// Who ordered an action.
+/// The originator or cause of an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Actor {
-    /// A command of an administrator.
+    /// An administrator gave a command.
     Administrator,
-    /// Automatic start at boot.
+    /// The module was started automatically at boot.
     Boot,
-    /// All heartbeats of the peer are lost.
+    /// The peer's heartbeats stopped on all networks.
     NoHeartbeat,
-    /// The peer said that it stopped.
+    /// The peer reported that it stopped.
     RemoteStop,
-    /// `failover="off"`.
+    /// `failover="off"` prevented a failover.
     FailoverOff,
-    /// `defaultprim` names this node or the other.
+    /// `defaultprim` requires a switchover.
     DefaultPrimary,
-    /// The right to run was lost.
+    /// The lease was lost.
     Fencing,
-    /// Two primaries met.
+    /// Both nodes were primary.
     SplitBrain,
-    /// The module itself, as a consequence of an earlier action.
+    /// The module acted automatically, as a consequence of an earlier action.
     Automatic,
-    /// A checker, a rule, or a detector outside.
+    /// A checker, a failover rule or an external detector found a failure.
     Detected(Box<Cause>),
-    /// The loop guard, after too many detections; this is the last one.
+    /// The restart limit was reached. The value describes the last failure.
     MaxLoop(Box<Cause>),
-    /// A rule that fires no more, or lets the module go on.
+    /// The failover rule with this name caused the action, by firing or by ceasing to fire.
     Rule(String),
-    /// The loop guard, after a pause (`maxloop_retry`).
+    /// The module is started again, because the pause after reaching the restart limit
+    /// (`maxloop_retry`) is over.
     Retry,
 }
 
 impl Actor {
-    /// Why a module was stopped, to be read behind "stopped"; empty for an order of a person.
+    /// Returns a text that explains why a module was stopped. The text is meant to follow the word
+    /// "stopped". It is empty unless a detector, a rule or the restart limit stopped the module.
     pub fn reason(&self) -> String {
         let found = |cause: &Cause| match cause.resources.join(", ").as_str() {
             "" => cause.detector.clone(),
@@ -81,10 +83,10 @@ impl Actor {
     }
 }
 
-/// What is done to a module, in the words of the log.
+/// An action on a module, as it is named in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-// The names are the words of the log.
+// The names of the variants appear in the log.
 pub enum ModuleAction {
     Start,
     Prim,
@@ -102,20 +104,20 @@ pub enum ModuleAction {
     Reboot,
 }
 
-/// How much an event matters.
+/// The severity of an event.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub enum EventLevel {
-    /// `D`: for developers.
+    /// `D`: information for developers.
     Debug,
-    /// `I`: detail.
+    /// `I`: detailed information.
     Info,
-    /// `S`: scripts.
+    /// `S`: the start or end of a script.
     Script,
-    /// `E`: what an operator follows.
+    /// `E`: a normal event that is of interest to operators.
     Event,
-    /// `W`: degraded.
+    /// `W`: the module is degraded.
     Warning,
     /// `C`: the operator must act.
     Critical,
@@ -123,147 +125,148 @@ pub enum EventLevel {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
-    /// The module concerned; `None` for the node itself.
+    /// The module that the event concerns, or `None` if it concerns the node itself.
     pub module: Option<ModuleId>,
     pub kind: EventKind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum EventKind {
-    /// The local role or colour changed.
+    /// The local state or phase changed.
     StateChanged {
-        /// Role and colour before.
+        /// The previous state and phase.
         from: (State, Phase),
-        /// Role and colour now.
+        /// The new state and phase.
         to: (State, Phase),
         reason: StateReason,
     },
-    /// The peer's role or colour changed, or became unknown.
+    /// The peer's state or phase changed, or became unknown.
     RemoteChanged {
-        /// Role and colour now; `None`: unknown.
+        /// The new state and phase, or `None` if they are unknown.
         to: Option<(State, Phase)>,
     },
     /// An action began.
     ActionCalled {
         action: ModuleAction,
-        /// Who ordered it.
+        /// The originator or cause of the action.
         by: Actor,
     },
-    /// The module waits, and why.
+    /// The module is waiting for this reason.
     Waiting(WaitReason),
-    /// A script began.
+    /// A script was started.
     ScriptStarted {
-        /// Its name with arguments.
+        /// The script's name and arguments.
         script: String,
     },
     ScriptEnded {
-        /// Its name.
+        /// The script's name.
         script: String,
-        /// How it ended, in words.
+        /// A description of how the script ended.
         outcome: String,
-        /// Whether it did what it should.
+        /// Whether the script succeeded.
         ok: bool,
     },
-    /// A virtual address was set or removed here.
+    /// A virtual IP address was added to or removed from this node.
     AddressChanged {
-        /// Set rather than removed.
+        /// Whether the address was added.
         held: bool,
     },
     /// A new generation is durable.
     GenerationBegun(Generation),
-    /// The right to run was obtained or renewed under a new epoch.
+    /// The lease was obtained, or was renewed with a new epoch.
     #[serde(rename = "RightObtained")]
     LeaseObtained {
-        /// The epoch, if a witness granted it.
+        /// The epoch, if a witness granted the lease.
         epoch: Option<Epoch>,
     },
-    /// The right to run was lost.
+    /// The lease was lost.
     #[serde(rename = "RightLost")]
     LeaseLost,
-    /// A heartbeat link changed.
+    /// Heartbeats started or stopped arriving on one network.
     LinkChanged {
-        /// The other end.
+        /// The node that sends the heartbeats.
         peer: NodeId,
-        /// Name of the network.
+        /// The name of the network.
         link: String,
         /// Whether heartbeats arrive.
         up: bool,
     },
-    /// A resynchronisation of this copy, or of the peer's, began.
+    /// A resync of the local copy or of the peer's copy began.
     ResyncStarted {
-        /// Whether this node is the target.
+        /// Whether the local copy is the copy being resynchronised.
         target: bool,
-        /// Whether everything is copied.
+        /// Whether the resync covers all data instead of only the dirty regions.
         full: bool,
     },
-    /// A resynchronisation ended with equal copies.
+    /// A resync finished, and the copies are equal.
     ResyncEnded {
-        /// Whether this node was the target.
+        /// Whether the local copy is the copy that was resynchronised.
         target: bool,
-        /// Bytes that were sent because they differed.
+        /// The number of bytes that were sent because they differed.
         bytes_copied: u64,
     },
-    /// Replication to the peer stopped; the application goes on.
+    /// Replication to the peer stopped. The application keeps running.
     ReplicationLost { reason: String },
-    /// Two primaries met, or copies that both nodes changed separately.
+    /// A split brain was detected: both nodes were primary, or their copies have diverged.
     SplitBrain {
         /// Whether this node stays primary.
         stays: bool,
     },
     /// The nodes that share a farm's load changed.
     FarmChanged {
-        /// Who decides this.
+        /// The leader, which decides which members share the load.
         leader: Option<NodeId>,
-        /// Who shares, in order.
+        /// The members that share the load, in order.
         members: Vec<NodeId>,
     },
-    /// This node's share of a group changed.
+    /// This node's share of a load-balancing group changed.
     ShareChanged {
         group: String,
-        /// Buckets of this node, of 256.
+        /// The number of buckets that this node owns, out of 256.
         share: u16,
     },
-    /// This node began or ceased to take new clients.
+    /// This node started or stopped accepting new clients.
     TrafficChanged {
-        /// Whether it takes them.
+        /// Whether this node accepts new clients now.
         open: bool,
     },
-    /// A member of a farm has another configuration, and is not counted.
+    /// A member of a farm is excluded because it has a different configuration.
     MemberRefused {
         /// The member.
         peer: NodeId,
-        /// Digest of the local configuration.
+        /// The digest of the local configuration.
         local: u64,
-        /// Digest of the member's.
+        /// The digest of the member's configuration.
         remote: u64,
     },
-    /// A node that is being drained has no connection any more.
+    /// The last connection of a draining node has closed.
     Drained,
     ResourceChanged {
-        /// Its name.
+        /// The name of the resource.
         resource: String,
-        /// Its state now.
+        /// The new state of the resource.
         state: ResourceState,
-        /// Who says so.
+        /// The checker, program or user that reported the state.
         by: String,
-        /// What was seen, in words; empty if nothing more is known.
+        /// A description of what was observed. It is empty if no details are known.
         detail: String,
     },
-    /// A detector found something, in the words that operators know.
+    /// A detector found a failure. The text describes the failure for the log.
     Detected(String),
-    /// After a split brain, data of this node that differed are kept in this directory.
+    /// Local files that differed from the primary's files were quarantined, for example after a
+    /// split brain.
     #[serde(rename = "KeptAside")]
     QuarantinedFiles(QuarantinedFiles),
-    /// Something went wrong; the text says what to do.
+    /// An operation failed. The text says what to do.
     Failure(String),
-    /// Free text of a script or of the runtime.
+    /// A free-form message from a script or from the runtime.
     Message(String),
-    /// Something may go wrong later; the text says what to do.
+    /// A problem may occur later. The text says what to do.
     Warning(String),
 }
 
 impl EventKind {
-    /// How much this event matters.
+    /// Returns the severity of this event.
     pub const fn level(&self) -> EventLevel {
         match self {
             Self::StateChanged { .. }

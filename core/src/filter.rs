@@ -1,15 +1,19 @@
-//! The orders to the packet filter of one node, and its news. A table holds everything that the
-//! filter needs and leaves it nothing to decide.
+//! The requests to a farm node's packet filter, and the events that the filter reports. A
+//! [`FilterTable`] contains everything that the filter needs, so the filter makes no decisions of
+//! its own.
 //!
-//! The filter judges packets to the virtual addresses like this:
-//! - a packet of a TCP connection that exists on this node is taken here, whoever owns its bucket;
-//! - one that would begin a connection, or has none (UDP), is taken by the bucket's owner alone:
-//!   elsewhere it is dropped ([`InterfaceKind::VmacInvisible`]) or passed on to the owner's MAC
-//!   address ([`InterfaceKind::VmacDirected`]);
-//! - a TCP packet of a connection that its bucket's owner does not know belongs to one of the
-//!   bucket's *holders*, if there are any: the owner stays silent (invisible) or passes it on to
-//!   the holders one after the other (directed), and never answers with a reset;
-//! - what no rule matches is denied.
+//! Each packet to a virtual IP address hashes to a *bucket*, and each bucket has one owner node.
+//! Other nodes may still have established connections in a bucket. These nodes are the bucket's
+//! *holders*. The filter handles packets to a virtual IP as follows:
+//! - If a packet belongs to a TCP connection on this node, it is accepted here, whichever node owns
+//!   the bucket.
+//! - If a packet opens a connection or has no connection (UDP), only the bucket's owner accepts it.
+//!   Other nodes drop it ([`InterfaceKind::VmacInvisible`]) or forward it to the owner's MAC
+//!   address ([`InterfaceKind::VmacDirected`]).
+//! - The owner may receive a TCP packet of a connection that it does not know. If the bucket has
+//!   holders, the owner never replies with a reset. With `VmacInvisible` it ignores the packet, and
+//!   with `VmacDirected` it forwards the packet to the holders in turn.
+//! - A packet that matches no rule is denied.
 //!
 //! [`InterfaceKind::VmacInvisible`]: crate::config::module::InterfaceKind::VmacInvisible
 //! [`InterfaceKind::VmacDirected`]: crate::config::module::InterfaceKind::VmacDirected
@@ -28,66 +32,70 @@ use crate::{
     time::Instant,
 };
 
-/// Orders to a module's packet filter.
+/// A request to a module's packet filter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilterRequest {
-    /// From now on judge by this table; the change is atomic. Done only once packets are judged
-    /// by it. A node on which this fails must accept nothing.
+    /// Replaces the filter's table atomically. The request completes only when the new table is in
+    /// effect. If the request fails, the node must accept no packets.
     Set(Box<FilterTable>),
-    /// Keep the table, now valid until this moment.
+    /// Keeps the current table and extends its validity.
     Extend {
-        /// As [`FilterTable::until`].
+        /// The new value of [`FilterTable::until`].
         until: Instant,
     },
-    /// Remove the filter; one that is not there is no error. Does not wait for orders under way,
-    /// and cancels them.
+    /// Removes the filter. It is not an error if there is no filter. Pending requests are
+    /// cancelled, not awaited.
     Clear,
 }
 
-/// News of a packet filter that nobody ordered.
+/// An event that the packet filter reports on its own initiative.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilterEvent {
-    /// Connections to the virtual addresses, looked at about once per second while a table stands.
+    /// A report on the connections to the virtual IPs. It is sent about once per second while a
+    /// table is in effect.
     Connections {
-        /// Number of the table by which they were looked at.
+        /// The number of the table that was in effect when the connections were counted.
         table: u64,
-        /// All that are established on this node.
+        /// The number of connections that are established on this node.
         established: u32,
-        /// Group by group: the buckets that this node does not own and in which it has
+        /// For each group, the buckets that this node does not own but in which it still has
         /// established connections.
         foreign: Vec<BucketSet>,
     },
-    /// The filter does not work any more: this node accepts nothing.
+    /// The filter has stopped working, so this node accepts no packets.
     Failed {
-        /// What the operating system said, and what to do.
+        /// The operating system's error and the remedy.
         error: String,
     },
 }
 
-/// How the filter judges packets. Groups, members and rules are in the order of the configuration.
+/// The table that controls the packet filter. Groups, members and rules are in the order of the
+/// configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterTable {
-    /// Grows with each table of one run of the daemon.
+    /// A sequence number that increases with each table during one run of the daemon.
     pub number: u64,
-    /// This node.
+    /// This node's index in `members`.
     pub local: MemberSlot,
-    /// Every node of the farm, at most [`MEMBERS_MAX`](crate::members::MEMBERS_MAX); owners and
-    /// holders are positions here.
+    /// All nodes of the farm, at most [`MEMBERS_MAX`](crate::members::MEMBERS_MAX). Owners and
+    /// holders are indices into this list.
     pub members: Vec<FilterMember>,
-    /// Who answers ARP and neighbour discovery for the addresses of directed interfaces with its
-    /// own MAC address, and announces them, unless a rule for ARP spreads this.
+    /// The node that announces the virtual IPs of `vmac_directed` interfaces. It also replies to
+    /// ARP and neighbour discovery for them, with its own MAC address. If there is an ARP rule,
+    /// that rule spreads the replies over the nodes instead.
     pub leader: Option<MemberSlot>,
-    /// The network cards with their addresses.
+    /// The network interfaces with their virtual IPs.
     pub interfaces: Vec<FilterInterface>,
-    /// Rules of all groups; the first one that matches a packet decides.
+    /// The rules of all groups. The first rule that matches a packet applies.
     pub rules: Vec<FilterRule>,
     pub groups: Vec<FilterGroup>,
-    /// Whether connections whose bucket moves stay where they are.
+    /// Whether established connections stay on their node when their bucket moves to another node.
     pub keep_established: bool,
-    /// Whether this node takes no new clients because an administrator drains it.
+    /// Whether this node accepts no new clients because an administrator is draining it.
     pub draining: bool,
-    /// From this moment on (clock of this node since boot) nothing new is accepted: the others
-    /// count this node as lost then. `None`: no end.
+    /// When the table expires, on this node's clock. After that time the filter accepts no new
+    /// connections, because the other nodes then count this node as lost. With `None`, the table
+    /// never expires.
     pub until: Option<Instant>,
 }
 
@@ -95,17 +103,18 @@ pub struct FilterTable {
 pub struct FilterMember {
     pub node: NodeId,
     pub name: String,
-    /// Its addresses on the farm's networks, as `cluster.xml` writes them: its MAC address is
-    /// learned by asking for them.
+    /// The member's addresses on the farm's networks, as written in `cluster.xml`. The member's MAC
+    /// address is found by resolving these addresses.
     pub addrs: Vec<String>,
-    /// Whether it is heard.
+    /// Whether heartbeats from the member arrive.
     pub live: bool,
 }
 
-/// A network card with virtual addresses.
+/// A network interface with virtual IP addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterInterface {
-    /// Its name; `None`: the one whose network contains the first address.
+    /// The interface name. With `None`, the filter uses the interface whose subnet contains the
+    /// first address.
     pub name: Option<String>,
     /// How packets reach the nodes.
     pub kind: InterfaceKind,
@@ -115,38 +124,39 @@ pub struct FilterInterface {
 /// A rule and the group it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterRule {
-    /// What it matches, and by what packets are shared.
+    /// The packets that the rule matches, and the header fields that select their bucket.
     pub rule: RuleConfig,
-    /// Position of its group.
+    /// The index of the rule's group.
     pub group: u8,
 }
 
-/// How one group's packets are shared.
+/// The distribution of one group's packets over the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterGroup {
     pub name: String,
-    /// Its buckets, exactly [`BUCKETS`].
+    /// The group's buckets. There are exactly [`BUCKETS`].
     pub buckets: Vec<FilterBucket>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FilterBucket {
-    /// Who takes new connections; `None`: nobody now, they are dropped.
+    /// The node that accepts new connections. With `None`, new connections are dropped.
     pub owner: Option<MemberSlot>,
-    /// Live members, the owner excluded, that may still have established connections.
+    /// The live members, other than the owner, that may still have established connections in this
+    /// bucket.
     pub holders: MemberSet,
 }
 
 impl FilterTable {
-    /// The buckets of a group that this node owns.
+    /// Returns the buckets of a group that this node owns.
     pub fn own(&self, group: usize) -> BucketSet {
         self.owned_by(group, self.local)
     }
 
-    /// The buckets of a group that a member owns.
+    /// Returns the buckets of a group that the given member owns.
     pub fn owned_by(&self, group: usize, slot: MemberSlot) -> BucketSet {
         let Some(group) = self.groups.get(group) else { return BucketSet::EMPTY };
-        assert_eq!(group.buckets.len(), BUCKETS, "every bucket of a group has its line");
+        assert_eq!(group.buckets.len(), BUCKETS, "a group must have an entry for every bucket");
         let owned = crate::members::buckets().zip(&group.buckets);
         owned.filter(|(_, bucket)| bucket.owner == Some(slot)).map(|(number, _)| number).collect()
     }

@@ -1,8 +1,9 @@
-//! Data lineage: decides which copy is up to date. Never by clocks.
+//! Decides which copy of the data is up to date, from the history (*lineage*) of each copy. Clocks
+//! play no part in the decision.
 //!
-//! A [`Generation`] names a stretch of a module's history during which the same set of nodes held
-//! every acknowledged write. A node that starts to write without its peer first makes a new
-//! generation durable. Two copies are compared by [`compare`], which is a pure function.
+//! A [`Generation`] identifies a period during which the same set of nodes held every acknowledged
+//! write. Before a node starts to write without its peer, it durably records a new generation. The
+//! pure function [`compare`] compares the lineages of two copies.
 //!
 //! Sources: DRBD's generation identifiers (drbd user guide, "generation identifiers");
 //! docs/internals/replication.md.
@@ -14,34 +15,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeId;
 
-/// Ancestors remembered in a [`Lineage`]; a peer that missed more than this many changes of
-/// generation is resynchronised in full.
+/// The number of earlier generations that a [`Lineage`] keeps. A peer that has missed more
+/// generations gets a full resync.
 pub const ANCESTORS_MAX: usize = 16;
 
-/// Why a generation was begun.
+/// The reason why a generation began.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub enum Origin {
     /// An administrator forced this node to be primary (`prim`).
     Forced,
-    /// A primary went on without its secondary.
+    /// A primary continued without its secondary.
     #[serde(rename = "Solo")]
     Standalone,
     /// A secondary took over.
     Failover,
 }
 
-/// The name of one stretch of history. Two generations are the same only if all fields are.
+/// The identifier of one period in the history of the data. Two generations are the same only if
+/// all their fields are equal.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub struct Generation {
-    /// How many generations came before on this line.
+    /// The position of this generation in its lineage, starting at 1.
     pub number: u32,
-    /// The node that began it.
+    /// The node that began the generation.
     pub creator: NodeId,
-    /// Drawn at random by the creator, so that a reinstalled node never repeats a name.
+    /// A random number chosen by the creator. It ensures that a reinstalled node never reuses an
+    /// identifier.
     pub nonce: u64,
     pub origin: Origin,
 }
@@ -52,28 +55,30 @@ impl fmt::Display for Generation {
     }
 }
 
-/// What a node knows of its own copy.
+/// The state of a node's own copy of the data.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub enum CopyState {
-    /// Never held the module's data.
+    /// The copy has never held the module's data.
     Blank,
-    /// A resynchronisation began and has not ended: parts are old, parts are new.
+    /// A resync began and has not finished, so the copy is a mix of old and new data.
     Inconsistent,
-    /// Whole, but the peer is known to have gone on without it.
+    /// The copy is intact, but the peer is known to have continued without it.
     Outdated,
-    /// Whole, and holds every acknowledged write of its generation as far as this node knows.
+    /// The copy is intact and, as far as this node knows, holds every acknowledged write of its
+    /// generation.
     Consistent,
-    /// Follows a primary whose barriers return when this node has received their bytes: as
-    /// `Consistent` while this run of the daemon lasts. After it, what was in memory only may be
-    /// missing. Never shown to others ([`Lineage::shown`]), who need not know this state.
+    /// The copy belongs to a secondary that acknowledges writes as soon as it receives them, before
+    /// they are on its disk. This state is as good as `Consistent` while the daemon keeps running.
+    /// After a restart, writes that were only in memory may be missing. Other nodes never see this
+    /// state, because [`Lineage::shown`] replaces it.
     #[serde(rename = "Unsettled")]
     NotFlushed,
 }
 
 impl CopyState {
-    /// Whether the copy is complete and, as far as this node knows, not left behind by the peer.
+    /// Returns whether the copy is intact and, as far as this node knows, not outdated.
     pub const fn is_whole(self) -> bool {
         matches!(self, Self::Consistent | Self::NotFlushed)
     }
@@ -82,56 +87,57 @@ impl CopyState {
 /// The durable record of a copy's history.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Lineage {
-    /// The generation the copy belongs to; `None` for a blank copy.
+    /// The generation that the copy belongs to, or `None` for a blank copy.
     pub current: Option<Generation>,
-    /// Earlier generations, the most recent first, at most [`ANCESTORS_MAX`].
+    /// Up to [`ANCESTORS_MAX`] earlier generations, with the most recent first.
     pub ancestors: Vec<Generation>,
-    /// What this node knows of its own copy.
+    /// The state of the copy.
     pub copy: CopyState,
-    /// Whether the peer may hold every acknowledged write of `current` too.
+    /// Whether the peer may also hold every acknowledged write of `current`.
     pub peer_in_sync: bool,
 }
 
-/// The counters by which a node that was restored from a snapshot is recognised; see
+/// The counters that reveal a node that was restored from a snapshot. See
 /// `module/mirror/edition.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Editions {
     /// This node's edition.
     pub own: u64,
-    /// The highest edition that this node has heard of its peer.
+    /// The highest edition that the peer has reported for itself.
     pub peer: u64,
 }
 
-/// How two copies relate.
+/// The relation between the histories of two copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Relation {
-    /// Neither side ever held data.
+    /// Neither copy has ever held data.
     BothBlank,
-    /// The same generation.
+    /// Both copies belong to the same generation.
     Same,
-    /// The local copy descends from the remote one: the remote is resynchronised from here.
+    /// The local copy descends from the remote copy, so the remote copy needs a resync.
     LocalNewer,
-    /// The remote copy descends from the local one.
+    /// The remote copy descends from the local copy.
     RemoteNewer,
-    /// Both went on separately from a common ancestor: split brain happened.
+    /// The copies have continued separately from a common ancestor, which means that a split brain
+    /// occurred.
     Diverged,
     /// No common ancestor is known.
     Unrelated,
 }
 
 impl Lineage {
-    /// The lineage of a copy that never held data.
+    /// Returns the lineage of a copy that has never held data.
     pub const fn blank() -> Self {
         Self { current: None, ancestors: Vec::new(), copy: CopyState::Blank, peer_in_sync: false }
     }
 
-    /// The generation that would follow the current one.
+    /// Returns the generation that would follow the current generation.
     pub fn successor(&self, creator: NodeId, nonce: u64, origin: Origin) -> Generation {
         let number = self.current.map_or(1, |g| g.number.saturating_add(1));
         Generation { number, creator, nonce, origin }
     }
 
-    /// Moves on to `generation`, which this node holds alone.
+    /// Makes `generation` the current generation, and records that the peer is not in sync with it.
     pub fn advance(&mut self, generation: Generation) {
         if self.current == Some(generation) {
             return;
@@ -145,7 +151,7 @@ impl Lineage {
         self.peer_in_sync = false;
     }
 
-    /// Takes over the history of `source` at the end of a resynchronisation.
+    /// Copies the history of `source` at the end of a resync.
     pub fn adopt(&mut self, source: &Self) {
         self.current = source.current;
         self.ancestors.clone_from(&source.ancestors);
@@ -153,8 +159,9 @@ impl Lineage {
         self.peer_in_sync = true;
     }
 
-    /// The lineage as others are told it. `live`: the daemon that received the data still runs, so
-    /// that nothing it holds in memory only is lost.
+    /// Returns the lineage to report to other nodes. `NotFlushed` becomes `Consistent` if `live` is
+    /// true, and `Inconsistent` otherwise. `live` means that the daemon has not restarted since it
+    /// received the data, so the data in its memory have not been lost.
     pub fn shown(mut self, live: bool) -> Self {
         if self.copy == CopyState::NotFlushed {
             self.copy = if live { CopyState::Consistent } else { CopyState::Inconsistent };
@@ -181,8 +188,8 @@ pub fn compare(local: &Lineage, remote: &Lineage) -> Relation {
     match (local.knows(theirs), remote.knows(mine)) {
         (true, false) => Relation::LocalNewer,
         (false, true) => Relation::RemoteNewer,
-        // Cannot happen, because names are never reused: no generation is both ancestor and
-        // descendant of another.
+        // This case cannot occur. Identifiers are never reused, so a generation cannot be both an
+        // ancestor and a descendant of another generation.
         (true, true) => Relation::Diverged,
         (false, false) => {
             if local.ancestors.iter().any(|g| remote.knows(*g)) {

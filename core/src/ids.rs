@@ -1,4 +1,4 @@
-//! Types of identifiers and numbers, so that one is not taken for another.
+//! Distinct types for identifiers and sequence numbers, so that they cannot be mixed up.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ macro_rules! id {
         }
 
         impl $name {
-            /// The id that follows this one.
+            /// Returns the next ID.
             #[must_use]
             pub fn next(self) -> Self {
                 Self(self.0.checked_add(1).expect("ids do not run out within a node's life"))
@@ -30,55 +30,61 @@ macro_rules! id {
 }
 
 id!(
-    /// A member of the cluster: its position in the order of names of `cluster.xml`.
+    /// Identifies a node of the cluster. Nodes are numbered in the order in which their names first
+    /// appear in `cluster.xml`.
     ///
-    /// [`NodeId::WITNESS`] names the third-party arbiter, which is not in that list.
+    /// The witness is not one of these nodes, and has the ID [`NodeId::WITNESS`].
     NodeId(u16), "n"
 );
 id!(
-    /// A network of the cluster: its position among the `<lan>` elements of `cluster.xml`.
+    /// Identifies a network by its index among the `<lan>` elements of `cluster.xml`.
     LinkId(u16), "lan"
 );
 id!(
-    /// A module, by the small number that all nodes share; ports derive from it. From 1 up.
+    /// Identifies a module by a small number, starting at 1, that is the same on all nodes. The
+    /// module's default ports are derived from this number.
     ModuleId(u16), "m"
 );
 id!(
-    /// An order whose completion will be reported; unique within one run of one node.
+    /// Identifies an operation that a state machine has requested, so that the result can be
+    /// matched to the request. The ID is unique until the node's daemon restarts.
     OpId(u64), "op"
 );
 id!(
-    /// A question from the command line or the API; unique within one run of one node.
+    /// Identifies a request from the command line or the API. The ID is unique until the node's
+    /// daemon restarts.
     RequestId(u64), "rq"
 );
 id!(
-    /// Position in the one log order of a module's replicated changes. 0 is before the first.
+    /// The sequence number of a change in a module's replication log. 0 is the position before the
+    /// first change.
     Seq(u64), "#"
 );
 id!(
-    /// Number of a right to run as primary under policy `lease`; never reused, never lower.
+    /// The number of a lease. With `quorum="lease"`, a node needs a lease to run as primary. Epochs
+    /// never decrease and are never reused.
     Epoch(u64), "e"
 );
 id!(
-    /// A checker of a module: its position among the module's checkers.
+    /// Identifies a checker by its index among the module's checkers.
     CheckerId(u16), "k"
 );
 id!(
-    /// One run of a node's daemon: drawn at random when the daemon starts.
+    /// Identifies one run of a node's daemon. It is chosen at random when the daemon starts.
     Incarnation(u64), "i"
 );
 id!(
-    /// One cluster: drawn at random by `havre cluster init`, so that datagrams of another
-    /// cluster are recognised, and told apart by a witness that serves many.
+    /// Identifies a cluster. `havre cluster init` chooses the ID at random. With this ID, a node
+    /// can recognise datagrams from another cluster, and one witness can serve many clusters.
     ClusterId(u64), "c"
 );
 
 impl NodeId {
-    /// The witness, as sender or receiver of messages.
+    /// The ID of the witness as a sender or receiver of messages.
     pub const WITNESS: Self = Self(u16::MAX);
 }
 
 impl LinkId {
-    /// The way to the witness, which is on none of the networks of `cluster.xml`.
+    /// The ID of the link to the witness, which is not one of the networks in `cluster.xml`.
     pub const WITNESS: Self = Self(u16::MAX);
 }

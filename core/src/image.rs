@@ -1,46 +1,48 @@
-//! Encodes the whole state of a machine, with which a journal begins.
+//! Encodes the whole state of a state machine as an *image*. Each segment of the journal (the
+//! recording of a machine's inputs) begins with an image, so that a replay can start there.
 //!
-//! Only a replay reads an image, and only with the version that wrote it: the format may change at
-//! any time.
+//! An image is read only by a replay, and only by the version of Havre that wrote it. The format
+//! may therefore change at any time.
 
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
-/// Largest image that is read, in bytes.
+/// The maximum size of an image that is decoded, in bytes.
 const IMAGE_BYTES_MAX: usize = 1 << 28;
 
-/// A literal of the program that is kept in the state of a machine.
+/// A string literal, as stored in a machine's state.
 pub type StaticText = &'static str;
 
-/// `None`: the machine holds something that has no encoding, such as a path that is not UTF-8.
+/// Encodes a machine's state. Returns `None` if the state contains something that cannot be
+/// encoded, such as a path that is not UTF-8.
 pub fn encode(machine: &impl Serialize) -> Option<Vec<u8>> {
     bincode::serde::encode_to_vec(machine, bincode::config::standard()).ok()
 }
 
-/// Why bytes are not the encoding of a value.
+/// The reason why an image or a journal entry cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     #[error(transparent)]
     Decode(#[from] bincode::error::DecodeError),
-    #[error("bytes are left over")]
+    #[error("unexpected bytes follow the decoded value")]
     TrailingBytes,
     #[error("an entry of {0} bytes is too long")]
     TooLong(usize),
 }
 
-/// Restores the machine from an image; the error says what is wrong with it.
+/// Restores a machine from its image.
 pub fn decode<M: DeserializeOwned>(image: &[u8]) -> Result<M, ImageError> {
     let config = bincode::config::standard().with_limit::<IMAGE_BYTES_MAX>();
     let (machine, used) = bincode::serde::decode_from_slice(image, config)?;
     if used == image.len() { Ok(machine) } else { Err(ImageError::TrailingBytes) }
 }
 
-/// Reads a [`StaticText`] and leaks its memory, which is safe because only replays do this, and
-/// with few words.
+/// Deserialises a [`StaticText`] by leaking its memory. The leak is harmless, because only replays
+/// call this function, and only for a few short strings.
 pub(crate) fn word<'de, D: Deserializer<'de>>(from: D) -> Result<StaticText, D::Error> {
     String::deserialize(from).map(|text| &*text.leak())
 }
 
-/// Reads a [`StaticText`] that may be absent.
+/// Deserialises an optional [`StaticText`].
 pub(crate) fn words<'de, D: Deserializer<'de>>(from: D) -> Result<Option<StaticText>, D::Error> {
     Ok(Option::<String>::deserialize(from)?.map(|text| &*text.leak()))
 }

@@ -1,80 +1,99 @@
-//! Sans-IO core of Havre: decides everything, touches nothing.
+//! The sans-IO core of Havre. This crate makes the decisions of a node, but performs no I/O and
+//! reads no clock. Its state machines receive inputs and return effects, which the runtime or the
+//! simulator carries out.
 //!
-//! Arrows go down this page: a module uses only what stands below its group. `cargo xtask tidy`
-//! checks that, and that the table names what exists.
+//! The groups below are layers: code never uses anything from a group that is listed earlier.
+//! `cargo xtask tidy` checks that rule. It also checks that every function in the table below
+//! exists.
 //!
-//! **Machines that join others**
-//! - [`driver`] writes the journal of a machine and replays it.
-//! - [`node`]: one node. Sends heartbeats and passes each input to its module.
-//! - [`module`]: one module, mirror or farm. Its [`runner`](module::runner) carries out procedures
-//!   for both; `module/mirror` and `module/farm` hold what only they know.
+//! **State machines that combine other state machines**
+//! - [`driver`] writes the inputs of a state machine to a journal, and replays the journal.
+//! - [`node`] is one node of a cluster. It sends heartbeats and routes each input to a module.
+//! - [`module`] is one protected application, which is a mirror or a farm. Its
+//!   [`runner`](module::runner) carries out the start and stop procedures of both kinds. Code that
+//!   is specific to one kind is in `module/mirror` and `module/farm`.
 //!
-//! **Parts**: they never use each other
-//! - [`membership`]: is a peer alive?
-//! - [`quorum`]: may this node run the application? The [`witness`](quorum::witness) too.
-//! - [`storage`]: do the disks of this node work?
-//! - [`checks`]: detect, decide, repair.
-//! - [`farm`]: which member takes which clients.
-//! - [`replication`]: both ends of the data path, marks, resynchronisation.
-//! - [`verdict`]: is the application safe right now, by what all nodes say?
+//! **Components**, which never use each other
+//! - [`membership`] decides whether a peer is alive.
+//! - [`quorum`] decides whether this node may run the application. It also contains the
+//!   [`witness`](quorum::witness), which is the third voter of a mirror.
+//! - [`storage`] decides whether the disks of this node work.
+//! - [`checks`] detects failures of the application and decides how to repair them.
+//! - [`farm`] decides which member of a farm serves which clients.
+//! - [`replication`] controls both ends of the data path, the dirty regions and resyncs.
+//! - [`verdict`] decides whether the application would survive a failure now. It uses the status of
+//!   all nodes.
 //!
-//! **Vocabulary**: what machines, runtime, configuration and simulator say to each other
-//! - [`effect`]: facts that reach a node, and its orders. [`event`]: its news. [`status`]: its
-//!   state as people see it.
-//! - [`config`]: `cluster.xml` and `userconfig.xml`. Each kind of checker is one file in
+//! **Types** shared by the state machines, the runtime, the configuration and the simulator
+//! - [`effect`] has the inputs of a node and the effects that the node requests. [`event`] has the
+//!   events that a node logs. [`status`] has the state that users see.
+//! - [`config`] reads `cluster.xml` and `userconfig.xml`. Each kind of checker has one file in
 //!   `config/checker`.
-//! - [`generation`]: the history of a copy, and which of two copies is newer.
-//! - [`resource`], [`probe`], [`rules`], [`checks_record`]: the words of checks.
-//! - [`members`], [`filter`]: the words of farms and of their packet filter.
-//! - [`wire`]: messages between nodes. [`ids`], [`time`], [`rng`]: numbers, moments, chance.
-//! - [`machine`]: the shape of every deciding part. [`image`] encodes one; `testkit` has the laws
-//!   that all obey; [`mutant`] plants the bugs that prove the simulator's checks.
+//! - [`generation`] records the history of a copy of the data, and finds the newer of two copies.
+//! - [`resource`], [`probe`], [`rules`] and [`checks_record`] have the types that the checks use.
+//! - [`members`] and [`filter`] have the types of farms and of their packet filter.
+//! - [`wire`] has the messages between nodes. [`ids`], [`time`] and [`rng`] have identifiers,
+//!   instants and seeded random numbers.
+//! - [`machine`] has the trait that the state machines implement. [`image`] serialises a state
+//!   machine, and `testkit` tests the properties that every state machine must have.
+//! - [`mutant`] injects deliberate bugs, to prove that the simulator's checks detect them.
 //!
 //! # Where is it decided?
 //!
 //! | question | file | function |
 //! |---|---|---|
-//! | Does a secondary take over? | `module/mirror/secondary.rs` | `primary_gone` |
+//! | Does the secondary start a failover? | `module/mirror/secondary.rs` | `primary_gone` |
 //! | Which of two starting nodes becomes primary? | `module/decide.rs` | `decide` |
 //! | May this node run the application? | `quorum.rs` | `handle` |
-//! | What does the witness grant? | `quorum/witness.rs` | `judge` |
+//! | Does the witness grant the lease? | `quorum/witness.rs` | `judge` |
 //! | Is the peer alive? | `membership.rs` | `settle` |
 //! | Is a sender the real node or a clone? | `membership/runs.rs` | `may_replace` |
 //! | Which copy is newer? | `generation.rs` | `compare` |
-//! | Does a primary go on without its secondary? | `module/mirror/primary.rs` | `lose_secondary` |
-//! | Is the application fenced? | `module/mirror/primary.rs` | `fence` |
-//! | What follows from a failed or hanging disk? | `module/mirror/health.rs` | `act_on_health` |
-//! | Does a failed start go back? | `module/mirror/failback.rs` | `fails_back` |
+//! | Does a primary continue standalone? | `module/mirror/primary.rs` | `lose_secondary` |
+//! | How is the application fenced? | `module/mirror/primary.rs` | `fence` |
+//! | What happens when a disk fails or hangs? | `module/mirror/health.rs` | `act_on_health` |
+//! | Does a failed start lead to a failback? | `module/mirror/failback.rs` | `fails_back` |
 //! | Was a node restored from a snapshot? | `module/mirror/edition.rs` | `is_restored` |
-//! | Is an order refused, and why? | `module/mirror/command.rs` | `refusal` |
-//! | Which steps has a start, a stop, a takeover? | `module/procedure.rs` | `promote` |
+//! | Is a switchover or another command refused? | `module/mirror/command.rs` | `refusal` |
+//! | Which steps start the application in a failover? | `module/procedure.rs` | `promote` |
+//! | Which steps stop the application in a switchover? | `module/procedure.rs` | `stop` |
 //! | When does a write return? | `replication/source/foreground.rs` | `applied` |
 //! | When does a flush (fsync) return? | `replication/source/foreground.rs` | `wait_for_barrier` |
-//! | When has the secondary received a write? | `replication/target.rs` | `acknowledge` |
-//! | What is copied after an interruption? | `replication/source/resync.rs` | `begin_pass` |
-//! | What does a failed checker lead to? | `checks/failover.rs` | `look` |
-//! | When do repairs give up? | `checks/restart_limit.rs` | `detected` |
+//! | When does the secondary acknowledge a write? | `replication/target.rs` | `acknowledge` |
+//! | What does a resync copy? | `replication/source/resync.rs` | `begin_pass` |
+//! | What happens when a checker fails? | `checks/failover.rs` | `look` |
+//! | When is the restart limit reached? | `checks/restart_limit.rs` | `detected` |
 //! | Is a mirror protected? | `verdict/mirror.rs` | `weakness` |
-//! | Which node of a farm takes a client? | `farm/buckets.rs` | `owner` |
+//! | Which node of a farm serves a client? | `farm/buckets.rs` | `owner` |
+//!
+//! File operations, such as writes and renames, are handled in the separate crate `replication`.
+//! That crate decides what each operation makes dirty and what is sent to the secondary (see
+//! `replication/src/lib.rs`).
 //!
 //! # Where is it added?
 //!
-//! - **A kind of checker:** a file in `config/checker/`, with its attributes; its `mod` line and
-//!   the last row of the table in `config/checker.rs`. If it asks the machine something new:
-//!   `probe.rs`, and the answer in `runtime-linux/src/process/probe.rs`.
-//! - **An attribute of `userconfig.xml`:** its row in `config/schema/module.rs`, its field in
-//!   `config/module.rs`, its reader in `config/module/ELEMENT.rs`. If it may change while the
-//!   module runs: `.live()` on its row, and a constant in `fixed` of `config/difference.rs`. Nodes
-//!   of two releases work together only if they compute one signature for a file:
-//!   `config/signature.rs` says what a new field has to do for that.
-//! - **A command:** a function in its group's file in `runtime/src/cli/`; its variant, and its arm
-//!   in `execute_on`, both in `runtime/src/cli.rs`. `not_remote` in `runtime/src/cli/hosts.rs` says
-//!   whether `-H` may send it to other nodes.
-//! - **An order to a module:** `effect/command.rs`, `module/mirror/command.rs`, `module/farm/command.rs`;
-//!   its word is in `runtime/src/api/command.rs`.
-//! - **An operating system:** a crate like `runtime-linux`; see `docs/internals/other-systems.md`.
+//! - **A kind of checker:** add a file with the checker's attributes to `config/checker/`. In
+//!   `config/checker.rs`, add its `mod` line and a row at the end of the table. If the checker
+//!   needs new information from the operating system, add the request to `probe.rs`, and handle the
+//!   request in `runtime-linux/src/process/probe.rs` and `runtime-windows/src/process/probe.rs`.
+//! - **An attribute of `userconfig.xml`:** add a row to `config/schema/module.rs` and a field to
+//!   `config/module.rs`, and parse the attribute in `config/module/ELEMENT.rs`. If the attribute
+//!   may change while the module runs, add `.live()` to the row, and give the field a constant
+//!   value in the function `fixed` of `config/difference.rs`. Nodes of two releases work together
+//!   only if they compute the same signature for the same file. `config/signature.rs` explains how
+//!   to add a field without changing the signature.
+//! - **A command of the `havre` program:** commands are in the crate `cli`. Each group of commands
+//!   has a file in `cli/src/`; add a function to that file. Add a variant to
+//!   `cli/src/arguments.rs`, and a match arm to `execute_on` in `cli/src/lib.rs`. List the command
+//!   in the overview in `cli/src/help.rs`. `not_remote` in `cli/src/hosts.rs` decides whether `-H`
+//!   may send the command to other nodes.
+//! - **A command to a module:** define the command in `effect/command.rs`, and handle it in
+//!   `module/mirror/command.rs` and `module/farm/command.rs`. Add the command's API name to
+//!   `runtime/src/api/command.rs`.
+//! - **An operating system:** add a crate like `runtime-linux`. See
+//!   `docs/internals/other-systems.md`.
 //!
-//! `cargo xtask docs` writes the reference anew after any of them.
+//! After any of these changes, run `cargo xtask docs` to regenerate the reference documentation.
 
 pub mod checks;
 pub mod checks_record;

@@ -1,45 +1,52 @@
-//! The one shape every deciding part of Havre has: values in, orders out, one deadline.
+//! The interface of every decision-making part of Havre: a state machine that takes inputs, emits
+//! commands and has one deadline.
 //!
-//! A machine never reads a clock, a socket or a file. Time is `now`, results come back as
-//! inputs, orders leave through [`Out`]. A machine alone is a function of its configuration, its
-//! seed and its inputs, which is what makes the simulator and the replay of a journal possible.
+//! A machine never reads a clock, a socket or a file. The caller passes in the time as `now` and
+//! takes the machine's commands from [`Out`]. It carries them out and feeds the results back as
+//! inputs. A machine's behaviour therefore depends only on its configuration, its random seed and
+//! its inputs. This makes it possible to simulate a machine, and to replay it from a *journal* of
+//! its recorded inputs.
 
 use crate::{status::NodeStatus, time::Instant};
 
-/// A deciding part: takes facts, pushes orders, and says when it wants to be woken.
+/// A state machine that takes inputs, emits commands, and reports when it next needs a timeout.
 pub trait Machine {
-    /// What this machine is told: facts, in the past tense.
+    /// The inputs of this machine. They report things that have happened.
     type Input;
-    /// What this machine orders.
+    /// The commands that this machine emits.
     type Action;
 
-    /// Takes one input.
+    /// Handles one input.
     fn handle(&mut self, now: Instant, input: Self::Input, out: &mut Out<Self::Action>);
 
-    /// Lets the machine act on the passing of time.
+    /// Handles the expiry of the deadline.
     ///
     /// A call before [`deadline`](Self::deadline) must change nothing.
     fn handle_timeout(&mut self, now: Instant, out: &mut Out<Self::Action>);
 
-    /// The moment at which [`handle_timeout`](Self::handle_timeout) must be called next, if any.
+    /// Returns the time at which [`handle_timeout`](Self::handle_timeout) must next be called, if
+    /// any.
     ///
-    /// After `handle_timeout(now)` the deadline is later than `now`.
+    /// After `handle_timeout(now)`, the deadline is later than `now`.
     fn deadline(&self) -> Option<Instant>;
 
-    /// Everything this machine knows, as [`image`](crate::image) encodes it: a journal of its
-    /// inputs begins with it. `None`, the default: no journal is kept.
+    /// Returns the machine's whole state, encoded by [`image`](crate::image). Each segment of the
+    /// journal begins with this state. The default implementation returns `None`, which means that
+    /// no journal is kept.
     fn image(&self) -> Option<Vec<u8>> {
         None
     }
 
-    /// The status of a machine that is a node. Looking is no step: it changes nothing, and takes no
-    /// room in the journal. `None`, the default: the machine must be asked with an input.
+    /// Returns the node's status, if this machine represents a whole node. This call changes
+    /// nothing and is not recorded in the journal. The default implementation returns `None`, and
+    /// the caller must then request the status with an input.
     fn observe(&self, _now: Instant) -> Option<NodeStatus> {
         None
     }
 }
 
-/// Orders of a machine, oldest first. Reused between calls; callers drain it.
+/// A buffer for the commands that a machine emits, oldest first. The caller drains it and reuses it
+/// for the next call.
 #[derive(Debug, Clone)]
 pub struct Out<A> {
     actions: Vec<A>,
@@ -60,12 +67,12 @@ impl<A> Out<A> {
         self.actions.push(action);
     }
 
-    /// Takes every order out, oldest first, and keeps the buffer's memory.
+    /// Removes and returns all commands, oldest first. The buffer keeps its capacity.
     pub fn drain(&mut self) -> std::vec::Drain<'_, A> {
         self.actions.drain(..)
     }
 
-    /// The orders pushed and not yet drained.
+    /// Returns the commands that have been pushed but not yet drained.
     pub fn as_slice(&self) -> &[A] {
         &self.actions
     }
@@ -75,7 +82,7 @@ impl<A> Out<A> {
     }
 }
 
-/// The earlier of two optional deadlines.
+/// Returns the earlier of two optional deadlines.
 pub fn earliest(a: Option<Instant>, b: Option<Instant>) -> Option<Instant> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),

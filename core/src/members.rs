@@ -1,14 +1,17 @@
-//! Sets of members and of buckets as bit maps, which is how heartbeats carry them.
+//! Sets of farm members and sets of buckets. Both are stored as bitmaps, which is also how
+//! heartbeats carry them. A hash divides a farm's clients into 256 parts, and each part is a
+//! *bucket*.
 
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Buckets of a group.
+/// The number of buckets in a load-balancing group.
 pub const BUCKETS: usize = 256;
 
-/// A member of a farm: its position among the module's nodes, which is the same on all of them.
+/// Identifies a farm member by its index among the module's nodes. The index is the same on all
+/// nodes.
 #[derive(
     Debug,
     Clone,
@@ -25,7 +28,7 @@ pub const BUCKETS: usize = 256;
 )]
 pub struct MemberSlot(pub u8);
 
-/// Most members of a farm: as many as nodes of a cluster.
+/// The maximum number of members in a farm. It equals the maximum number of nodes in a cluster.
 pub const MEMBERS_MAX: usize = 64;
 
 #[derive(
@@ -77,7 +80,7 @@ impl MemberSet {
         Self(self.0 & others.0)
     }
 
-    /// The members, in order.
+    /// Iterates over the members in ascending order.
     pub fn iter(self) -> impl Iterator<Item = MemberSlot> {
         (0..MEMBERS_MAX as u8).map(MemberSlot).filter(move |slot| self.contains(*slot))
     }
@@ -122,7 +125,7 @@ impl BucketSet {
         self.0[usize::from(bucket >> 6)] &= !(1 << (bucket & 63));
     }
 
-    /// The buckets, in order.
+    /// Iterates over the buckets in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u8> + '_ {
         buckets().filter(|bucket| self.contains(*bucket))
     }
@@ -142,7 +145,7 @@ impl fmt::Debug for BucketSet {
     }
 }
 
-/// Every bucket, in order.
+/// Iterates over all buckets in ascending order.
 pub fn buckets() -> impl Iterator<Item = u8> {
     0..=u8::MAX
 }

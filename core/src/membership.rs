@@ -1,17 +1,18 @@
-//! Decides whether a module's peer is alive, from heartbeats over several networks.
+//! Decides whether a module's peer is alive, based on heartbeats over several networks.
 //!
-//! One instance per module and peer, because each module sets its own time-outs. The peer is alive
-//! while any network carries its heartbeats. Numbering and checking heartbeats is the concern of
-//! [`link`].
+//! There is one instance for each module and peer, because each module has its own timeouts. The
+//! peer is alive while its heartbeats arrive on at least one network. [`link`] numbers and
+//! validates the heartbeats.
 //!
 //! ```text
-//!             heartbeat                silence on every link
-//!   unheard ------------> alive  <------------------------> silent
+//!                   heartbeat            timeout on every network
+//!   no heartbeat yet ---------> alive  <------------------------> not responding
 //! ```
 //!
-//! A node that did not run for a while itself must not blame its peer: a silent link always gets a
-//! second look, and a grace of a few pulses when a time-out is noticed late. Without that, nodes
-//! with short time-outs fail over falsely under load (docs/performance.md).
+//! If the local daemon was not scheduled for a while, missing heartbeats are not the peer's fault.
+//! A network that has timed out is therefore always checked a second time. If the timeout itself
+//! was noticed late, the network gets a grace period of a few heartbeat intervals. Without these
+//! rules, nodes with short timeouts would fail over needlessly under load (docs/performance.md).
 
 pub mod link;
 pub mod runs;
@@ -26,45 +27,46 @@ use crate::{
     time::Instant,
 };
 
-/// Lateness of our own wake-up from which on silence is not believed at once.
+/// If this node notices a timeout at least this late, the network gets a grace period.
 const LATE_MIN: Duration = Duration::from_millis(20);
-/// Pause between two looks at a silent link, the second of which counts: heartbeats that arrived
-/// while this node was not scheduled may wait to be read.
+/// The delay before a network that has timed out is checked again. Only the second check counts,
+/// because heartbeats that arrived while the daemon was not scheduled may still be unread.
 const SECOND_LOOK: Duration = Duration::from_millis(2);
-/// Pulses that a link gets to prove itself after a late wake-up.
+/// The length of the grace period after a timeout was noticed late, in heartbeat intervals.
 const GRACE_PULSES: u32 = 2;
-/// Pulses that must be missing before people are told so.
+/// If no heartbeat arrives for this many heartbeat intervals, the status shows the peer as overdue.
 const OVERDUE_PULSES: u32 = 4;
 
-/// How long after a change of the configuration the longer time-out counts.
+/// For this long after a change of the configuration, the longer of the old and new timeouts
+/// applies.
 const CHANGE_GRACE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MembershipInput {
-    /// A new heartbeat of the peer arrived on this network.
+    /// A new heartbeat from the peer arrived on this network.
     Heard(LinkId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MembershipAction {
-    /// A network began or ceased to carry the peer's heartbeats.
+    /// The peer's heartbeats started or stopped arriving on a network.
     LinkChanged {
         link: LinkId,
-        /// Whether it carries heartbeats now.
+        /// Whether heartbeats arrive on the network now.
         up: bool,
     },
-    /// The peer is heard on at least one network.
+    /// The peer's heartbeats arrive on at least one network.
     PeerAlive,
-    /// The peer is heard on none.
+    /// The peer's heartbeats have stopped on all networks.
     PeerSilent,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 struct LinkLiveness {
     timing: LinkTiming,
-    /// After a change of the configuration: a shorter time-out, and the moment from which it
-    /// counts.
-    sooner: Option<(Instant, Duration)>,
+    /// A new timeout from a change of the configuration, together with the time at which it takes
+    /// effect.
+    pending_timeout: Option<(Instant, Duration)>,
     up: bool,
     expires: Instant,
     graced: bool,
@@ -72,11 +74,17 @@ struct LinkLiveness {
 
 impl LinkLiveness {
     fn new(timing: LinkTiming) -> Self {
-        Self { timing, sooner: None, up: false, expires: Instant::FAR_FUTURE, graced: false }
+        Self {
+            timing,
+            pending_timeout: None,
+            up: false,
+            expires: Instant::FAR_FUTURE,
+            graced: false,
+        }
     }
 }
 
-/// Liveness of one peer as one module judges it.
+/// Tracks whether one peer is alive, using the timeouts of one module.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Membership {
     links: BTreeMap<LinkId, LinkLiveness>,
@@ -84,14 +92,14 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Watches the peer on these networks.
+    /// Creates a state machine that monitors the peer on these networks.
     pub fn new(links: impl IntoIterator<Item = (LinkId, LinkTiming)>) -> Self {
         let links = links.into_iter().map(|(id, timing)| (id, LinkLiveness::new(timing)));
         Self { links: links.collect(), alive: false }
     }
 
-    /// Watches the peer on these networks from now on. The peer may get the new settings later:
-    /// for a while the longer of the two time-outs counts.
+    /// Monitors the peer on these networks from now on. The longer of the old and new timeouts
+    /// applies for a while, because the peer may receive the new settings later.
     pub fn configure(
         &mut self,
         now: Instant,
@@ -102,7 +110,7 @@ impl Membership {
             let watch = match before.remove(&link) {
                 Some(mut watch) => {
                     let longer = timing.timeout.max(watch.timing.timeout);
-                    watch.sooner = Some((now + CHANGE_GRACE, timing.timeout));
+                    watch.pending_timeout = Some((now + CHANGE_GRACE, timing.timeout));
                     watch.timing = LinkTiming { timeout: longer, ..timing };
                     watch
                 }
@@ -110,8 +118,9 @@ impl Membership {
             };
             self.links.insert(link, watch);
         }
-        // The only network that carried heartbeats may be gone: the others must carry them soon, or
-        // the peer is silent.
+        // The new settings may have removed the only network on which heartbeats arrived. Start the
+        // timers of the remaining networks, so that the peer is declared lost unless heartbeats
+        // arrive there.
         if self.alive && !self.links.values().any(|link| link.up) {
             for link in self.links.values_mut() {
                 (link.up, link.expires) = (true, now + link.timing.timeout);
@@ -119,13 +128,13 @@ impl Membership {
         }
     }
 
-    /// Whether the peer is heard on any network.
+    /// Returns whether the peer's heartbeats arrive on any network.
     pub fn alive(&self) -> bool {
         self.alive
     }
 
-    /// Whether the peer still counts as alive although its heartbeats have stopped. It is shown,
-    /// and decides nothing.
+    /// Returns whether the peer's heartbeats have stopped although the peer has not timed out yet.
+    /// The result is only displayed, and affects no decision.
     pub fn is_overdue(&self, now: Instant) -> bool {
         let is_late = |link: &LinkLiveness| {
             let silence = link.timing.timeout.saturating_sub(link.expires.since(now));
@@ -134,7 +143,7 @@ impl Membership {
         self.alive && self.links.values().filter(|link| link.up).all(is_late)
     }
 
-    /// Whether heartbeats arrive on this network.
+    /// Returns whether heartbeats arrive on this network.
     pub fn link_up(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|w| w.up)
     }
@@ -159,7 +168,7 @@ impl Machine for Membership {
     fn handle(&mut self, now: Instant, input: MembershipInput, out: &mut Out<MembershipAction>) {
         let MembershipInput::Heard(link) = input;
         let Some(watch) = self.links.get_mut(&link) else { return };
-        if let Some((_, timeout)) = watch.sooner.take_if(|(at, _)| now >= *at) {
+        if let Some((_, timeout)) = watch.pending_timeout.take_if(|(at, _)| now >= *at) {
             watch.timing.timeout = timeout;
         }
         watch.expires = now + watch.timing.timeout;
@@ -200,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_whose_only_working_network_is_taken_away_must_be_heard_on_another_one() {
+    fn a_peer_times_out_after_its_only_working_network_is_removed() {
         let timing =
             LinkTiming { pulse: Duration::from_millis(100), timeout: Duration::from_secs(1) };
         let mut membership = Membership::new([(LinkId(0), timing), (LinkId(1), timing)]);
@@ -213,6 +222,6 @@ mod tests {
             now = deadline;
             membership.handle_timeout(now, &mut out);
         }
-        assert!(!membership.alive(), "a silent peer counts as alive for ever");
+        assert!(!membership.alive(), "a peer without heartbeats never timed out");
     }
 }

@@ -1,7 +1,8 @@
-//! One module on one node, of either kind: passes each input to the part that decides, and decides
-//! nothing itself.
+//! One module (a protected application) on one node. The code in this file only routes each input
+//! to the state machine that handles it.
 //!
-//! A module is a mirror ([`pair`]) or a farm ([`farm`]); its checks ([`watch`]) run beside either.
+//! A module is either a mirror ([`pair`]) or a farm ([`farm`]). In both cases, the module's checks
+//! ([`watch`]) run alongside.
 
 mod configure;
 pub mod decide;
@@ -37,25 +38,25 @@ use self::{
     watch::{CheckedModule, ChecksRequest, ModuleChecks, ModuleFacts},
 };
 
-/// What this node promised to others about a module, as far as it still binds.
+/// The promises that this node made to its peer about a module, and when they expire.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub struct Promises {
-    /// Before this moment this node must not become primary by itself: it consented to the claim of
-    /// its peer.
+    /// This node consented to the peer's claim to run alone. It must therefore not become primary
+    /// automatically before this time.
     pub peer_until: Instant,
-    /// Before this moment this node must not ask the witness for the lease: its heartbeats backed
-    /// the peer as primary.
+    /// With its heartbeats, this node promised not to take over from the peer. It must therefore
+    /// not ask the witness for the lease before this time.
     pub witness_from: Instant,
 }
 
-/// A module's number and its configuration.
+/// The id of a module, together with its configuration.
 #[derive(Debug, Clone, Copy)]
 pub struct NumberedModule<'a> {
     pub id: ModuleId,
     pub setup: &'a ModuleSetup,
 }
 
-/// The cluster, and which of its nodes this one is.
+/// The configuration of the cluster, together with the id of this node.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalNode<'a> {
     pub cluster: &'a ClusterConfig,
@@ -66,15 +67,16 @@ impl Promises {
     pub const NONE: Self = Self { peer_until: Instant::ZERO, witness_from: Instant::ZERO };
 }
 
-/// What a module begins with: at the start of the daemon, or when it joins a node that runs.
+/// The initial state of a module, when the daemon starts or the module is installed on a running
+/// node.
 #[derive(Debug, Clone)]
 pub struct ModuleStart {
     pub incarnation: Incarnation,
     pub saved: SavedModule,
-    /// An earlier module with the same id may have given numbers up to this one to its orders and
-    /// questions; new ones begin behind it.
+    /// An earlier module with the same id may have numbered its commands and requests up to this
+    /// value. New numbers start above it.
     pub last_number: u64,
-    /// Promises given for an earlier module with the same id, which was removed.
+    /// The promises left over from a removed module that had the same id.
     pub promises: Promises,
 }
 
@@ -82,47 +84,48 @@ pub struct ModuleStart {
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct ModuleSetup {
     pub name: String,
-    /// Digest of the configuration: nodes whose digests differ do not work together.
+    /// The digest of the configuration. Nodes whose digests differ do not work together.
     pub signature: u64,
     pub config: ModuleConfig,
 }
 
-/// What a module is told. Inputs for the other kind of module are ignored.
+/// The inputs of a module. A mirror ignores the inputs for farms, and a farm ignores the inputs for
+/// mirrors.
 #[derive(Debug, Clone)]
 pub enum ModuleInput {
     /// The daemon started.
     Booted {
-        /// Whether the module starts at once.
+        /// Whether the module starts immediately.
         start: bool,
-        /// The application still runs since an earlier run of the daemon; the guard stops it at
-        /// this moment.
+        /// Set if the application is still running from an earlier run of the daemon. The value is
+        /// the time at which the watchdog will stop the application.
         running: Option<Instant>,
     },
-    /// The delay of an automatic start is over.
+    /// The delay before an automatic start has elapsed.
     Started,
-    /// A heartbeat of the peer of a mirror.
+    /// A heartbeat arrived from the peer of a mirror.
     Heard {
         link: LinkId,
         heard: HeartbeatOutcome,
-        /// What it says of this module; `None` if the peer does not run it.
+        /// The peer's summary of this module, or `None` if the peer does not run the module.
         summary: Option<MirrorSummary>,
     },
-    /// A heartbeat of another member of a farm.
+    /// A heartbeat arrived from another member of a farm.
     HeardFarm {
         from: NodeId,
         link: LinkId,
         heard: HeartbeatOutcome,
-        /// What it says of this module.
+        /// The sender's summary of this module.
         summary: Option<FarmSummary>,
     },
-    /// A datagram that is sealed with another key names this member as its sender; see
-    /// [`crate::effect::NodeInput::OtherKey`].
+    /// A datagram arrived that is sealed with a different key. It names this farm member as its
+    /// sender. See [`crate::effect::NodeInput::OtherKey`].
     OtherKey(NodeId),
-    /// The peer asks for consent.
+    /// The peer asks for this node's consent to run the application alone.
     Claimed(Claim),
-    /// The peer answered a claim.
+    /// The peer replied to a claim of this node.
     ClaimAnswered {
-        /// Number of the claim.
+        /// The number of the claim.
         nonce: u64,
         verdict: ClaimDecision,
     },
@@ -137,9 +140,9 @@ pub enum ModuleInput {
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 enum MirrorOrFarm {
-    /// Two nodes, one of which serves.
+    /// A module on two nodes, of which only the primary runs the application.
     Mirror(Box<MirrorModule>),
-    /// Every node serves. A light module is a farm of one node.
+    /// A module in which every node runs the application. A light module is a farm of one node.
     Farm(Box<FarmModule>),
 }
 
@@ -175,12 +178,12 @@ impl Module {
         };
         let links = setup.config.link_labels();
         let watch = ModuleChecks::new(NumberedModule { id, setup }, &links, beginning, now);
-        // A module that is not started orders nothing in response, so the output is dropped.
+        // The module is not started yet and requests no effects, so the output can be dropped.
         watch.introduce(now, &mut kind, &mut Out::new());
         Self { kind, watch }
     }
 
-    /// What heartbeats say of a mirror; `None` for a farm.
+    /// Returns the summary of a mirror for heartbeats, or `None` for a farm.
     pub fn summary(&self) -> Option<MirrorSummary> {
         match &self.kind {
             MirrorOrFarm::Mirror(pair) => {
@@ -190,21 +193,21 @@ impl Module {
         }
     }
 
-    /// Names of the modules on this node that a checker of this module watches.
+    /// Returns the names of the other local modules that are watched by this module's checkers.
     pub fn neighbours(&self) -> impl Iterator<Item = &str> {
         self.watch.neighbours()
     }
 
-    /// What heartbeats say of a farm; `None` for a mirror, and while a farm does not know what its
-    /// packet filter does.
-    pub fn farm_beat(&self) -> Option<FarmSummary> {
+    /// Returns the summary of a farm for heartbeats. Returns `None` if the module is a mirror, or
+    /// if the farm does not know the state of its packet filter yet.
+    pub fn farm_summary(&self) -> Option<FarmSummary> {
         match &self.kind {
             MirrorOrFarm::Farm(farm) => farm.summary(),
             MirrorOrFarm::Mirror(_) => None,
         }
     }
 
-    /// Whether this is a farm, and `node` another member of it.
+    /// Returns whether this module is a farm and `node` is another member of the farm.
     pub fn has_member(&self, node: NodeId) -> bool {
         match &self.kind {
             MirrorOrFarm::Farm(farm) => farm.is_member(node),
@@ -212,7 +215,7 @@ impl Module {
         }
     }
 
-    /// Whether this is a mirror, and `node` the other one of its pair.
+    /// Returns whether this module is a mirror and `node` is the peer.
     pub fn is_mirrored_with(&self, node: NodeId) -> bool {
         match &self.kind {
             MirrorOrFarm::Mirror(pair) => pair.peer() == node,
@@ -220,16 +223,16 @@ impl Module {
         }
     }
 
-    /// Tells a farm when each other member was last sent a heartbeat: the earliest and the latest
-    /// of these moments.
+    /// Informs a farm that heartbeats were sent. This node tracks when it last sent a heartbeat to
+    /// each other member. `sent` holds the earliest and the latest of those times.
     pub fn announced(&mut self, sent: (Instant, Instant), out: &mut Out<Effect>) {
         if let MirrorOrFarm::Farm(farm) = &mut self.kind {
             farm.announced(sent, out);
         }
     }
 
-    /// Whether `beat` says something new that its sender waits to have acknowledged, so that the
-    /// next heartbeat to it must not wait for its turn.
+    /// Returns whether `summary` contains a change that this node must acknowledge. In that case
+    /// the next heartbeat to `from` must be sent ahead of schedule.
     pub fn owes_answer(&self, from: NodeId, summary: &FarmSummary) -> bool {
         match &self.kind {
             MirrorOrFarm::Farm(farm) => farm.owes_answer(from, summary),
@@ -237,12 +240,13 @@ impl Module {
         }
     }
 
-    /// Notices if the daemon did not run for too long. Call it before heartbeats are sent, which
-    /// would otherwise say that all is well.
-    pub fn rouse(&mut self, now: Instant, out: &mut Out<Effect>) {
+    /// Detects whether the daemon was paused for too long. Call this function before sending
+    /// heartbeats, because the heartbeats would otherwise report the outdated state from before the
+    /// pause.
+    pub fn detect_pause(&mut self, now: Instant, out: &mut Out<Effect>) {
         match &mut self.kind {
-            MirrorOrFarm::Mirror(pair) => pair.rouse(now, out),
-            MirrorOrFarm::Farm(farm) => farm.rouse(now, out),
+            MirrorOrFarm::Mirror(pair) => pair.detect_pause(now, out),
+            MirrorOrFarm::Farm(farm) => farm.detect_pause(now, out),
         }
     }
 
@@ -269,8 +273,8 @@ impl Module {
         status
     }
 
-    /// Whether the module is stopped and everything that it must remember is durable, so that it
-    /// may be removed.
+    /// Returns whether the module may be removed. The module must be stopped, and all its records
+    /// must be durable.
     pub fn is_at_rest(&self) -> bool {
         let rests = match &self.kind {
             MirrorOrFarm::Mirror(pair) => pair.is_at_rest(),
@@ -286,7 +290,8 @@ impl Module {
         }
     }
 
-    /// Whether the application serves here, and how often it was started in this run of the daemon.
+    /// Returns whether the application is serving on this node, and how many times the application
+    /// has started since the daemon started.
     pub fn readiness(&self) -> (bool, u64) {
         let ModuleFacts { classes, .. } = self.kind.facts();
         (classes.prim || classes.both && !classes.second, self.watch.starts())
@@ -325,7 +330,8 @@ impl Machine for Module {
         match &input {
             ModuleInput::Watch(_) => {}
             ModuleInput::Completed(op, _) if ModuleChecks::owns(*op) => {}
-            // The daemon ends. Only an order of an administrator resets the loop guard.
+            // An administrator's command resets the restart limit. `Shutdown` does not, because it
+            // only means that the daemon is exiting.
             ModuleInput::Commanded(_, ModuleCommand::Shutdown) => {}
             ModuleInput::Commanded(..) => watch.administered(now, kind, out),
             ModuleInput::Heard {
@@ -333,7 +339,7 @@ impl Machine for Module {
                 summary: Some(summary),
                 ..
             } => {
-                watch.peer_says(now, summary.resources.clone(), kind, out);
+                watch.peer_resources_received(now, summary.resources.clone(), kind, out);
             }
             _ => {}
         }

@@ -1,21 +1,22 @@
-//! Planted bugs. With feature `mutants` a test harness switches one of them on; without it, every
-//! question is answered "no" at compile time.
+//! Deliberate bugs (*mutants*) that measure how well the simulator finds faults. The simulator must
+//! find each bug within a fixed number of seeds.
 //!
-//! They measure the simulator: each must be found within a fixed number of seeds.
+//! With the feature `mutants`, a test harness can enable one bug at a time. Without the feature,
+//! [`active`] is always false and the bugs are removed at compile time.
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)+) => {
-        /// A planted bug.
+        /// A deliberate bug.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Mutant {
             $($(#[$doc])* $name,)+
         }
 
         impl Mutant {
-            /// Every planted bug.
+            /// All deliberate bugs.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
-            /// Its name, as the command line takes it.
+            /// Returns the name of the bug, as the command line accepts it.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)+ }
             }
@@ -24,131 +25,140 @@ macro_rules! mutants {
 }
 
 mutants! {
-    /// A primary believes that its right lasts for a whole lease longer than it does.
+    /// A primary assumes that its lease lasts one lease length longer than it really does.
     LeaseOutlivesPromise,
     /// A restarted node forgets that it may have promised not to take over.
     NoBootHold,
-    /// The witness answers before its record is durable.
+    /// The witness replies before its record is durable.
     WitnessGrantsBeforeDurable,
-    /// A restarted witness does not let old leases run out.
+    /// A restarted witness does not wait for old leases to expire.
     WitnessForgetsLeases,
-    /// A primary goes on alone before that is on record anywhere else.
+    /// A primary continues standalone before the peer or the witness has recorded the new
+    /// generation.
     StandaloneBeforeCommit,
     /// A node whose copy is outdated may take over.
     OutdatedMayPromote,
     /// The peer consents before its own copy is durably marked as outdated.
     ConsentBeforeDurable,
-    /// A secondary that lost its memory counts as whole, although barriers waited for no more than
-    /// that it had received their bytes.
+    /// A secondary acknowledged writes before they were on its disk, and then lost its memory. It
+    /// still counts as up to date.
     MemoryCountsAsDisk,
-    /// A secondary says that its copy is whole before what it received is durable.
+    /// A secondary records its copy as consistent before the received data are durable.
     PromoteBeforeSettled,
-    /// Whatever lies in a replicated directory passes for the copy that was there last.
+    /// Any content of a replicated directory is accepted as the copy that was last there.
     LabelIgnored,
-    /// A target calls itself consistent as soon as the resynchronisation begins.
+    /// A target records its copy as consistent as soon as the resync begins.
     ConsistentTooEarly,
     /// A fenced node leaves its address in place.
     FenceKeepsAddress,
-    /// A primary counts its secondary's promise from the hearing of it, not from the sending of
-    /// the heartbeat that it answers.
+    /// A primary measures its secondary's promise from the time of receipt, instead of from the
+    /// time at which the acknowledged heartbeat was sent.
     BackingCountsFromHearing,
-    /// A primary does not announce its address again when a network came back.
+    /// A primary does not announce its address again when a network recovers.
     HealNotAnnounced,
-    /// A change is applied although its mark is not durable yet.
+    /// A change is applied before its dirty region is durable.
     IntentNotAwaited,
-    /// Marks are cleared although the target may not hold the change durably.
+    /// Dirty regions are cleared although the change may not be durable on the target.
     ClearDirtyRegionsEarly,
-    /// A barrier completes although the target has not received what precedes it.
+    /// A barrier completes although the target has not received the preceding changes.
     AckBeforeReceipt,
-    /// The source says that the target caught up while items changed since they were copied.
+    /// The source reports the target as in sync although items have changed since they were copied.
     InSyncBeforeFinalPass,
-    /// A source that lost its enlisted target completes barriers by itself.
+    /// A source that lost its in-sync target completes barriers without it.
     CompleteBarrierWhilePeerLost,
-    /// A fenced source goes on completing changes as successful.
+    /// A fenced source keeps reporting changes as successful.
     FenceIgnored,
-    /// The target says "durable" before its disk does.
+    /// The target acknowledges data as durable before its disk has synced them.
     TargetAcksBeforeSync,
-    /// The target says that it caught up while it is still being resynchronised.
+    /// The target reports that it is in sync while it is still being resynchronised.
     CaughtUpTooEarly,
-    /// A target that is promoted does not carry out what it has received.
+    /// A promoted target does not apply the changes that it has received.
     PromoteWithoutDrain,
-    /// The source drops the marks that the target sends at the start of a resynchronisation.
+    /// The source ignores the dirty regions that the target sends at the start of a resync.
     TargetDirtyRegionsIgnored,
-    /// The run with the highest number is believed, wherever it comes from.
+    /// The run with the highest number is accepted, regardless of its address.
     NewestRunWins,
-    /// A node of a farm takes a bucket before its former owner has let go.
+    /// A node of a farm takes a bucket before the previous owner has released it.
     FarmTakesBeforeRelease,
-    /// A new owner does not know that others have connections in its buckets.
+    /// The new owner of a bucket ignores that other nodes still have connections in that bucket.
     FarmForgetsHolders,
-    /// A node goes on taking clients while its daemon sleeps and the others count it as lost.
+    /// A node keeps accepting clients while its daemon is paused, although the other members count
+    /// it as lost.
     FarmNeverExpires,
-    /// A node of a farm stops its application before it lets new clients go elsewhere.
+    /// A node of a farm stops its application before it leaves new clients to the other members.
     FarmStopsBeforeClosing,
     /// Nodes with different configurations share a farm.
     FarmCountsAnyConfiguration,
-    /// A leader that lost a follower does not count it again.
+    /// A leader does not readmit a lost follower that returns.
     FarmForgetsReturned,
-    /// The loop guard never stops an application that fails again and again.
+    /// The restart limit never stops an application that keeps failing.
     LoopForever,
-    /// A count of detections is believed before it is durable.
+    /// A node acts on a detected failure before the new count of failures is durable.
     CountNotAwaited,
-    /// A module leaves WAIT although a checker of a wait rule has not reported yet.
+    /// A module leaves WAIT although one of the checkers that a wait rule depends on has not
+    /// reported yet.
     WakesTooEarly,
-    /// A shared checker makes a healthy application wait although no node reaches the target.
+    /// A shared checker stops a healthy application although the checker's target is unreachable
+    /// from every node.
     SharedIgnored,
     /// The verdict is "protected" while the secondary is still being resynchronised.
     VerdictTrustsInconsistentCopy,
-    /// The verdict is "protected" although the witness that a takeover needs is silent.
+    /// The verdict is "protected" although a failover needs the witness and the witness is not
+    /// responding.
     VerdictIgnoresWitness,
     /// The verdict is "protected" although a disk has failed or hangs.
     VerdictIgnoresStorage,
-    /// A probe that the disk never answers counts as under way for ever.
+    /// A probe of a hanging disk never times out.
     HangNotNoticed,
-    /// A node outdates its peer before its own disks have proved that they work.
+    /// A node makes its peer's copy outdated before probes have shown that its own disks work.
     OutdatesWithoutProof,
-    /// Commits wait for a secondary that takes nothing off the stream until `sendtimeout`.
+    /// If a secondary stops reading the stream, the application's barriers wait for that secondary
+    /// until `sendtimeout`.
     WaitsForSickSecondary,
-    /// A node whose start has failed stops, and leaves its peer outdated.
+    /// A node whose start failed stops without a failback, and leaves its peer outdated.
     NoFailback,
     /// A new primary begins its generation before the application needs it.
     GenerationBegunEarly,
-    /// A new primary acknowledges barriers before its generation is on record.
+    /// A new primary acknowledges barriers before its generation is recorded.
     BarrierBeforeGeneration,
-    /// The dirty regions of a file with several names go with the name that is removed.
+    /// When one of a file's hard links is removed, the file's dirty regions are removed too.
     FileDirtyRegionsGoWithName,
     /// A file that is changed through an excluded or removed name counts as not replicated.
     FileHiddenNameIgnored,
     /// New dirty regions are not appended to the write-intent log.
     FileDirtyRegionsNotLogged,
-    /// After a rename the secondary goes on using the directories that it keeps open.
+    /// After a rename, the secondary keeps using its cached open directories.
     FileRenameKeepsParents,
-    /// A resync writes into a file of the secondary that has other names there.
+    /// A resync writes in place into a file that has other hard links on the secondary.
     FileWrittenThroughLink,
-    /// A secondary does not mark what a resync brings beyond the primary's dirty regions.
+    /// A secondary does not mark resynchronised data as dirty if they lie outside the primary's
+    /// dirty regions.
     FileResyncNotWidened,
-    /// A dirty item that the primary does not have counts as copied.
+    /// A dirty item counts as copied if it does not exist on the primary.
     FileAbsentIsDone,
-    /// A secondary sends its dirty regions under one name of their file only.
+    /// A secondary sends a file's dirty regions under only one of the file's names.
     FileOtherNamesNotSent,
-    /// A change is marked by a new name of its file although the sync of that name has failed.
+    /// A file has a new name that could not be synced to disk. A change to the file is still marked
+    /// as dirty under that name.
     FileFailedSyncIgnored,
-    /// A directory with excluded files keeps its name although the primary has a file there.
+    /// A secondary keeps a directory because it contains excluded files. On the primary, the same
+    /// path is a file.
     FileLeftoverBlocks,
-    /// A node that was restored from a snapshot passes for one that was only switched off.
+    /// A node that was restored from a snapshot is treated as if it had only been switched off.
     SnapshotNotNoticed,
-    /// A secondary does not keep what its primary has marked.
+    /// A secondary does not keep the dirty regions of its primary.
     SourceDirtyRegionsForgotten,
-    /// A checkpoint clears the marks of changes that were made a moment ago.
+    /// A checkpoint clears the dirty regions of very recent changes.
     RecentDirtyRegionsCleared,
-    /// A data disk without free space passes for a good one.
+    /// A data disk without free space is treated as healthy.
     FullDiskNotNoticed,
-    /// A new daemon goes on with an application whose start or stop was under way.
+    /// A new daemon adopts an application that was still starting or stopping.
     ResumesUnfinishedScripts,
     /// An application counts as stopped although `stop_prim` has not succeeded.
     FailedStopForgotten,
-    /// A stream may be resumed although a change could not be shipped.
+    /// A stream may be resumed although one of its changes could not be sent.
     FileResumesAfterGap,
-    /// A verification believes a mismatch between blocks that were read at different moments.
+    /// A verification reports a mismatch between blocks that were read at different times.
     FileVerifyTrustsRacyRead,
     /// A verification does not compare hard links.
     FileVerifyIgnoresLinks,
@@ -164,12 +174,12 @@ mod switch {
         static ACTIVE: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
-    /// Switches one planted bug on in this thread, or all off.
+    /// Enables one bug in this thread. `None` disables all bugs.
     pub fn select(mutant: Option<Mutant>) {
         ACTIVE.with(|active| active.set(mutant));
     }
 
-    /// Whether this planted bug is on.
+    /// Returns whether this bug is enabled.
     pub fn active(mutant: Mutant) -> bool {
         ACTIVE.with(|active| active.get() == Some(mutant))
     }
@@ -178,7 +188,7 @@ mod switch {
 #[cfg(feature = "mutants")]
 pub use switch::{active, select};
 
-/// Whether this planted bug is on: never, in a build without the feature.
+/// Returns `false`, because no bug can be enabled in a build without the feature `mutants`.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
 pub const fn active(_mutant: Mutant) -> bool {

@@ -1,4 +1,5 @@
-//! One node: sends heartbeats to each peer, and passes each input to the module that decides.
+//! The top-level state machine of one node. It sends heartbeats to each peer, and routes each input
+//! to the module that the input concerns.
 
 mod configure;
 mod heartbeats;
@@ -33,10 +34,10 @@ use crate::{
     wire::message::{FarmHeartbeat, FarmSummary, Heartbeat, Message, MirrorSummary},
 };
 
-/// Version of the protocol spoken between nodes.
+/// The version of the protocol between nodes.
 pub const PROTOCOL: u16 = 1;
 
-/// A node as configured.
+/// The configuration of a node and of its modules.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct NodeConfig {
     pub cluster: ClusterConfig,
@@ -44,35 +45,37 @@ pub struct NodeConfig {
     pub modules: BTreeMap<ModuleId, ModuleSetup>,
 }
 
-/// One node: everything it decides.
+/// The complete state of one node, including its modules.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Node {
     config: NodeConfig,
     rng: Rng,
     pulses: BTreeMap<LinkId, Duration>,
-    /// After a change of the configuration: when heartbeats may become less frequent.
+    /// If a change of the configuration made the heartbeat intervals longer, the new intervals take
+    /// effect at this time.
     slower_at: Option<Instant>,
     peers: BTreeMap<NodeId, PeerHeartbeats<MirrorSummary>>,
     farm_pulses: BTreeMap<LinkId, Duration>,
     farm_peers: BTreeMap<NodeId, PeerHeartbeats<FarmSummary>>,
-    /// The other nodes that are members of a farm which this node runs now.
+    /// The other nodes that share a farm with this node.
     farm_members: BTreeSet<NodeId>,
     modules: BTreeMap<ModuleId, Module>,
     boots: BTreeMap<ModuleId, Instant>,
     incarnation: Incarnation,
-    /// What is known of the witness; `None`: no module has depended on one yet.
+    /// The monitor of the witness, or `None` if no module has needed a witness yet.
     witness: Option<WitnessMonitor>,
-    /// What was promised for modules that were removed.
+    /// The promises that were made to peers for modules that have since been removed.
     promises: BTreeMap<ModuleId, Promises>,
-    /// Nodes that have another module of the same number, and were reported.
-    namesakes: BTreeSet<(ModuleId, NodeId)>,
-    /// What heartbeats say of mirrors, as of the last input.
-    beats: Vec<MirrorSummary>,
+    /// The conflicts that have already been reported in a warning. In each conflict, another node
+    /// uses the number of a local module for a different module.
+    reported_duplicates: BTreeSet<(ModuleId, NodeId)>,
+    /// The summaries of the mirrors for heartbeats, as of the last input.
+    summaries: Vec<MirrorSummary>,
     farms: Vec<FarmSummary>,
 }
 
 impl Node {
-    /// Makes a node that waits for [`NodeInput::Booted`].
+    /// Creates a node that waits for [`NodeInput::Booted`].
     pub fn new(config: NodeConfig, rng: Rng) -> Self {
         let pulses = pulses_of(&config, false);
         let farm_pulses = pulses_of(&config, true);
@@ -90,8 +93,8 @@ impl Node {
             incarnation: Incarnation(0),
             witness: None,
             promises: BTreeMap::new(),
-            namesakes: BTreeSet::new(),
-            beats: Vec::new(),
+            reported_duplicates: BTreeSet::new(),
+            summaries: Vec::new(),
             farms: Vec::new(),
         }
     }
@@ -103,7 +106,7 @@ impl Node {
             modules: self.modules.values().map(|module| self.status_of(module, now)).collect(),
             witness: self.witness_answers(),
             protocol: PROTOCOL,
-            // Added by whoever receives the datagrams.
+            // The code that receives datagrams fills in this field.
             problems: Vec::new(),
         }
     }
@@ -149,7 +152,7 @@ impl Node {
             module.handle(now, module::ModuleInput::Booted { start, running }, out);
             self.modules.insert(id, module);
         }
-        self.meet_farms(now);
+        self.start_farm_sessions(now);
     }
 
     fn received(
@@ -170,8 +173,8 @@ impl Node {
             Message::Heartbeat(heartbeat) => return self.heard(now, from, link, heartbeat, out),
             Message::Farms(heartbeat) => return self.heard_farms(now, from, link, heartbeat, out),
             Message::Claim { module, claim } => {
-                // A run of the peer that has not proven itself may be a recording, and decides
-                // nothing. A live peer repeats its claim.
+                // The claim could be a replay, so ignore it unless the peer's current daemon has
+                // proved that it is live. A live peer repeats its claim.
                 let asker = self.peers.get(&from);
                 if !asker.is_some_and(|peer| peer.session.believes(claim.incarnation)) {
                     return;
@@ -185,7 +188,8 @@ impl Node {
                 self.witness_heard(now, out);
                 (module, module::ModuleInput::WitnessAnswered(reply))
             }
-            // A node does not answer as a witness, and only the witness may send its replies.
+            // A data node does not act as a witness. It also ignores a witness reply that does not
+            // come from the witness.
             Message::Witness { .. } | Message::WitnessReply { .. } => return,
         };
         if let Some(module) = self.modules.get_mut(&id) {
@@ -202,18 +206,20 @@ impl Node {
         out: &mut Out<Effect>,
     ) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        let Heartbeat { incarnation, number, heard, modules: beats } = heartbeat;
+        let Heartbeat { incarnation, number, heard, modules: summaries } = heartbeat;
         let heard = peer.hears(link, incarnation, number, heard);
         if !matches!(heard, HeartbeatOutcome::Fresh { .. }) {
             return;
         }
         for (id, module) in &mut self.modules {
-            let summary = beats.iter().find(|b| b.module == *id).cloned();
-            // Other pairs of the cluster may have modules of the same number.
+            let summary = summaries.iter().find(|b| b.module == *id).cloned();
+            // Other pairs of nodes in the cluster may use the same number for a different module.
             if !module.is_mirrored_with(from) {
-                if summary.is_some() && module.asks_witness() && self.namesakes.insert((*id, from))
+                if summary.is_some()
+                    && module.asks_witness()
+                    && self.reported_duplicates.insert((*id, from))
                 {
-                    out.push(same_number(*id, self.config.cluster.name_of(from)));
+                    out.push(duplicate_number_warning(*id, self.config.cluster.name_of(from)));
                 }
                 continue;
             }
@@ -271,8 +277,8 @@ impl Node {
                     None => Answer::refused(
                         RefusalCode::UnknownModule,
                         format!(
-                            "{id} shares no address here now: it is no farm with virtual addresses, \
-                         or it is stopped"
+                            "{id} has no shared address on this node: either it is stopped, or it \
+                             is not a farm with virtual IP addresses"
                         ),
                     ),
                 };
@@ -337,20 +343,21 @@ impl Node {
         }
     }
 
-    /// Tells modules the state of those modules on this node that their checkers watch.
-    fn tell_neighbours(&mut self, now: Instant, out: &mut Out<Effect>) {
-        let mut told = Vec::new();
+    /// A checker may watch another module on this node. This function passes the state of each
+    /// watched module to the modules that watch it.
+    fn update_neighbours(&mut self, now: Instant, out: &mut Out<Effect>) {
+        let mut updates = Vec::new();
         for (id, module) in &self.modules {
             for name in module.neighbours() {
                 let of_name = |(_, setup): &(&ModuleId, &ModuleSetup)| setup.name == name;
                 let other = self.config.modules.iter().find(of_name);
                 let Some((other, _)) = other else { continue };
                 if let Some((ready, starts)) = self.modules.get(other).map(Module::readiness) {
-                    told.push((*id, name.to_owned(), ready, starts));
+                    updates.push((*id, name.to_owned(), ready, starts));
                 }
             }
         }
-        for (id, name, ready, starts) in told {
+        for (id, name, ready, starts) in updates {
             if let Some(module) = self.modules.get_mut(&id) {
                 let input = ModuleChecksInput::Neighbour(name, ready, starts);
                 module.handle(now, module::ModuleInput::Watch(input), out);
@@ -358,28 +365,29 @@ impl Node {
         }
     }
 
-    /// Follows every input and every time-out.
+    /// Updates the modules' neighbours, the witness monitor and the heartbeats. This function is
+    /// called after every input and every timeout.
     fn settle(&mut self, now: Instant, out: &mut Out<Effect>) {
-        self.tell_neighbours(now, out);
-        self.look_at_witness(now, out);
-        self.summary(now, out);
+        self.update_neighbours(now, out);
+        self.poll_witness(now, out);
+        self.send_heartbeats(now, out);
     }
 
-    /// Sends the heartbeats that are due, and at once those that carry news.
-    fn summary(&mut self, now: Instant, out: &mut Out<Effect>) {
+    /// Sends the heartbeats that are due. A heartbeat whose content has changed is due immediately.
+    fn send_heartbeats(&mut self, now: Instant, out: &mut Out<Effect>) {
         self.slow_down(now);
-        // If the daemon did not run for too long, modules must notice before heartbeats say that
-        // all is well.
-        self.modules.values_mut().for_each(|module| module.rouse(now, out));
+        // If the daemon was paused for too long, the modules must react before heartbeats report
+        // their outdated state.
+        self.modules.values_mut().for_each(|module| module.detect_pause(now, out));
         let incarnation = self.incarnation;
-        self.beats.clear();
-        self.beats.extend(self.modules.values().filter_map(Module::summary));
-        let peers = self.peers.iter_mut().filter(|_| !self.beats.is_empty());
+        self.summaries.clear();
+        self.summaries.extend(self.modules.values().filter_map(Module::summary));
+        let peers = self.peers.iter_mut().filter(|_| !self.summaries.is_empty());
         for (&id, peer) in peers {
-            if let Some(due) = peer.due(now, self.beats.iter(), &self.pulses) {
-                let DueHeartbeat { number, heard, links, beats: mut modules } = due;
-                // Our modules do not believe yet that this run of the peer serves, and may take
-                // over: promise it nothing.
+            if let Some(due) = peer.due(now, self.summaries.iter(), &self.pulses) {
+                let DueHeartbeat { number, heard, links, summaries: mut modules } = due;
+                // Promise nothing to a peer whose daemon has not yet proved that it is live. The
+                // local modules still ignore that peer's heartbeats, and may therefore take over.
                 let proven = peer.session.proven();
                 modules.iter_mut().for_each(|summary| summary.backing &= proven);
                 let heartbeat = Heartbeat { incarnation, number, heard, modules };
@@ -387,7 +395,7 @@ impl Node {
             }
         }
         self.farms.clear();
-        self.farms.extend(self.modules.values().filter_map(Module::farm_beat));
+        self.farms.extend(self.modules.values().filter_map(Module::farm_summary));
         let mut sent: Option<(Instant, Instant)> = None;
         let met = self.farm_peers.iter_mut().filter(|(id, _)| self.farm_members.contains(id));
         for (&id, peer) in met {
@@ -395,11 +403,11 @@ impl Node {
                 self.modules.get(&summary.module).is_some_and(|module| module.has_member(id))
             };
             if let Some(due) = peer.due(now, self.farms.iter().filter(shared), &self.farm_pulses) {
-                let DueHeartbeat { number, heard, links, beats: farms } = due;
+                let DueHeartbeat { number, heard, links, summaries: farms } = due;
                 let heartbeat = FarmHeartbeat { incarnation, number, heard, farms };
                 send(id, links, &Message::Farms(heartbeat), out);
             }
-            let at = peer.told_at();
+            let at = peer.last_sent_at();
             sent = Some(sent.map_or((at, at), |(first, last)| (first.min(at), last.max(at))));
         }
         if let Some(sent) = sent {
@@ -407,21 +415,22 @@ impl Node {
         }
     }
 
-    /// When the next heartbeat is due.
-    fn beat_deadline(&self) -> Option<Instant> {
-        let peers = self.peers.values().filter(|_| !self.beats.is_empty());
+    /// Returns the time at which the next heartbeat is due.
+    fn heartbeat_deadline(&self) -> Option<Instant> {
+        let peers = self.peers.values().filter(|_| !self.summaries.is_empty());
         let mirrors = peers.filter_map(PeerHeartbeats::deadline).min();
         let met = self.farm_peers.iter().filter(|(id, _)| self.farm_members.contains(id));
         earliest(mirrors, met.filter_map(|(_, peer)| peer.deadline()).min())
     }
 }
 
-/// The witness knows a module by its cluster and its number.
-fn same_number(module: ModuleId, node: &str) -> Effect {
+/// Returns the warning that another node uses the same module number. This is a problem because the
+/// witness identifies a module only by its cluster and its number.
+fn duplicate_number_warning(module: ModuleId, node: &str) -> Effect {
     let text = format!(
-        "{node} has another module with the same number {module}: the witness takes both for one, \
-         and one of them may never start; give one of them another number on both of its nodes \
-         (`havre module install --id N`)"
+        "{node} has a different module with the same number {module}, so the witness cannot tell \
+         the two modules apart and one of them may never start; give one module another number \
+         on both of its nodes (`havre module install --id N`)"
     );
     Effect::Notify(Event { module: Some(module), kind: EventKind::Warning(text) })
 }
@@ -495,7 +504,7 @@ impl Machine for Node {
         let modules = self.modules.values().filter_map(Machine::deadline).min();
         let boots = self.boots.values().copied().min();
         let witness = self.witness_deadline();
-        earliest(earliest(modules, witness), earliest(boots, self.beat_deadline()))
+        earliest(earliest(modules, witness), earliest(boots, self.heartbeat_deadline()))
     }
 
     fn image(&self) -> Option<Vec<u8>> {

@@ -1,71 +1,76 @@
-//! The questions that checkers ask about the machine and the network, and the answers. Left to
-//! others: how each operating system answers them.
+//! The probes that checkers use to test the machine and the network, and the findings that probes
+//! return. The runtime of each operating system implements the probes.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// One question of a checker.
+/// One test that a checker requests from the runtime.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Probe {
-    /// Does this port accept a connection?
+    /// Tests whether a TCP port accepts a connection.
     Tcp {
-        /// Address or name.
+        /// The IP address or host name.
         addr: String,
         port: u16,
     },
-    /// Does any of these hosts answer an echo?
+    /// Tests whether any of these hosts replies to an ICMP echo request.
     Ping {
-        /// Addresses or names.
+        /// The IP addresses or host names.
         hosts: Vec<String>,
     },
-    /// Does the network card with this address, or else with its network, have a link?
+    /// Tests whether a network interface has a link. The probe uses the interface that has the
+    /// address `local_addr`. If there is none, it uses the interface whose subnet contains that
+    /// address.
     Interface {
-        /// An address of the card, or one in its network.
+        /// An address of the interface, or any address in its subnet.
         local_addr: IpAddr,
     },
-    /// Is this address set here?
+    /// Tests whether an IP address is set on this node.
     Address {
-        /// Address or name.
+        /// The IP address or host name.
         addr: String,
-        /// The answer is also no if another host answers for the address.
+        /// Whether the probe also fails if another host responds on the address.
         exclusive: bool,
     },
-    /// Does this program end with 0?
+    /// Runs a checker program and tests whether it exits with status 0.
     Program {
-        /// Program in the module's `bin`.
+        /// The name of the program in the module's `bin` directory.
         exec: String,
         args: Vec<String>,
     },
-    /// Is a module Ready on another machine?
+    /// Tests whether a module on another machine is Ready.
     Module {
         name: String,
-        /// Address or name of the machine; empty: this node, where no probe is needed.
+        /// The machine's IP address or host name. It is empty for this node, where no probe is
+        /// needed.
         addr: String,
-        /// Port of its health page.
+        /// The port of the machine's health check.
         port: u16,
         /// Whether to use TLS.
         secure: bool,
     },
-    /// How many processes match? Expressions are the `regex` crate's: matched in linear time.
+    /// Counts the matching processes. Regular expressions are matched in linear time by the `regex`
+    /// crate.
     Processes {
-        /// Command name; ignored if there is an expression on it.
+        /// The command name. It is ignored if `name_regex` is set.
         name: String,
-        /// Expression on the command name.
+        /// A regular expression that the command name must match.
         name_regex: Option<String>,
-        /// Expression on the command line.
+        /// A regular expression that the command line must match.
         arg_regex: Option<String>,
-        /// Once this many of the processes were started by the module's scripts or the service
-        /// manager, those are the application: from then on other users' processes of the same name
-        /// do not count.
+        /// The number of processes that the application is expected to have. When the module's
+        /// scripts or the service manager have started this many matching processes, those
+        /// processes count as the application. From then on, a process of another user is not
+        /// counted even if it has the same name.
         enough: u32,
     },
-    /// Does this service of the operating system run?
+    /// Tests whether an operating system service is running.
     Service { name: String },
-    /// Does this repair program of the module end with 0? Processes that it leaves behind are not
-    /// killed, as with a start script.
+    /// Runs a repair program and tests whether it exits with status 0. As with a start script,
+    /// processes that the program leaves behind are not killed.
     Repair {
-        /// Program in the module's `bin`.
+        /// The name of the program in the module's `bin` directory.
         exec: String,
     },
 }
@@ -73,15 +78,16 @@ pub enum Probe {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
     Up,
-    /// The answer is no; the text says what was seen.
+    /// The test failed. The string describes what the probe observed.
     Down(String),
-    /// So many processes match.
+    /// The number of matching processes.
     Count(u32),
     Module {
         ready: bool,
-        /// A number that changes whenever its application is started; 0: not known.
+        /// A number that changes whenever the monitored module's application starts, or 0 if it is
+        /// not known.
         starts: u64,
     },
-    /// The question could not be asked; the text says why and what to do.
+    /// The probe could not be run. The string gives the reason and the remedy.
     Unable(String),
 }

@@ -1,22 +1,28 @@
-//! Decides whether this node may run the application: obtains the right, keeps it, records who
-//! holds every acknowledged write, and says when the right is lost.
+//! Decides whether this node may run the application. The quorum acquires and keeps that
+//! permission, and reports when the permission is lost. It also records which nodes hold every
+//! acknowledged write.
 //!
 //! ```text
 //!          Acquire              granted
-//!   Idle ----------> Acquiring ---------> Held --- right ends ---> Idle (Lost)
+//!   Idle ----------> Acquiring ---------> Held --- permission ends ---> Idle (Lost)
 //!     ^                  | refused          | Release
 //!     +------------------+------------------+
 //! ```
 //!
-//! Three policies, from the module's configuration:
-//! - `none`: heartbeats only. A cut network makes two primaries; documented, not prevented.
-//! - `ping`: the side that reaches one of the given hosts runs (SafeKit's splitbrain checker).
-//! - `lease`: two of three (this node, its peer, the witness) must agree. The witness grants a
-//!   lease under an epoch; a secondary that hears its primary backs it for one lease length.
-//!   The holder gives up [`Lease::fence_at`] before either can be granted to the other side.
+//! The module's configuration selects one of three policies:
+//! - `none` uses only heartbeats. A network partition causes a split brain, which is a documented
+//!   limit of this policy.
+//! - `ping` lets a node run if it can reach one of the configured hosts, like SafeKit's splitbrain
+//!   checker.
+//! - `lease` requires that two of three parties agree: this node, its peer and the witness. The
+//!   witness grants a time-limited lease, whose number is its *epoch*. A secondary *backs* its
+//!   primary: each time it acknowledges a heartbeat, it promises not to take over for one lease
+//!   length. The lease holder may run while either the witness's lease or the peer's promise is
+//!   valid. Shortly before the later of the two expires, the holder fences itself (see
+//!   [`Lease::fence_at`]).
 //!
-//! Whatever the policy, a peer that is heard must consent before this node begins a generation
-//! without it: it first makes durable that its own copy is outdated.
+//! Under every policy, this node needs the consent of a responding peer in order to begin a
+//! generation alone. Before the peer consents, it durably records that its own copy is outdated.
 
 mod claim;
 pub mod lease;
@@ -57,7 +63,7 @@ struct Attempt {
     refusal: QuorumRefusal,
 }
 
-/// The right of one node to run one module.
+/// The state machine that manages one node's permission to run one module.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Quorum {
     config: QuorumSettings,
@@ -70,13 +76,14 @@ pub struct Quorum {
     pinging: bool,
     ping_next: Option<Instant>,
     peer_alive: bool,
-    /// Before this moment the witness must not be asked: an earlier promise may bind.
+    /// The earliest time at which this node may ask the witness. Until then, this node may be bound
+    /// by an earlier promise not to take over.
     bound_until: Instant,
     nonce: u64,
 }
 
 impl Quorum {
-    /// Begins with no right; `now` is the start of this run.
+    /// Creates a quorum that holds no permission. `now` is the start of this run of the daemon.
     pub fn new(config: QuorumSettings, incarnation: Incarnation, now: Instant) -> Self {
         let hold = if mutant::active(Mutant::NoBootHold) {
             Duration::ZERO
@@ -94,8 +101,9 @@ impl Quorum {
             ping_next: None,
             peer_alive: false,
             bound_until: now + hold,
-            // Questions are numbered from a random number, so that an answer to an earlier run of
-            // this node fits none of this one. Half of the range is left to count up.
+            // Request numbers start at a random value, so that a late reply to an earlier run of
+            // the daemon matches no new request. The value is halved so that the counter does not
+            // overflow.
             nonce: incarnation.0 / 2,
             config,
         }
@@ -105,22 +113,25 @@ impl Quorum {
         matches!(self.stage, QuorumStage::Held)
     }
 
-    /// Whether the right is being asked for or held: the peer must not be backed.
+    /// Returns whether this node holds the permission or is asking for it. If so, this node must
+    /// not promise the peer that it will not take over.
     pub fn wanted(&self) -> bool {
         !matches!(self.stage, QuorumStage::Idle)
     }
 
-    /// When the right ends unless extended; `None`: no end, or not held.
+    /// Returns the time at which the lease expires unless it is renewed. Returns `None` if no lease
+    /// is held or the policy has no leases.
     pub fn lease_until(&self) -> Option<Instant> {
         (self.held() && self.config.kind == PolicyKind::Lease).then(|| self.lease.until())
     }
 
-    /// The epoch, if the witness granted one.
+    /// Returns the epoch of the lease, if the witness has granted a lease.
     pub fn epoch(&self) -> Option<Epoch> {
         self.lease.epoch()
     }
 
-    /// Whether this node runs, and the witness may not know yet who is in sync.
+    /// Returns whether this node holds the lease but the witness has not yet confirmed which nodes
+    /// are in sync.
     pub fn witness_is_behind(&self) -> bool {
         self.held() && self.asks_witness() && !self.lease.is_on_record()
     }
@@ -155,7 +166,7 @@ impl Quorum {
         out.push(QuorumAction::Refused(refusal));
     }
 
-    /// Gives back what the witness granted.
+    /// Releases the witness's lease, if there is one.
     fn release(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
         let nonce = self.next_nonce();
         if let Some(verb) = self.lease.release(now) {
@@ -167,8 +178,8 @@ impl Quorum {
         }
     }
 
-    /// Sends claims, questions and pings that are due, and concludes an attempt if that is
-    /// possible.
+    /// Sends the claims, witness requests and pings that are due. Completes the attempt to obtain
+    /// the permission if that is possible now.
     fn pursue(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
         self.pursue_claim(now, out);
         match self.config.kind {
@@ -178,7 +189,7 @@ impl Quorum {
         }
     }
 
-    /// Without an arbiter, a silent peer counts as dead.
+    /// Applies the policy `none`, under which a peer that does not respond counts as dead.
     fn pursue_none(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
         if self.peer_alive {
             return;
@@ -203,13 +214,13 @@ impl Quorum {
     fn pursue_lease(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
         let verb = match &self.stage {
             QuorumStage::Acquiring(attempt) => {
-                // A peer that is heard is asked first: its answer is quicker.
+                // Ask a responding peer first, because its consent is quicker to obtain.
                 if now < self.witness_from(attempt) {
                     return;
                 }
-                self.lease.question_acquire(now, attempt.forced)
+                self.lease.acquire_request(now, attempt.forced)
             }
-            QuorumStage::Held => self.lease.question_held(now),
+            QuorumStage::Held => self.lease.renew_request(now),
             QuorumStage::Idle => None,
         };
         if let Some(verb) = verb {
@@ -222,7 +233,7 @@ impl Quorum {
             }));
         }
         if matches!(self.stage, QuorumStage::Held)
-            && let Some(record) = self.lease.question_record(now)
+            && let Some(record) = self.lease.record_request(now)
         {
             let nonce = self.next_nonce();
             self.lease.asked(nonce, now, &record);
@@ -234,8 +245,9 @@ impl Quorum {
         }
     }
 
-    /// When an attempt may turn to the witness: once no promise binds this node, and once a peer
-    /// that is heard had its chance to consent, which is quicker.
+    /// Returns the earliest time at which an attempt may ask the witness. All promises of this node
+    /// must have expired by then. If the peer is responding, it also gets time to consent first,
+    /// because its consent is quicker to obtain than the witness's lease.
     fn witness_from(&self, attempt: &Attempt) -> Instant {
         let peer_chance =
             if self.peer_alive { attempt.began + self.config.lease / 4 } else { attempt.began };
@@ -274,7 +286,7 @@ impl Quorum {
                 self.lease.granted(epoch, sent, generation, &in_sync);
             }
             (WitnessAnswer::Granted { epoch, .. }, QuorumStage::Idle) => {
-                // The lease came too late to be of use: give it back.
+                // The lease arrived after the attempt had ended, so release it.
                 self.lease.granted(epoch, sent, None, &[]);
                 self.release(now, out);
             }
@@ -374,9 +386,9 @@ impl Machine for Quorum {
                 self.bound_until = self.bound_until.max(bound);
             }
             QuorumInput::Backed(sent) => {
-                let wrong = mutant::active(Mutant::BackingCountsFromHearing);
+                let from_receipt = mutant::active(Mutant::BackingCountsFromHearing);
                 if self.held() {
-                    self.lease.backed(if wrong { now } else { sent });
+                    self.lease.backed(if from_receipt { now } else { sent });
                 }
             }
             QuorumInput::ClaimAnswered { nonce, verdict } => {

@@ -1,12 +1,13 @@
-//! Replication: data lineage, the write path on both sides, resynchronisation.
+//! The state machines of replication: the write path on both nodes, and resynchronisation.
 //!
-//! The application writes on the *source*; the *target* follows it. Every replicated change has
-//! one place in one log order per module. What may differ between the copies is marked durably
-//! before it changes ([`intent`]), so that after any stop only marked parts are compared.
+//! The application writes on the *source*, and the *target* receives the changes. All replicated
+//! changes of a module have a position in a single ordered stream. Before a region changes, it is
+//! durably marked as dirty ([`intent`]). After any interruption, a resync therefore needs to
+//! compare only the dirty regions.
 //!
-//! [`source`] and [`target`] decide; the data path of the operating system performs their orders
-//! and carries the bytes ([`record`], [`stream`]). [`generation`] compares the histories of
-//! copies.
+//! [`source`] and [`target`] make the decisions. The data path (the crate `replication` and the
+//! code for each operating system) carries out their commands and transfers the data, in the
+//! formats of [`record`] and [`stream`]. [`generation`] compares the histories of the two copies.
 
 pub mod intent;
 pub mod item;
@@ -18,8 +19,9 @@ pub mod stream;
 pub mod target;
 pub mod window;
 
-/// A failure of a node's store. It holds only the text, because the machines do nothing with it but
-/// write it to the journal and the log, and send it to the peer.
+/// A failure of the store that holds a node's copy. The type contains only a message, because the
+/// state machines do not examine the failure. They only write it to the journal and the log, and
+/// send it to the peer.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
 #[error("{0}")]
 pub struct StoreFailure(pub String);

@@ -1,9 +1,10 @@
-//! Resources: what checkers and Havre itself report about a module, each with a name `class.id`, a
-//! state and its last changes.
+//! A *resource* is something about a module that can be up or down, such as `tcp.web`. A checker or
+//! Havre itself reports its state. Each resource has a name of the form `class.id`, a state and a
+//! history of recent changes.
 //!
-//! A resource has the state that this node sees ([`ResourceSide::Local`]). If it travels in
-//! heartbeats, it also has the state that the other node sees ([`ResourceSide::Remote`]). Left to
-//! others: what follows from a state ([`rules`](crate::rules)).
+//! Every resource has a state on this node ([`ResourceSide::Local`]). A resource that is sent in
+//! heartbeats also has a state on the peer ([`ResourceSide::Remote`]). The code in
+//! [`rules`](crate::rules) decides which action follows from the states.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,13 +17,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Instant;
 
-/// Most changes of one resource that are remembered.
+/// The maximum number of changes in the history of one resource.
 pub const HISTORY_MAX: usize = 16;
-/// Most resources of one module, declared in its configuration or set from outside.
+/// The maximum number of resources in a module, whether they are declared in the configuration or
+/// created with `havre set`.
 pub const RESOURCES_MAX: usize = 4096;
-/// Classes of the resources that Havre itself sets: neither a rule nor a script may.
+/// The classes of the built-in resources that only Havre sets. Scripts and rules must not set them.
 pub const OWN_CLASSES: [&str; 5] = ["proc", "heartbeat", "rfs", "usersetting", "state"];
-/// Longest name of a resource, in bytes.
+/// The maximum length of a resource name, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 
 #[derive(
@@ -41,12 +43,12 @@ pub const NAME_BYTES_MAX: usize = 255;
 )]
 #[serde(rename_all = "lowercase")]
 pub enum ResourceState {
-    /// Not reported yet.
+    /// The resource has not been reported yet.
     #[default]
     Init,
     Up,
     Down,
-    /// Nobody reports it, or its checker could not find out.
+    /// Nothing reports the resource, or its checker could not determine the state.
     Unknown,
 }
 
@@ -61,12 +63,12 @@ impl fmt::Display for ResourceState {
     }
 }
 
-/// Why a text is not the name or the state of a resource.
+/// The reason why a text is not a valid resource name or state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResourceError {
     #[error("\"{0}\" is not a state: write init, up, down or unknown")]
     State(String),
-    #[error("\"{0}\" is not the name of a resource: write class.id")]
+    #[error("\"{0}\" is not a resource name: write class.id")]
     Name(String),
 }
 
@@ -84,7 +86,7 @@ impl FromStr for ResourceState {
     }
 }
 
-/// Name of a resource: `class.id`.
+/// The name of a resource, in the form `class.id`.
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -99,17 +101,17 @@ impl ResourceName {
         Self { text: format!("{class}.{id}"), dot: class.len() }
     }
 
-    /// The part before the first dot.
+    /// Returns the part before the first dot.
     pub fn class(&self) -> &str {
         &self.text[..self.dot]
     }
 
-    /// Whether Havre itself sets it.
+    /// Returns whether this is a built-in resource that only Havre sets.
     pub fn is_own(&self) -> bool {
         OWN_CLASSES.contains(&self.class())
     }
 
-    /// The part after the first dot, which may contain more dots.
+    /// Returns the part after the first dot, which may contain more dots.
     pub fn id(&self) -> &str {
         &self.text[self.dot + 1..]
     }
@@ -159,21 +161,21 @@ impl fmt::Display for ResourceName {
     }
 }
 
-/// Which node's view of a resource is meant.
+/// Selects between this node's and the peer's state of a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ResourceSide {
-    /// This node's.
+    /// The state on this node.
     Local,
-    /// The other node's, from its heartbeats.
+    /// The state on the peer, as reported in its heartbeats.
     Remote,
 }
 
-/// One change of a resource.
+/// One change of a resource's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ResourceChange {
     pub at: Instant,
     pub state: ResourceState,
-    /// Who set it: a checker, a rule, or the caller of `havre set`.
+    /// Who made the change: a checker, a rule or a caller of `havre set`.
     pub by: String,
 }
 
@@ -181,15 +183,16 @@ pub struct ResourceChange {
 pub struct ResourceStatus {
     pub name: ResourceName,
     pub state: ResourceState,
-    /// Its state as the other node sees it; `None` if it does not travel in heartbeats.
+    /// The resource's state on the other node. It is unset if the resource is not sent in
+    /// heartbeats.
     pub remote: Option<ResourceState>,
-    /// When `state` last changed.
+    /// The time of the last change of `state`.
     pub since: Instant,
-    /// Who set `state`.
+    /// Who set `state`: a checker, a rule or a caller of `havre set`.
     pub by: String,
-    /// What was found; empty if nothing more is known.
+    /// Details of what the checker observed. It is empty if there are none.
     pub detail: String,
-    /// The last changes, oldest first.
+    /// The most recent changes, oldest first.
     pub history: Vec<ResourceChange>,
 }
 
@@ -198,7 +201,7 @@ pub(super) struct ResourceEntry {
     pub(super) name: ResourceName,
     pub(super) state: ResourceState,
     pub(super) remote: Option<ResourceState>,
-    /// Whether its checker runs: then `init` will soon be replaced.
+    /// Whether the resource's checker is running. If so, the state `init` will soon be replaced.
     pub(super) active: bool,
     since: Instant,
     by: String,
@@ -206,7 +209,8 @@ pub(super) struct ResourceEntry {
     history: VecDeque<ResourceChange>,
 }
 
-/// The resources of one module on one node. Positions stay valid: no resource is ever removed.
+/// The resources of one module on one node. Resources are never removed, so their indices stay
+/// valid.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Resources {
     cells: Vec<ResourceEntry>,
@@ -214,8 +218,8 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// The position of a resource, which is added if it is new; `None`: there are
-    /// [`RESOURCES_MAX`].
+    /// Returns the index of a resource, after adding the resource if it is new. Returns `None` if
+    /// adding it would exceed [`RESOURCES_MAX`].
     pub fn place(&mut self, name: &ResourceName, now: Instant) -> Option<usize> {
         if let Some(place) = self.places.get(name) {
             return Some(*place);
@@ -258,7 +262,7 @@ impl Resources {
         self.cells[place].state
     }
 
-    /// Who set the present state.
+    /// Returns the name of the checker, rule or user that set the current state.
     pub fn by(&self, place: usize) -> &str {
         &self.cells[place].by
     }
@@ -287,24 +291,24 @@ impl Resources {
         true
     }
 
-    /// Takes the last change out of the history (`set -n`).
+    /// Removes the most recent change from the history (`set -n`).
     pub fn forget_last(&mut self, place: usize) {
         self.cells[place].history.pop_back();
     }
 
-    /// Notes whether the checker of a resource runs; when it stops, the state becomes `init`.
-    /// Returns whether the state changed.
+    /// Records whether a resource's checker is running. When the checker stops, the state becomes
+    /// `init`. Returns whether the state changed.
     pub fn set_active(&mut self, now: Instant, place: usize, active: bool, by: &str) -> bool {
         self.cells[place].active = active;
         !active && self.set(now, place, ResourceState::Init, by, "")
     }
 
-    /// Sets the other node's state of a resource. Returns whether it changed.
+    /// Sets the peer's state of a resource. Returns whether that state changed.
     pub fn set_remote(&mut self, place: usize, state: ResourceState) -> bool {
         self.cells[place].remote.replace(state) != Some(state)
     }
 
-    /// Every resource, sorted by name.
+    /// Returns the status of every resource, sorted by name.
     pub fn status(&self) -> Vec<ResourceStatus> {
         let shown = |place: &usize| {
             let cell = &self.cells[*place];
@@ -352,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_resources_than_the_bound_are_made() {
+    fn the_number_of_resources_is_limited() {
         let mut resources = Resources::default();
         for number in 0..RESOURCES_MAX + 1 {
             let name = ResourceName::new("custom", &number.to_string());

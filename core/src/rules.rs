@@ -1,12 +1,17 @@
-//! Failover rules: from states of resources to an action. The language is SafeKit's language 1.
+//! Failover rules map the states of resources to an action. A resource, such as `ping.gw`, is
+//! something whose state a checker reports. The part of its name before the dot is its *class*. The
+//! rules are written in SafeKit's original rule syntax, which is called *language 1* to distinguish
+//! it from SafeKit's Lua rules.
 //!
 //! ```text
 //! label: if (ping.? == down && !(remote.ping.gw == up)) then wait();
 //! ```
-//! `?` means any resource of the class, `*` all of them. Comparing a resource whose checker is at
-//! work and has not reported yet is *undecided*: such a rule does not fire, and a module does not
-//! leave WAIT while a wait rule is undecided. A resource whose checker does not run matches
-//! nothing but `init`.
+//! `?` means any resource of the class, and `*` means all of them.
+//!
+//! If a resource's checker is running but has not reported yet, a comparison with that resource is
+//! *undecided*. An undecided rule does not fire, and a module does not leave WAIT while a wait rule
+//! is undecided. If a resource's checker is not running, the resource matches only the state
+//! `init`.
 
 mod bind;
 mod lexer;
@@ -22,19 +27,19 @@ use crate::resource::{ResourceName, ResourceSide, ResourceState};
 pub use bind::{BoundRules, Evaluation, RuleOutcome, UndecidedRule, evaluate};
 pub use parser::{PlacedRule, parse, parse_with_places};
 
-/// Most rules of one configuration.
+/// The maximum number of rules in one configuration.
 pub const RULES_MAX: usize = 4096;
 
-/// A fault in the text of rules.
+/// An error in the text of the rules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleError {
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub line: u32,
-    /// Column, from 1.
+    /// The column number, starting at 1.
     pub column: u32,
-    /// What is wrong.
+    /// A description of the error.
     pub message: String,
-    /// What to write instead.
+    /// Advice on what to write instead.
     pub remedy: String,
 }
 
@@ -44,7 +49,8 @@ impl fmt::Display for RuleError {
     }
 }
 
-/// What a rule does to the module, strongest first: the derived order decides between rules.
+/// The action that a rule requests. The variants are listed strongest first, and the derived `Ord`
+/// decides which action wins when several rules fire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RuleAction {
@@ -53,7 +59,7 @@ pub enum RuleAction {
     StopStart,
     Swap,
     Restart,
-    /// Lets a module go on that an earlier rule made wait.
+    /// Lets a module continue after a wait rule has put it into WAIT.
     Wakeup,
 }
 
@@ -76,18 +82,19 @@ impl fmt::Display for RuleAction {
     }
 }
 
-/// Which resources of a class are meant.
+/// Selects resources within a class.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResourceSelection {
-    /// The one of that name.
+    /// The resource with this ID.
     One(String),
-    /// `?`: at least one.
+    /// `?`: the comparison must hold for at least one resource of the class.
     Any,
-    /// `*`: all of them; never true for a class without resources.
+    /// `*`: the comparison must hold for all resources of the class. It is false for an empty
+    /// class.
     All,
 }
 
-/// A resource, or several, on one side.
+/// A reference to one or more resources on this node or on the peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceReference {
     pub side: ResourceSide,
@@ -97,16 +104,17 @@ pub struct ResourceReference {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RuleCondition {
-    /// `reference == state`, or `!=`.
+    /// `reference == state` or `reference != state`.
     Compare {
         reference: ResourceReference,
-        /// `==` rather than `!=`.
+        /// `true` for `==`, and `false` for `!=`.
         equal: bool,
         state: ResourceState,
     },
-    /// `cluster() == state`: whether the other node is heard on any network.
+    /// `cluster() == state`. The state of `cluster()` is `up` while heartbeats from the peer arrive
+    /// on any network.
     Cluster {
-        /// `==` rather than `!=`.
+        /// `true` for `==`, and `false` for `!=`.
         equal: bool,
         state: ResourceState,
     },
@@ -119,7 +127,7 @@ pub enum RuleCondition {
 }
 
 impl RuleCondition {
-    /// Calls `visit` with each reference in it.
+    /// Calls `visit` for each resource reference in this condition.
     pub fn references(&self, visit: &mut dyn FnMut(&ResourceReference)) {
         match self {
             Self::Compare { reference, .. } => visit(reference),
@@ -146,7 +154,7 @@ pub struct FailoverRule {
 }
 
 impl FailoverRule {
-    /// `label: if (class.id == down) then action();`
+    /// Creates the rule `label: if (class.id == down) then action();`.
     pub fn down(label: &str, class: &str, pick: ResourceSelection, action: RuleAction) -> Self {
         let reference =
             ResourceReference { side: ResourceSide::Local, class: class.to_owned(), pick };

@@ -1,5 +1,5 @@
-//! The status of a node and its modules, which the command line, the console, the metrics and the
-//! checkers of the simulator all read.
+//! The status of a node and its modules. The command line, the console, the metrics and the
+//! simulator's checks all read these types.
 
 mod code;
 mod impediment;
@@ -26,7 +26,7 @@ pub use reason::{ReasonCode, StateReason};
 pub use refusal::{CommandRefusal, CommandStatus};
 pub use safeguards::{Arbiter, MirrorSafeguards};
 
-/// Role of a module on one node, with the names that SafeKit gives them.
+/// The state of a module on one node. The names are the same as in SafeKit.
 #[derive(
     Debug,
     Clone,
@@ -43,23 +43,24 @@ pub use safeguards::{Arbiter, MirrorSafeguards};
 )]
 #[serde(rename_all = "UPPERCASE")]
 pub enum State {
-    /// Stopped; can be started.
+    /// The module is stopped, and can be started.
     #[default]
     Stop,
-    /// Starting or stopping, or blocked until something is repaired.
+    /// The module is starting or stopping, or is blocked until a problem is resolved.
     Wait,
-    /// Primary without a synchronised secondary.
+    /// The node is primary, and has no synchronised secondary.
     Alone,
-    /// Primary with a synchronised secondary.
+    /// The node is primary, and has a synchronised secondary.
     Prim,
-    /// Secondary.
+    /// The node is secondary.
     Second,
-    /// Member of a farm, or a light module, that runs.
+    /// The application of a farm or a light module is running.
     Up,
 }
 
 impl State {
-    /// Exit code of `havre state -lq`: 0 STOP, 1 WAIT, 2 ALONE or UP, 3 PRIM, 4 SECOND.
+    /// Returns the exit code of `havre state -lq`: 0 for STOP, 1 for WAIT, 2 for ALONE or UP, 3 for
+    /// PRIM and 4 for SECOND.
     pub const fn exit_code(self) -> u8 {
         match self {
             Self::Stop => 0,
@@ -84,7 +85,7 @@ impl fmt::Display for State {
     }
 }
 
-/// Colour of a state: red, orange, green.
+/// The readiness of a module within its state, which is shown as red, orange or green.
 #[derive(
     Debug,
     Clone,
@@ -100,12 +101,12 @@ impl fmt::Display for State {
     JsonSchema,
 )]
 pub enum Phase {
-    /// Red: stopped or blocked.
+    /// The module is stopped or blocked (red).
     #[default]
     NotReady,
-    /// Orange: on the way.
+    /// The module is changing state (orange).
     Transient,
-    /// Green: works.
+    /// The module is working (green).
     Ready,
 }
 
@@ -119,53 +120,55 @@ impl fmt::Display for Phase {
     }
 }
 
-/// Why a module waits. The text names the remedy.
+/// The reason why a module waits. The displayed text includes the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum WaitReason {
     /// The module is starting or stopping.
     Transition,
-    /// The peer has not been heard yet and this copy may be stale (`notuptodate_server`).
+    /// The local copy may be outdated, and the peer has not started yet (`notuptodate_server`).
     NotUpToDate,
-    /// Neither node ever held data: an administrator must say which one is right with `prim`.
+    /// Neither node has ever held data. An administrator must run `prim` on the node with the
+    /// correct data.
     NeverStarted,
-    /// The peer runs the application and this node waits to be let in as its secondary.
+    /// This node waits for the peer to become primary and to accept a secondary.
     PeerNotReady,
-    /// The peer died while this copy was half copied.
+    /// The primary was lost during a resync, which left the local copy inconsistent.
     #[serde(rename = "HalfCopied")]
     InconsistentCopy,
-    /// The primary is gone and `failover="off"` forbids to take over.
+    /// The primary is gone, and `failover="off"` forbids a failover.
     FailoverOff,
-    /// No heartbeat, and no witness answers (`splitbrain_failure`).
+    /// Neither the peer nor the witness responds (`splitbrain_failure`).
     NoQuorum,
-    /// The witness says that another node holds the right to run.
+    /// The witness reports that another node holds the lease.
     LeaseHeld(NodeId),
-    /// The witness says that this copy misses acknowledged writes.
+    /// The witness reports that the local copy lacks acknowledged writes.
     NotInSync,
-    /// The two nodes were both primary; an administrator must choose with `prim`.
+    /// The copies have diverged in a split brain. An administrator must choose one copy with
+    /// `prim`.
     Diverged,
-    /// The peer has another configuration of this module.
+    /// The peer has a different configuration of this module.
     ConfigurationDiffers {
-        /// Digest of the local configuration.
+        /// The digest of the local configuration.
         local: u64,
-        /// Digest of the peer's.
+        /// The digest of the peer's configuration.
         remote: u64,
     },
-    /// A member of the farm is heard under another key, and its side is the one that may serve.
+    /// A member of the farm uses a different cluster key, and that member's side has priority.
     OtherKey { name: String },
-    /// The right to run was lost while running.
+    /// This node lost its lease while it was running the application.
     Fenced,
-    /// A replicated directory cannot be used; the text is the operating system's.
+    /// A replicated directory cannot be used. The text describes the error.
     Volume(String),
-    /// The virtual address cannot be used; the text is the operating system's.
+    /// The virtual IP address cannot be used. The text is the operating system's error.
     Address(String),
-    /// This node waits until a lease has run out that it may have promised to respect before its
-    /// restart.
+    /// Before it restarted, this node may have promised to respect the peer's lease. It waits until
+    /// that lease would have expired.
     BootHold,
-    /// A failover rule holds the module until it fires no more.
+    /// A failover rule keeps the module in WAIT until the rule stops firing.
     Rule {
-        /// Its label.
+        /// The label of the rule.
         rule: String,
-        /// The resources that decided, with their states.
+        /// The resources that triggered the rule, with their states.
         resources: Vec<String>,
     },
 }
@@ -175,31 +178,36 @@ impl fmt::Display for WaitReason {
         match self {
             Self::Transition => f.write_str("starting or stopping"),
             Self::NotUpToDate => f.write_str(
-                "data may be not up to date: waiting for the start of the other node \
-                 (to run on this copy anyway: stop, then prim)",
+                "the data may not be up to date: waiting for the other node to start (to run on \
+                 this copy anyway, run `stop` and then `prim`)",
             ),
             Self::NeverStarted => f.write_str(
-                "first start: run `prim` on the node whose data are right, then start the other",
+                "first start: run `prim` on the node that has the correct data, then start the \
+                 other node",
             ),
             Self::PeerNotReady => f.write_str("waiting for the other node to become primary"),
             Self::InconsistentCopy => f.write_str(
-                "the primary was lost during resynchronisation: start the other node, \
-                 or accept mixed data with `prim --force`",
+                "the primary was lost during resynchronisation, so this copy is inconsistent: \
+                 start the other node, or accept a mix of old and new data with `prim --force`",
             ),
             Self::FailoverOff => f.write_str(
-                "failover is off: restart the other node, or stop this one and run `prim`",
+                "failover is off: restart the other node, or run `stop` and then `prim` on this \
+                 node",
             ),
             Self::NoQuorum => f.write_str(
-                "no heartbeat and no witness answers: repair the network or the witness; only if \
-                 the other node is off for certain: stop, then `prim` (with quorum=\"lease\", \
-                 before it set quorum=\"none\" here: `havre module config -m AM --local`)",
+                "no heartbeat and no witness answers: repair the network or the witness. Only if \
+                 you are certain that the other node is off, run `stop` and then `prim`. With \
+                 quorum=\"lease\", first set quorum=\"none\" on this node with `havre module \
+                 config -m NAME --local`",
             ),
             Self::LeaseHeld(node) => write!(f, "the witness says that {node} may still be primary"),
             Self::NotInSync => f.write_str(
-                "the witness says that this copy misses acknowledged writes: start the other node",
+                "the witness reports that this copy lacks acknowledged writes: start the other \
+                 node",
             ),
             Self::Diverged => f.write_str(
-                "both nodes were primary separately: choose with `prim` which data to keep",
+                "split brain: both nodes were primary separately; run `prim` on the node whose \
+                 data you want to keep",
             ),
             Self::ConfigurationDiffers { local, remote } => write!(
                 f,
@@ -208,39 +216,40 @@ impl fmt::Display for WaitReason {
             ),
             Self::OtherKey { name } => write!(
                 f,
-                "{name} is heard and uses another key, so that only one of the two sides may \
-                 serve: repeat `havre cluster join` on the side that is wrong, with a bundle of \
-                 the same `havre cluster init`",
+                "{name} uses another key than this node, so the farm is split and only one side \
+                 may serve: repeat `havre cluster join` on the nodes with the wrong key, using \
+                 a bundle from the same `havre cluster init`",
             ),
-            Self::Fenced => f.write_str("the right to run was lost: waiting for quorum"),
+            Self::Fenced => f.write_str("the lease was lost: waiting for quorum"),
             Self::Volume(error) => write!(f, "replicated directory: {error}"),
-            Self::Address(error) => write!(f, "virtual address: {error}"),
-            Self::BootHold => f.write_str("letting an older lease run out"),
+            Self::Address(error) => write!(f, "virtual IP address: {error}"),
+            Self::BootHold => f.write_str("waiting for an earlier lease to expire"),
             Self::Rule { rule, resources } if resources.is_empty() => {
-                write!(f, "failover rule {rule} makes it wait")
+                write!(f, "failover rule {rule} keeps the module waiting")
             }
             Self::Rule { rule, resources } => {
-                write!(f, "failover rule {rule} makes it wait: {}", resources.join(", "))
+                write!(f, "failover rule {rule} keeps the module waiting: {}", resources.join(", "))
             }
         }
     }
 }
 
-/// Progress of a resynchronisation.
+/// The progress of a resync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ResyncProgress {
-    /// Bytes known to need comparison or copying when this pass began.
+    /// The estimated total number of bytes to compare or copy.
     pub bytes_total: u64,
-    /// Bytes compared or copied so far.
+    /// The number of bytes compared or copied so far.
     pub bytes_done: u64,
-    /// Bytes sent because they differed.
+    /// The number of bytes that were sent because they differed.
     pub bytes_copied: u64,
-    /// Time since the resynchronisation began.
+    /// The time since the resync began.
     pub elapsed: Duration,
 }
 
 impl ResyncProgress {
-    /// Time until the end at the mean speed so far; `None` while there is no speed yet.
+    /// Returns the remaining time at the average speed so far, or `None` if there is no progress to
+    /// measure yet.
     pub fn time_left(&self) -> Option<Duration> {
         let bytes_left = u128::from(self.bytes_total.saturating_sub(self.bytes_done));
         let scaled = bytes_left.checked_mul(self.elapsed.as_millis())?;
@@ -249,96 +258,99 @@ impl ResyncProgress {
     }
 }
 
-/// A quarantine folder: files of this node that a resync did not overwrite or delete, but kept.
+/// A quarantine folder. A resync saves local files there instead of overwriting or deleting them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct QuarantinedFiles {
-    /// The directory.
+    /// The path of the folder.
     pub place: String,
-    /// Files and other entries in it, without directories.
+    /// The number of entries in the folder, excluding directories.
     pub entries: u64,
 }
 
-/// One module on one node.
+/// The status of one module on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModuleStatus {
     pub module: ModuleId,
     pub name: String,
     pub state: State,
     pub phase: Phase,
-    /// Why it waits, if it waits.
+    /// The reason why the module is waiting, if it is.
     pub wait: Option<WaitReason>,
-    /// Why the last transition happened, in words.
+    /// The reason for the last change of state, as text.
     pub reason: StateReason,
-    /// The stable code of that reason. A daemon of 0.2.0 or earlier does not send it.
+    /// The stable code of that reason. Daemons of version 0.2.0 or earlier do not send it.
     #[serde(default)]
     pub reason_code: Option<ReasonCode>,
-    /// When the last transition happened.
+    /// The time of the last change of state.
     pub since: Instant,
-    /// Whether this copy holds every acknowledged write, as far as this node can know.
+    /// Whether the local copy holds every acknowledged write, as far as this node can know.
     pub up_to_date: bool,
-    /// History of this copy.
+    /// The history of the local copy.
     pub lineage: Lineage,
-    /// Whether the virtual addresses are set here.
+    /// Whether this node holds the virtual IP addresses.
     pub address_held: bool,
-    /// Whether the application may be running here (start script begun, stop script not ended).
+    /// Whether the application may be running on this node. This is true from the beginning of the
+    /// start script to the end of the stop script.
     pub application: bool,
-    /// Right to run, under policy `lease`.
+    /// The epoch of the lease, under the policy `lease`.
     pub epoch: Option<Epoch>,
-    /// When the right to run ends unless it is renewed; `None` if it has no end.
+    /// The time at which the lease expires unless it is renewed, or `None` if no time limit
+    /// applies.
     #[serde(rename = "right_until")]
     pub lease_until: Option<Instant>,
-    /// Resynchronisation in progress.
+    /// The progress of the running resync, if there is one.
     pub resync: Option<ResyncProgress>,
-    /// Quarantine folders that nobody has acknowledged yet.
+    /// The quarantine folders that no administrator has acknowledged yet.
     #[serde(rename = "kept_aside")]
     pub quarantined_folders: Vec<QuarantinedFiles>,
-    /// What does not work although the module goes on, and what to do: a start script that failed,
-    /// or replication.
+    /// A problem that does not stop the module, and its remedy. The problem is a failed start
+    /// script or a replication error.
     #[serde(default)]
     pub problem: Option<String>,
-    /// The other nodes of the module, as last heard: exactly one for a mirror.
+    /// The last known status of the module's other nodes. A mirror has exactly one peer.
     pub peers: Vec<PeerStatus>,
-    /// How the load is shared; `None` unless the module is a farm.
+    /// The distribution of the load, or `None` if the module is not a farm.
     pub farm: Option<FarmStatus>,
-    /// Digest of the configuration.
+    /// The digest of the configuration.
     pub signature: u64,
-    /// How often its application was started in this run of the daemon.
+    /// The number of times that the application has started since the daemon started.
     pub starts: u64,
-    /// Checkers, rules, loop guard, switches.
+    /// The state of the checkers, failover rules, restart limit and maintenance switches.
     pub checks: ChecksStatus,
-    /// Every order, and whether it would be carried out now; empty if the node's release does not
-    /// tell.
+    /// Every command, and whether it would be accepted now. The list is empty if the node's release
+    /// does not report it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "orders")]
     pub commands: Vec<CommandStatus>,
-    /// The start script that failed, while the module goes on.
+    /// The start script that failed, if the module kept running despite the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_script: Option<String>,
-    /// `None` for a farm, and if the node's release does not tell.
+    /// The facts that a failover depends on. `None` if the module is a farm, or if the node's
+    /// release does not report these facts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safeguards: Option<MirrorSafeguards>,
 }
 
 impl ModuleStatus {
-    /// The code of the reason, also for the status of an older daemon.
+    /// Returns the code of the reason. For an older daemon, the code is derived from the text.
     pub fn reason_code(&self) -> ReasonCode {
         self.reason_code.unwrap_or_else(|| older_daemons::reason_code(&self.reason.to_string()))
     }
 }
 
-/// How a farm shares its load, as this node sees it.
+/// The distribution of a farm's load, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FarmStatus {
-    /// The member that decides who shares.
+    /// The member that decides which members share the load.
     pub leader: Option<NodeId>,
-    /// Every member, this node included, in order.
+    /// All members in order, including this node.
     pub members: Vec<MemberStatus>,
-    /// The load-balancing groups; empty without virtual addresses.
+    /// The load-balancing groups. The list is empty if the farm has no virtual IP addresses.
     pub groups: Vec<GroupStatus>,
-    /// Whether new clients are taken here.
+    /// Whether this node accepts new clients.
     pub open: bool,
     pub drain: DrainState,
-    /// Connections established here, as last counted.
+    /// The number of established connections on this node, at the last count.
     pub connections: u32,
 }
 
@@ -350,20 +362,20 @@ pub struct MemberStatus {
     pub standing: MemberStanding,
 }
 
-/// How a member of a farm is counted.
+/// Whether a member of a farm shares the load, and if not, why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum MemberStanding {
-    /// Not heard.
+    /// No heartbeats arrive from the member.
     Silent,
-    /// Heard, but its module does not serve.
+    /// Heartbeats arrive, but the member's module is not serving.
     NotReady,
-    /// It has another configuration of the module: never counted.
+    /// The member is excluded because it has a different configuration of the module.
     OtherConfiguration,
-    /// It serves, but the leader does not count it (yet).
+    /// The member is serving, but the leader has not included it among the sharing members.
     NotCounted,
-    /// It keeps the clients it has.
+    /// The member keeps its existing clients, but accepts no new clients.
     Draining,
-    /// It shares the load.
+    /// The member shares the load.
     Sharing,
 }
 
@@ -380,15 +392,15 @@ impl fmt::Display for MemberStanding {
     }
 }
 
-/// How far a node is drained.
+/// The progress of draining a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum DrainState {
-    /// It takes new clients.
+    /// The node is not draining, and accepts new clients.
     #[default]
     No,
-    /// It takes no new clients, and still has connections.
+    /// The node accepts no new clients, but still has connections.
     Under,
-    /// It has no connection any more.
+    /// The node's last connection has closed.
     Done,
 }
 
@@ -396,26 +408,27 @@ pub enum DrainState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupStatus {
     pub name: String,
-    /// Buckets of this node, of 256.
+    /// The number of buckets that this node owns, out of 256.
     pub share: u16,
-    /// Who owns each of the 256 buckets.
+    /// The owner of each of the 256 buckets.
     pub owners: Vec<Option<NodeId>>,
-    /// Buckets that this node owns and does not take yet, because another node must let go first.
+    /// The number of buckets that this node owns but does not serve yet, because another node must
+    /// release them first.
     pub withheld: u16,
 }
 
-/// Another node of a module, as last heard.
+/// The last known status of another node of a module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerStatus {
     pub node: NodeId,
     pub name: String,
     /// Whether heartbeats arrive.
     pub alive: bool,
-    /// Its role, if known.
+    /// The peer's state and phase, if known.
     pub state: Option<(State, Phase)>,
-    /// Its generation, if known.
+    /// The generation of the peer's copy, if known.
     pub generation: Option<Generation>,
-    /// Each network: its name and whether heartbeats arrive on it.
+    /// The id and name of each network, and whether heartbeats arrive on it.
     pub links: Vec<(LinkId, String, bool)>,
 }
 
@@ -423,21 +436,22 @@ pub struct PeerStatus {
 pub struct NodeStatus {
     pub node: NodeId,
     pub name: String,
-    /// Its modules, by number.
+    /// The node's modules, ordered by number.
     pub modules: Vec<ModuleStatus>,
-    /// Whether the witness answered lately; `None` if there is no witness.
+    /// Whether the witness has responded recently, or `None` if no module uses a witness.
     pub witness: Option<bool>,
-    /// Protocol version spoken.
+    /// The version of the protocol that the node uses.
     pub protocol: u16,
-    /// What this node hears and cannot use, and what to do: wrong keys, other clusters or
-    /// versions, doubled addresses.
+    /// Problems with received datagrams, each with its remedy. Examples are a wrong key, a
+    /// different cluster or version, and a duplicate address.
     #[serde(default)]
     pub problems: Vec<String>,
 }
 
 impl NodeStatus {
-    /// The status as a journal knows it. Journals hold a digest of each answer, so fields that are
-    /// added to the status must stay out of its encoding, or stored journals would replay no more.
+    /// Returns the status without the fields that are excluded from journals. A journal records a
+    /// node's inputs for replay, and stores a digest of each reply. If a new field of the status
+    /// changed that digest, older journals would no longer replay.
     pub(crate) fn for_journal(mut self) -> Self {
         for module in &mut self.modules {
             (module.commands, module.failed_script, module.safeguards) = (Vec::new(), None, None);
@@ -446,16 +460,17 @@ impl NodeStatus {
     }
 }
 
-/// A virtual address to be set, removed or announced.
+/// A virtual IP address to add, remove or announce.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VirtualIp {
     pub addr: IpAddr,
-    /// Prefix length of a network in which the node has no other address; `None`: only the address
-    /// itself is set (/32 or /128).
+    /// The prefix length. It is needed if the node has no other address in that network. With
+    /// `None`, only the address itself is added (/32 or /128).
     pub prefix: Option<u8>,
-    /// Interface; `None`: the one whose network contains the address.
+    /// The network interface. With `None`, Havre chooses the interface whose network contains the
+    /// address.
     pub interface: Option<String>,
-    /// Every node of a farm holds it: set without a test for other holders, and not announced
-    /// unless told to.
+    /// Whether every node of a farm holds the address. A shared address is added without a test for
+    /// duplicates, and is announced only on request.
     pub shared: bool,
 }

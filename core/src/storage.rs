@@ -1,4 +1,4 @@
-//! Storage health: decides from regular probes whether the disks of a module work.
+//! Decides whether the disks of a module work, by probing them regularly.
 //!
 //! ```text
 //!            a probe is `stall` old              it is `limit` old
@@ -7,11 +7,12 @@
 //!    v   | two probes in a row succeed
 //!   Failed
 //! ```
-//! Each target has one probe under way at most, so the age of that probe is the age of the oldest
-//! request that the disk has not answered. A probe is one small write and a sync: a disk that is
-//! only busy answers it, however long its queue of other work is.
+//! A probe is one small write followed by a sync. A disk that is merely busy still completes the
+//! probe, however long its queue of other work is. Each probed *target* (a disk or the data path)
+//! has at most one probe in progress, so the age of that probe shows how long the target has been
+//! unresponsive.
 //!
-//! What follows from each state is decided in `module/mirror/health.rs`.
+//! `module/mirror/health.rs` decides how a module reacts to each state.
 //!
 //! Source: docs/adr/0017-storage-health.md
 
@@ -25,31 +26,34 @@ use crate::{
     time::Instant,
 };
 
-/// Shortest and longest period of probes.
+/// The minimum and the maximum interval between probes.
 const PERIOD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
-/// Least and greatest age at which a probe counts as stalled.
+/// A probe counts as stalled when it reaches a certain age. These are the minimum and the maximum
+/// of that age.
 const STALL: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(10));
-/// Successful probes in a row after which a disk that has failed is used again.
+/// A failed disk is used again after this many consecutive probes have succeeded.
 const RECOVERY_PROBES: u32 = 2;
-/// The data path may take this many times as long as a disk: it may be syncing a large file.
+/// The data path's time limit is this many times the limit of a disk. The data path needs more time
+/// because it may be syncing a large file.
 const DATA_PATH_FACTOR: u32 = 4;
 
-/// The times that probes are judged by.
+/// The intervals and time limits of probes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct StorageLimits {
-    /// Pause between two probes of a target.
+    /// The interval between two probes of a target.
     pub period: Duration,
-    /// Age of a probe at which its target counts as stalled.
+    /// If a probe is unanswered for this long, its target counts as stalled.
     pub stall: Duration,
-    /// Age of a probe at which its disk counts as hung (`disktimeout`).
+    /// If a probe is unanswered for this long, its disk counts as hung (`disktimeout`).
     pub limit: Duration,
-    /// Silence of the secondary's data path after which the primary goes on without it.
+    /// If the secondary's data path does not respond for this long, the primary continues without
+    /// the secondary.
     pub hold: Duration,
 }
 
 impl StorageLimits {
-    /// Derives the times from the heartbeat time-out, so that a sick secondary is given up no later
-    /// than a dead one.
+    /// Derives the limits from the heartbeat timeout, so that an unhealthy secondary is dropped no
+    /// later than a dead secondary would be.
     pub fn new(heartbeat_timeout: Duration, disk_timeout: Duration) -> Self {
         let period = (heartbeat_timeout / 5).clamp(PERIOD.0, PERIOD.1);
         let hold = heartbeat_timeout.saturating_sub(period).max(STALL.0);
@@ -57,7 +61,8 @@ impl StorageLimits {
     }
 }
 
-/// The state of a target, or the worst one of all targets. The worst is the greatest.
+/// The health of one target, or the worst health among all targets. Worse states compare as
+/// greater.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
@@ -81,9 +86,9 @@ struct WatchedTarget {
     health: StorageHealth,
     pending: Option<PendingProbe>,
     next_at: Instant,
-    /// The round in which the last probe that has ended was sent.
+    /// The round in which the last completed probe was sent. See `StorageMonitor::round`.
     answered_round: u64,
-    /// The last error, and how many probes have succeeded since.
+    /// The last error, and the number of probes that have succeeded after it.
     failure: Option<(String, u32)>,
 }
 
@@ -117,18 +122,19 @@ impl WatchedTarget {
     }
 }
 
-/// The probes of one module.
+/// Schedules the probes of one module and tracks their results.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct StorageMonitor {
     targets: Vec<WatchedTarget>,
-    /// Counts demands for proof: only a probe that was sent after a demand satisfies it.
+    /// Each call of `demand_proof` begins a new round, and this field counts the rounds. Only a
+    /// probe that was sent in the current round proves that its target works.
     round: u64,
-    /// Where the last probe of the data disks found no free space.
+    /// If the last probe of the data disks found a full disk, the path that has no free space.
     full: Option<String>,
 }
 
 impl StorageMonitor {
-    /// A module that replicates nothing needs only the state disk.
+    /// Creates a monitor. If the module replicates nothing, only the state disk is probed.
     pub fn new(replicated: bool) -> Self {
         let needed = |target: &StorageTarget| replicated || *target == StorageTarget::StateDisk;
         let watch = |target| WatchedTarget {
@@ -143,19 +149,20 @@ impl StorageMonitor {
         Self { targets: all.into_iter().filter(needed).map(watch).collect(), round: 0, full: None }
     }
 
-    /// Asks for new probes of all targets; [`is_proven`](Self::is_proven) tells when they have
-    /// succeeded.
+    /// Requests new probes of all targets. When they have succeeded, [`is_proven`](Self::is_proven)
+    /// returns true.
     pub fn demand_proof(&mut self) {
         self.round += 1;
     }
 
-    /// Whether every target has answered a probe that was sent after the last demand, and works.
+    /// Returns whether every target is healthy and has completed a new probe. A probe is new if it
+    /// was sent after the last call of [`demand_proof`](Self::demand_proof).
     pub fn is_proven(&self) -> bool {
         let proven = |watched: &WatchedTarget| watched.answered_round == self.round;
         self.targets.iter().all(proven) && self.health() == StorageHealth::Healthy
     }
 
-    /// Sends the probes that are due through `send`.
+    /// Calls `send` for each probe that is due.
     pub fn send_due(
         &mut self,
         now: Instant,
@@ -174,7 +181,7 @@ impl StorageMonitor {
         }
     }
 
-    /// Takes the end of an order. Returns false if it was no probe.
+    /// Processes the result of the command `op`. Returns `false` if that command was not a probe.
     pub fn completed(&mut self, op: OpId, outcome: &Outcome) -> bool {
         for watched in &mut self.targets {
             let Some(probe) = watched.pending.take_if(|probe| probe.op == op) else { continue };
@@ -196,7 +203,7 @@ impl StorageMonitor {
         false
     }
 
-    /// Judges all targets anew, and returns those whose state has changed.
+    /// Re-evaluates all targets, and returns the targets whose health has changed.
     pub fn judge(
         &mut self,
         now: Instant,
@@ -210,7 +217,7 @@ impl StorageMonitor {
         self.targets.iter_mut().filter_map(changed).collect()
     }
 
-    /// The worst state of all targets, as last judged.
+    /// Returns the worst health among all targets, as of the last evaluation.
     pub fn health(&self) -> StorageHealth {
         self.worst().map_or(StorageHealth::Healthy, |watched| watched.health)
     }
@@ -220,19 +227,21 @@ impl StorageMonitor {
         watched.map_or(StorageHealth::Healthy, |watched| watched.health)
     }
 
-    /// Whether a probe has been waiting for an answer for at least the stall time.
+    /// Returns whether any probe has been unanswered for at least the time `stall`.
     pub fn has_stalled_probe(&self, now: Instant, limits: &StorageLimits) -> bool {
         let mut pending = self.targets.iter().filter_map(|watched| watched.pending);
         pending.any(|probe| now.since(probe.sent) >= limits.stall)
     }
 
-    /// What is wrong with the target in the worst state.
+    /// Returns the problem of the target with the worst health, or `None` if all targets are
+    /// healthy.
     pub fn impediment(&self) -> Option<Impediment> {
         self.impediment_of(self.worst()?.target)
     }
 
-    /// A full data disk is healthy: overwriting and deleting still work, and the peer's disk is
-    /// probably as full. It only changes the verdict.
+    /// Returns the problem to report if a data disk is full. A full disk affects only the verdict,
+    /// and still counts as healthy. The application can still overwrite and delete files, and the
+    /// peer's disk is probably just as full.
     pub fn lack_of_room(&self) -> Option<Impediment> {
         self.full.clone().map(|place| Impediment::DiskFull { place })
     }
@@ -248,7 +257,8 @@ impl StorageMonitor {
         }
     }
 
-    /// Of equals the first, because a data path that does not answer usually waits for a disk.
+    /// Returns the target with the worst health. In a tie, a disk is preferred to the data path,
+    /// because an unresponsive data path is usually waiting for a disk.
     fn worst(&self) -> Option<&WatchedTarget> {
         self.targets.iter().rev().max_by_key(|watched| watched.health)
     }

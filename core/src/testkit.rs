@@ -1,5 +1,5 @@
-//! The laws that every machine obeys, as functions for tests: they panic and name the law that was
-//! broken.
+//! Test helpers that check the *laws*, a few properties that every state machine must have. If a
+//! law is broken, the helper panics with a message that names the law.
 
 use std::{fmt::Debug, time::Duration};
 
@@ -11,13 +11,18 @@ use crate::{
     time::Instant,
 };
 
-/// One step of a run: after this pause, this input, or the deadline if there is none.
+/// One step of a test run: a pause, followed by an optional input. If a deadline falls within the
+/// pause, the machine's timeout handler is called.
 pub type TimedInput<I> = (Duration, Option<I>);
 
-/// Runs a machine and checks the laws on the way; returns what it ordered, with moments.
+/// Runs a machine and checks the laws along the way. Returns the commands that the machine emitted,
+/// each with its time.
 ///
-/// Laws: the same inputs give the same orders; a time-out before the deadline changes nothing;
-/// after a time-out the deadline is later; no input panics.
+/// The laws are:
+/// - The same inputs produce the same commands.
+/// - A timeout before the deadline changes nothing.
+/// - After a timeout, the deadline is later than the current time.
+/// - No input causes a panic.
 #[track_caller]
 pub fn run<M>(fresh: impl Fn() -> M, steps: &[TimedInput<M::Input>]) -> Vec<(Instant, M::Action)>
 where
@@ -27,7 +32,10 @@ where
 {
     let once = timeline(&mut fresh(), steps, false);
     let again = timeline(&mut fresh(), steps, true);
-    assert_eq!(once, again, "law: same inputs, same timeline, spurious time-outs or not");
+    assert_eq!(
+        once, again,
+        "law: the same inputs must give the same timeline, even with spurious timeouts"
+    );
     once
 }
 
@@ -53,7 +61,7 @@ where
             machine.handle_timeout(now, &mut out);
             assert!(
                 out.is_empty(),
-                "law: a spurious time-out orders nothing: {:?}",
+                "law: a spurious timeout emits no commands: {:?}",
                 out.as_slice()
             );
         }
@@ -65,7 +73,8 @@ where
     commands
 }
 
-/// Lets time pass up to `until`, waking the machine at each of its deadlines.
+/// Advances the time to `until`, and calls the machine's timeout handler at each deadline on the
+/// way.
 #[track_caller]
 fn fire_deadlines<M: Machine>(
     machine: &mut M,
@@ -82,18 +91,22 @@ fn fire_deadlines<M: Machine>(
         let next = machine.deadline();
         assert!(
             next.is_none_or(|next| next > *now),
-            "law: after a time-out at {now} the deadline moves on, it is {next:?}"
+            "law: after a timeout at {now} the deadline must be later, but it is {next:?}"
         );
         fired += 1;
-        assert!(fired < 1_000_000, "law: deadlines do not come without end");
+        assert!(fired < 1_000_000, "law: a finite time contains a finite number of deadlines");
     }
 }
 
-/// Restores a machine from its image. Law: the image holds everything.
+/// Encodes the machine's state as an image, and returns a new machine restored from that image.
+/// Also checks the law that the image contains the machine's whole state.
 #[track_caller]
 pub fn revived<M: Machine + DeserializeOwned>(machine: &M) -> M {
     let image = machine.image().expect("law: a machine that is revived has an image");
     let revived: M = image::decode(&image).expect("law: an image can be read");
-    assert!(revived.image() == Some(image), "law: an image holds everything");
+    assert!(
+        revived.image() == Some(image),
+        "law: a machine restored from an image must produce the same image"
+    );
     revived
 }

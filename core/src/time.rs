@@ -1,4 +1,5 @@
-//! Time as the core sees it: nanoseconds since this node booted, suspend included.
+//! The core's representation of time: nanoseconds since this node booted, including time spent
+//! suspended.
 
 use std::{
     fmt,
@@ -9,9 +10,11 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A moment on one node's own clock, in nanoseconds since that node booted (suspend included).
+/// A point in time on one node's clock, in nanoseconds since that node booted, including time spent
+/// suspended.
 ///
-/// Moments of two nodes must never be compared: their clocks start and run apart.
+/// Instants from different nodes must never be compared, because the clocks start at different
+/// times and run at different rates.
 #[derive(
     Debug,
     Clone,
@@ -29,32 +32,32 @@ use serde::{Deserialize, Serialize};
 pub struct Instant(u64);
 
 impl Instant {
-    /// The moment of boot.
+    /// The instant at which the node booted.
     pub const ZERO: Self = Self(0);
-    /// A moment that never comes.
+    /// An instant that is never reached.
     pub const FAR_FUTURE: Self = Self(u64::MAX);
 
-    /// Makes a moment from nanoseconds since boot.
+    /// Creates an instant from nanoseconds since boot.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Makes a moment from milliseconds since boot.
+    /// Creates an instant from milliseconds since boot.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis * 1_000_000)
     }
 
-    /// Nanoseconds since boot.
+    /// Returns the nanoseconds since boot.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// Time since `earlier`; zero if `earlier` is later than this moment.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than this instant.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// This moment moved back by `span`, not before boot.
+    /// Returns the instant `span` before this one, saturating at boot time.
     pub fn before(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(nanos(span)))
     }
@@ -90,18 +93,19 @@ impl fmt::Display for Instant {
     }
 }
 
-/// Shortens `span` so that it ends no later than intended on a clock that runs up to
-/// [`DRIFT_PER_MILLE_MAX`] slow against the granting clock.
+/// Shortens `span`, a period that another node has granted, to allow for clock drift. The result
+/// expires no later than that node intended, even if the local clock runs slower by up to
+/// [`DRIFT_PER_MILLE_MAX`].
 pub fn shortened_by_drift(span: Duration) -> Duration {
     span - span / 1_000 * DRIFT_PER_MILLE_MAX
 }
 
-/// Lengthens `span` so that it ends no earlier than intended on a clock that runs up to
-/// [`DRIFT_PER_MILLE_MAX`] fast against the other party's.
+/// Lengthens `span` to allow for clock drift. The result expires no earlier than intended, even if
+/// the local clock is up to [`DRIFT_PER_MILLE_MAX`] faster than the other node's clock.
 pub fn lengthened_by_drift(span: Duration) -> Duration {
     span + span / 1_000 * DRIFT_PER_MILLE_MAX
 }
 
-/// Largest difference in rate between any two clocks of a cluster that leases tolerate: 2 %, so
-/// that two clocks that are each up to 1 % off a true clock stay covered.
+/// Leases remain safe if the speeds of two nodes' clocks differ by at most this much. The value of
+/// 2 % allows each clock to deviate by up to 1 % from true time.
 pub const DRIFT_PER_MILLE_MAX: u32 = 20;

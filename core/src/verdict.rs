@@ -1,8 +1,12 @@
-//! The verdict: is the application of a module safe right now? A pure function of what each node
-//! says, or does not say. Console, command line, metrics and alarms all show its result.
+//! The *verdict* on a module, which says whether its application would survive a failure right now.
+//! The verdict is computed by a pure function. It depends only on which nodes respond and on the
+//! status that they report. The console, the command line, the metrics and the alarms all show the
+//! same verdict.
 //!
-//! "Protected" is a promise, which the simulator checks: any one server may die now, nothing that
-//! was acknowledged is lost, and the service goes on. Left to others: asking the nodes, and words.
+//! "Protected" is a promise: if any one server fails now, no acknowledged write is lost and the
+//! service continues. The simulator checks that promise.
+//!
+//! The callers of this code query the nodes, and turn the verdict into text.
 //!
 //! Source: docs/user/verdict.md
 
@@ -26,22 +30,22 @@ pub use self::{
 };
 use crate::{status::NodeStatus, time::Instant};
 
-/// A statement that is older counts as silence.
+/// If the status that a node reported is older than this, the node counts as not responding.
 pub const STATEMENT_AGE_MAX: Duration = Duration::from_secs(20);
 
-/// How safe an application is. The worst is the greatest.
+/// How well an application is protected. Worse values compare as greater.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Protection {
-    /// It runs, and goes on if any one server fails.
+    /// The application is running, and will continue if any one server fails.
     Protected,
-    /// It runs, and one failure may stop it.
+    /// The application is running, but a single failure may stop it.
     Unprotected,
     NotRunning,
     Unknown,
-    /// Both nodes of a mirror run it, and their data part.
+    /// Split brain: both nodes of a mirror run the application, and their copies are diverging.
     RunsTwice,
 }
 
@@ -49,7 +53,7 @@ impl Protection {
     pub const ALL: [Self; 5] =
         [Self::Protected, Self::Unprotected, Self::NotRunning, Self::Unknown, Self::RunsTwice];
 
-    /// Its name for programs.
+    /// Returns the name of the value in machine-readable output.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Protected => "protected",
@@ -61,39 +65,45 @@ impl Protection {
     }
 }
 
-/// What one node says. A silent node has no statement.
+/// The status that one node reported, with its age. A node that does not respond has no statement.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeStatement<'a> {
     pub status: &'a NodeStatus,
-    /// When it said so, on its own clock.
+    /// The time of the report, on the reporting node's clock.
     pub at: Instant,
-    /// How long ago that is, at most.
+    /// An upper bound on the age of the report.
     pub age: Duration,
 }
 
-/// Whether the application of one module is safe, and why.
+/// Whether the application of one module is protected, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Verdict {
     pub protection: Protection,
     pub cause: VerdictCause,
     /// The nodes on which the application runs.
     pub serving: Vec<String>,
-    /// Who must act.
+    /// The party that must act.
     pub responsible: Responsible,
-    /// The decision about data that would lead on.
+    /// Set if the module could continue after an administrator has chosen which copy of the data to
+    /// use.
     pub choice: Option<DataChoice>,
-    /// Weak points that do not change the protection.
+    /// Weaknesses that do not affect `protection`.
     pub advice: Vec<VerdictAdvice>,
 }
 
 impl Verdict {
-    /// Judges the module of this name. The order of the statements does not matter.
+    /// Computes the verdict for the module with this name. The order of the statements does not
+    /// matter.
     pub fn of(module: &str, statements: &[NodeStatement<'_>]) -> Self {
-        let mut current: Vec<_> =
-            statements.iter().copied().filter(|said| said.age <= STATEMENT_AGE_MAX).collect();
-        current.sort_by_key(|said| (said.age, said.status.node));
-        // Light modules, and pairs of a larger cluster, may share a name: the worst one counts.
-        let reports = current.iter().filter_map(|said| Report::of(module, *said));
+        let mut current: Vec<_> = statements
+            .iter()
+            .copied()
+            .filter(|statement| statement.age <= STATEMENT_AGE_MAX)
+            .collect();
+        current.sort_by_key(|statement| (statement.age, statement.status.node));
+        // Several modules may have the same name, for example light modules or the mirrors of
+        // different pairs of nodes. The worst of their verdicts is returned.
+        let reports = current.iter().filter_map(|statement| Report::of(module, *statement));
         let groups: BTreeSet<_> =
             reports.map(|report| (report.members(), report.module.farm.is_some())).collect();
         let verdicts = groups.iter().map(|(names, is_farm)| {
@@ -108,7 +118,8 @@ impl Verdict {
         worst.unwrap_or_else(|| Self::new(Protection::Unknown, VerdictCause::NobodyAnswers, &[]))
     }
 
-    /// Whether choosing the server with the right data is a way on.
+    /// Returns whether the module could continue if an administrator chose the server with the
+    /// correct data.
     pub fn needs_choice_of_data(&self) -> bool {
         self.choice.is_some()
     }

@@ -1,5 +1,5 @@
-//! Datagrams between nodes: messages, their encoding, protocol versions. The runtime encrypts and
-//! sends them.
+//! The datagram protocol between nodes: its messages, their encoding and the protocol versions. The
+//! runtime encrypts and sends the datagrams.
 
 mod first;
 pub mod frame;

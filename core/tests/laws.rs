@@ -1,4 +1,5 @@
-//! Every deciding machine obeys the laws of `testkit`, whatever happens to it.
+//! Property tests that feed random inputs to each state machine. They check the general properties
+//! ("laws") that are listed in `testkit`.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -42,7 +43,7 @@ const FARM: &str = r#"<service mode="farm">
     </loadbalancing_list></vip><user/>
 </service>"#;
 
-/// The first of so many nodes, with one module.
+/// Returns the configuration of the first node in a cluster of `nodes` nodes, with one module.
 fn configured(nodes: u8, service: &str) -> NodeConfig {
     let member = |n| format!("<node name=\"n{n}\" addr=\"10.0.0.{}\"/>", n + 1);
     let members: String = (0..nodes).map(member).collect();
@@ -243,8 +244,9 @@ fn event() -> impl Strategy<Value = VolumeEvent> {
 fn node_input() -> impl Strategy<Value = NodeInput> {
     let received =
         |message: Message, from: NodeId| NodeInput::Received { from, link: LinkId(0), message };
+    let heartbeat_fields = (1u64..200, summary(), proptest::option::of(1u64..50));
     prop_oneof![
-        4 => (1u64..200, summary(), proptest::option::of(1u64..50)).prop_map(move |(number, summary, n)| {
+        4 => heartbeat_fields.prop_map(move |(number, summary, n)| {
             let heartbeat = Heartbeat {
                 incarnation: Incarnation(77),
                 number,

@@ -1,5 +1,6 @@
-//! Fills an [`InterfaceTable`] in the daemon: searches for the seeds under which the kernel finds
-//! each entry with one look-up.
+//! Fills an [`InterfaceTable`] in the daemon. An `InterfaceTable` contains several hash tables. For
+//! each of them, the builder searches for a seed that gives no collision, so that the kernel needs
+//! only one look-up.
 
 use crate::layout::{
     BUCKETS, BucketCriterion, GROUPS_MAX, HELD, InterfaceTable, MEMBER_SLOTS, NO_GROUP_OF_RULE,
@@ -7,22 +8,23 @@ use crate::layout::{
     USED, VIP_SLOTS, VIPS_MAX, Vip, member_slot, rule_key, rule_slot, vip_slot,
 };
 
-/// Seeds tried before giving up. With 64 rules in 512 slots about one seed in 55 separates them
-/// all.
+/// The number of seeds that are tried before giving up. With 64 rules in 512 slots, about one seed
+/// in 55 gives no collision.
 const SEEDS_MAX: u32 = 200_000;
 
 /// Why a table cannot be filled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TableOverflow {
-    /// More than [`VIPS_MAX`] virtual addresses.
+    /// There are more than [`VIPS_MAX`] virtual IP addresses.
     Vips,
-    /// More than [`RULES_MAX`] rules, where each counts once per address it applies to.
+    /// There are more than [`RULES_MAX`] rules. A rule counts once for each address that it applies
+    /// to.
     Rules,
-    /// More than [`NODES_MAX`] nodes.
+    /// There are more than [`NODES_MAX`] nodes.
     Nodes,
-    /// More than [`GROUPS_MAX`] groups.
+    /// There are more than [`GROUPS_MAX`] groups.
     Groups,
-    /// No seed separates the entries, because an address or a rule appears twice.
+    /// Every seed gives a collision, because an address or a rule appears twice.
     Twins,
 }
 
@@ -50,7 +52,7 @@ const FREE_VIP: Vip = Vip {
 };
 
 impl InterfaceTable {
-    /// A table without virtual addresses: everything passes.
+    /// A table without virtual IPs. With this table, every frame passes.
     pub const EMPTY: Self = Self {
         own_mac: 0,
         own: 0,
@@ -73,7 +75,8 @@ impl InterfaceTable {
         Ok(())
     }
 
-    /// Sets the other members that can be reached, each as its number and Ethernet address.
+    /// Sets the other reachable members of the farm, each given as its node number and Ethernet
+    /// address.
     pub fn set_members(
         &mut self,
         members: &[(u8, PackedEthernetAddress)],
@@ -98,7 +101,7 @@ impl InterfaceTable {
         Err(TableOverflow::Twins)
     }
 
-    /// Sets all virtual addresses. Their `id` and the flag `USED` are assigned here.
+    /// Sets all virtual IPs. This function assigns their `id` and the flag `USED`.
     pub fn set_vips(&mut self, vips: &[Vip]) -> Result<(), TableOverflow> {
         if vips.len() > VIPS_MAX {
             return Err(TableOverflow::Vips);
@@ -120,9 +123,9 @@ impl InterfaceTable {
         Err(TableOverflow::Twins)
     }
 
-    /// Sets the rules that name a port: number of the address (its place in [`set_vips`]),
-    /// protocol, port, and where the rule leads. Of several rules for the same port the first
-    /// counts.
+    /// Sets the rules that name a port. Each rule is a tuple of four values: the virtual IP's index
+    /// in [`set_vips`], the protocol, the port and a [`RuleTarget`]. If several rules match the
+    /// same address, protocol and port, the first is used.
     ///
     /// [`set_vips`]: Self::set_vips
     pub fn set_rules(&mut self, rules: &[(u8, u8, u16, RuleTarget)]) -> Result<(), TableOverflow> {
@@ -153,8 +156,8 @@ impl InterfaceTable {
         Err(TableOverflow::Twins)
     }
 
-    /// Sets the owner of a bucket, and the nodes (one bit each) that may still hold connections of
-    /// it.
+    /// Sets the owner of a bucket. `holders` is a bit set of the nodes that may still have
+    /// connections in that bucket.
     pub fn set_bucket(
         &mut self,
         group: u8,

@@ -1,42 +1,46 @@
-//! What the filter counts: packets by group and verdict, one array per processor.
+//! The filter's packet counters, by group of rules and by verdict. Each CPU has its own array.
 
 use crate::layout::GROUPS_MAX;
 
-/// What became of a packet.
+/// What the filter did with a packet. The clients are divided into 256 *buckets*, and each bucket
+/// is owned by at most one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Counter {
-    /// Passed to this node's own stack, because the bucket is its own.
+    /// Passed to this node's network stack, because this node owns the bucket.
     Accepted,
-    /// Dropped, because the bucket is another node's, which sees the packet too.
+    /// Dropped, because another node owns the bucket and receives the packet too.
     Foreign,
-    /// Sent on to the owner of the bucket.
+    /// Forwarded to the owner of the bucket.
     Forwarded,
-    /// Passed although the bucket is another node's: a connection that this node holds.
+    /// Passed to this node's stack, because this node has the connection, although it does not own
+    /// the bucket.
     Kept,
-    /// Sent on to a node that may hold the connection, although the bucket is this node's.
+    /// Relayed to another node. That node does not own the bucket, but may have the connection.
     Relayed,
-    /// No rule matches, or no header could be read: dropped.
+    /// Dropped, because no rule matches or a header could not be read.
     Denied,
-    /// A new connection after the module's deadline: dropped.
+    /// Dropped, because it opens a new connection after the module's deadline.
     Expired,
-    /// Nobody owns the bucket: dropped.
+    /// Dropped, because no node owns the bucket.
     Unowned,
-    /// A member had forwarded it already, and the bucket is not this node's: dropped.
+    /// Dropped, because this node does not own the bucket and another node has already forwarded
+    /// the packet once.
     Looped,
-    /// A later fragment whose first one was not seen: dropped.
+    /// A later fragment whose first fragment was not seen. It is accepted if it was sent to the
+    /// virtual Ethernet address, and dropped otherwise.
     Fragment,
-    /// An ARP request or neighbour solicitation for a virtual address, answered here.
+    /// An ARP request or neighbour solicitation for a virtual IP address, which this node answered.
     Answered,
-    /// Such a request, left for another node to answer.
+    /// An ARP request or neighbour solicitation that this node left for another node to answer.
     Unanswered,
 }
 
-/// Counters per group, rounded up to a power of two.
+/// The number of counters per group, rounded up to a power of two.
 pub const COUNTERS: usize = 16;
-/// Group under which packets are counted that no rule assigns to a group.
+/// Packets that no rule assigns to a group are counted under this group number.
 pub const NO_GROUP: u8 = GROUPS_MAX as u8;
-/// Length of the array of counters.
+/// The length of the array of counters.
 pub const COUNTERS_TOTAL: usize = (GROUPS_MAX + 1) * COUNTERS;
 
 impl Counter {
@@ -56,13 +60,13 @@ impl Counter {
         Self::Unanswered,
     ];
 
-    /// Place of this counter of a group in the array.
+    /// Returns the array index of this counter for `group`.
     #[inline(always)]
     pub const fn index(self, group: u8) -> u32 {
         group as u32 * COUNTERS as u32 + self as u32
     }
 
-    /// The word shown to people.
+    /// Returns the name that is shown to users.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Accepted => "accepted",

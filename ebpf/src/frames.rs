@@ -1,4 +1,4 @@
-//! Frames made by hand, for tests and measurements.
+//! Builds Ethernet frames for tests and benchmarks.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::{vec, vec::Vec};
@@ -9,7 +9,7 @@ use crate::{
     packet::{ICMP, ICMPV6, IPV4, IPV6, TCP, UDP},
 };
 
-/// What a packet carries.
+/// The payload of an IP packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameContent {
     /// TCP with these flags (SYN 2, RST 4, ACK 16).
@@ -28,7 +28,7 @@ pub enum FrameContent {
     },
     /// ICMP or ICMPv6 echo request.
     Echo,
-    /// "Too big" for a packet from the virtual address to a client.
+    /// An ICMP "packet too big" error about a packet from the virtual IP address to a client.
     TooBig {
         client: IpAddr,
         client_port: u16,
@@ -45,7 +45,7 @@ pub struct Fragment {
     pub id: u32,
     /// Offset in units of eight bytes.
     pub offset: u16,
-    /// Whether more follow.
+    /// Whether more fragments follow.
     pub more: bool,
 }
 
@@ -56,16 +56,17 @@ pub struct FrameBuilder {
     /// VLAN numbers, outermost first.
     pub tags: Vec<u16>,
     pub source: IpAddr,
-    /// Of the same family as the source.
+    /// The destination address. It must be of the same family as the source.
     pub target: IpAddr,
-    /// Words of options (IPv4, up to 10) or extension headers (IPv6).
+    /// For IPv4, the number of option words (at most 10). For IPv6, the number of extension
+    /// headers.
     pub options: u8,
-    /// Identification of IPv4.
+    /// The IPv4 identification field.
     pub ipid: u16,
     pub hops: u8,
     pub fragment: Option<Fragment>,
     pub content: FrameContent,
-    /// Bytes of payload.
+    /// The length of the payload in bytes.
     pub payload: usize,
 }
 
@@ -85,7 +86,7 @@ fn mac(value: PackedEthernetAddress) -> [u8; 6] {
 }
 
 impl FrameBuilder {
-    /// A TCP SYN from port 40000 to port 80, in a frame of minimal size.
+    /// Returns a TCP SYN from port 40000 to port 80, in a frame of minimal size.
     pub fn new(
         to: PackedEthernetAddress,
         from: PackedEthernetAddress,
@@ -122,7 +123,7 @@ impl FrameBuilder {
                 bytes.extend_from_slice(&IPV6.to_be_bytes());
                 bytes.extend_from_slice(&self.ipv6(source, target));
             }
-            _ => panic!("both addresses of a packet are of one family"),
+            _ => panic!("both addresses of a packet must be of the same family"),
         }
         bytes
     }
@@ -145,7 +146,7 @@ impl FrameBuilder {
                 let mut bytes = vec![0; 8];
                 bytes[..2].copy_from_slice(&from.to_be_bytes());
                 bytes[2..4].copy_from_slice(&to.to_be_bytes());
-                // No checksum, which IPv4 allows.
+                // The checksum stays zero, which IPv4 allows.
                 bytes[4..6].copy_from_slice(&((8 + self.payload) as u16).to_be_bytes());
                 (UDP, bytes)
             }
@@ -210,7 +211,7 @@ impl FrameBuilder {
             } else {
                 protocol
             };
-            // Destination options of eight bytes: padding only.
+            // A destination options header of eight bytes that contains only padding.
             headers.extend_from_slice(&[following, 0, 1, 4, 0, 0, 0, 0]);
         }
         if let Some(fragment) = self.fragment {
@@ -230,7 +231,7 @@ impl FrameBuilder {
     }
 }
 
-/// The Internet checksum of some bytes (RFC 1071).
+/// Computes the Internet checksum (RFC 1071).
 pub fn checksum(bytes: &[u8]) -> u16 {
     let mut sum = 0u32;
     for pair in bytes.chunks(2) {
@@ -254,7 +255,8 @@ pub fn arp_request(from: PackedEthernetAddress, sender: Ipv4Addr, target: Ipv4Ad
     bytes
 }
 
-/// A neighbour solicitation, with the sender's Ethernet address unless it has no address yet.
+/// Builds a neighbour solicitation. It includes the sender's Ethernet address, unless the sender
+/// has no IP address yet.
 pub fn solicitation(from: PackedEthernetAddress, sender: Ipv6Addr, target: Ipv6Addr) -> Vec<u8> {
     let tail = target.octets();
     let group = [0x33, 0x33, 0xff, tail[13], tail[14], tail[15]];
@@ -278,7 +280,8 @@ pub fn solicitation(from: PackedEthernetAddress, sender: Ipv6Addr, target: Ipv6A
     bytes
 }
 
-/// The ICMPv6 checksum over pseudo header and message; 0 if the message holds its right checksum.
+/// Computes the ICMPv6 checksum over the pseudo header and the message. The result is 0 if the
+/// message already contains the correct checksum.
 pub fn checksum_v6(from: &[u8; 16], to: &[u8; 16], message: &[u8]) -> u16 {
     let mut bytes = from.to_vec();
     bytes.extend_from_slice(to);

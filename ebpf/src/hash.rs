@@ -1,12 +1,14 @@
-//! The hash that turns the identity of a client into one of 256 buckets.
+//! The hash that assigns each client to one of 256 *buckets*. Each bucket is served by one node.
 //!
-//! A test compares it with the hash in `core`. Source: the finalisation mix of MurmurHash3 by
-//! Austin Appleby (`fmix32`), chosen because two multiplications are cheap in the kernel.
+//! A test checks that this hash equals the hash in `core`. Source: the finalisation mix of
+//! MurmurHash3 by Austin Appleby (`fmix32`), chosen because its two multiplications are cheap in
+//! the kernel.
 
-/// An address as four words in host order; IPv4 as `::ffff:a.b.c.d` (RFC 4291 section 2.5.5.2).
+/// An IP address as four words in host byte order. An IPv4 address is stored as `::ffff:a.b.c.d`
+/// (RFC 4291 section 2.5.5.2).
 pub type AddressWords = [u32; 4];
 
-/// Mixes 32 bits: each bit of the argument changes each bit of the result with probability 1/2.
+/// Mixes 32 bits, so that each input bit flips each output bit with probability 1/2.
 #[inline(always)]
 pub const fn fmix32(mut h: u32) -> u32 {
     h ^= h >> 16;
@@ -17,31 +19,31 @@ pub const fn fmix32(mut h: u32) -> u32 {
     h
 }
 
-/// An IPv4 address as `::ffff:a.b.c.d`.
+/// Converts an IPv4 address to `::ffff:a.b.c.d`.
 #[inline(always)]
 pub const fn mapped(address: u32) -> AddressWords {
     [0, 0, 0xffff, address]
 }
 
-/// Whether these are the words of an IPv4 address.
+/// Returns whether the words hold an IPv4 address.
 #[inline(always)]
 pub const fn is_mapped(words: &AddressWords) -> bool {
     words[0] | words[1] == 0 && words[2] == 0xffff
 }
 
-/// Criterion `on_addr`: the client's address.
+/// Hashes the client's address, for the criterion `on_addr`.
 #[inline(always)]
 pub const fn on_addr(client: &AddressWords) -> u32 {
     chain(client, 0)
 }
 
-/// Criterion `on_port`: the client's address and source port.
+/// Hashes the client's address and source port, for the criterion `on_port`.
 #[inline(always)]
 pub const fn on_port(client: &AddressWords, port: u16) -> u32 {
     fmix32(on_addr(client) ^ port as u32)
 }
 
-/// Criterion `on_ipid`: the identification field of an IPv4 header.
+/// Hashes the identification field of an IPv4 header, for the criterion `on_ipid`.
 #[inline(always)]
 pub const fn on_ipid(identification: u16) -> u32 {
     fmix32(identification as u32)
@@ -52,7 +54,7 @@ pub const fn bucket(hash: u32) -> u8 {
     (hash & 0xff) as u8
 }
 
-/// Hashes an address, beginning with `seed`.
+/// Hashes an address, starting from `seed`.
 #[inline(always)]
 pub const fn chain(words: &AddressWords, seed: u32) -> u32 {
     if is_mapped(words) {
@@ -82,7 +84,8 @@ mod tests {
         for host in 0..65_536u32 {
             hits[usize::from(bucket(on_addr(&mapped(0x0a00_0000 | host))))] += 1;
         }
-        // 256 clients per bucket on average; five standard deviations are 80.
+        // The mean is 256 clients per bucket. The bounds allow five standard deviations, which is
+        // 80.
         assert!(hits.iter().all(|n| (176..=336).contains(n)), "{hits:?}");
     }
 }

@@ -1,52 +1,59 @@
-//! What the program in the kernel reads: plain values of fixed size, written by the daemon.
+//! The data that the daemon writes and the XDP program reads: plain values of fixed size.
 //!
-//! One [`InterfaceTable`] holds everything about one interface. The kernel keeps [`TABLES`] of them
-//! and the number of the active one, so that a change becomes visible at once and as a whole: the
-//! daemon fills a table that nobody reads, then changes the number.
+//! One [`InterfaceTable`] holds the whole configuration for one interface. The kernel keeps
+//! [`TABLES`] such tables and the index of the active table. To make a change, the daemon fills an
+//! inactive table and then switches the index, so that the change takes effect atomically.
 //!
-//! Virtual addresses, rules and members are found with one look-up each: the daemon searches for a
-//! seed under which no two of them fall into the same slot (`builder`).
+//! Virtual IP addresses, rules and members are each found with a single look-up. This works because
+//! the daemon searches for a hash seed that gives no collision (see `builder`).
+//!
+//! Each group of rules divides its clients into 256 *buckets* by a hash. A bucket's *owner* is the
+//! node that accepts new connections from the bucket's clients. A bucket's *holders* are other
+//! nodes that may still have older connections.
 
 use crate::hash::{AddressWords, chain, fmix32};
 
-/// Changes whenever the layout does: pinned maps of another version are not taken over.
+/// The version of this layout. Raise it whenever the layout changes, because the daemon reuses any
+/// pinned maps that have the same version.
 pub const LAYOUT_VERSION: u32 = 1;
-/// Nodes that one filter can tell apart.
+/// The maximum number of nodes that one filter can distinguish.
 pub const NODES_MAX: usize = 64;
-/// Groups of rules per interface.
+/// The maximum number of groups of rules per interface.
 pub const GROUPS_MAX: usize = 16;
-/// Buckets of a group.
+/// The number of buckets in a group.
 pub const BUCKETS: usize = 256;
-/// Virtual addresses per interface.
+/// The maximum number of virtual IPs per interface.
 pub const VIPS_MAX: usize = 16;
-/// Rules per interface, after `*` was replaced by each virtual address.
+/// The maximum number of rules per interface, after `*` has been expanded to each virtual IP.
 pub const RULES_MAX: usize = 64;
-/// Modules per interface.
+/// The maximum number of modules per interface.
 pub const MODULES_MAX: usize = 16;
-/// Slots of the hash table of virtual addresses. This and the next two must be powers of two.
+/// The number of slots in the hash table of virtual IPs. This constant and the next two must be
+/// powers of two.
 pub const VIP_SLOTS: usize = 64;
 pub const RULE_SLOTS: usize = 512;
 pub const MEMBER_SLOTS: usize = 256;
-/// Tables in the ring: one is active, the next is filled; the others give readers time to finish.
+/// The number of tables. They are used in turn: one is active, and the next is being filled. The
+/// remaining tables give readers of an older table time to finish.
 pub const TABLES: u32 = 4;
-/// Entries of the map of accepted connections.
+/// The capacity of the map of accepted connections.
 pub const FLOWS_MAX: u32 = 65_536;
-/// Entries of the map of fragmented packets.
+/// The capacity of the map of fragmented packets.
 pub const FRAGMENTS_MAX: u32 = 8_192;
 
-/// Stands in place of a group's number where there is no group.
+/// The group number that means "no group".
 pub const NO_GROUP_OF_RULE: u8 = 0xff;
-/// [`InterfaceTable::owners`]: nobody owns the bucket.
+/// A flag in [`InterfaceTable::owners`]: no node owns the bucket.
 pub const NOBODY: u8 = 0x80;
-/// [`InterfaceTable::owners`]: other nodes may hold connections of the bucket, see
-/// [`InterfaceTable::holders`].
+/// A flag in [`InterfaceTable::owners`]: other nodes may have connections in the bucket.
+/// [`InterfaceTable::holders`] lists those nodes.
 pub const HELD: u8 = 0x40;
-/// [`InterfaceTable::owners`]: the owner's number.
+/// The mask for the owner's node number in [`InterfaceTable::owners`].
 pub const OWNER: u8 = 0x3f;
-/// Deadline of a module that accepts new connections without limit of time.
+/// The deadline of a module that accepts new connections indefinitely.
 pub const NO_DEADLINE: u64 = u64::MAX;
 
-/// An Ethernet address in the low 48 bits, first byte highest.
+/// An Ethernet address in the low 48 bits, with its first byte as the most significant.
 pub type PackedEthernetAddress = u64;
 
 pub const fn mac_value(mac: [u8; 6]) -> PackedEthernetAddress {
@@ -54,19 +61,20 @@ pub const fn mac_value(mac: [u8; 6]) -> PackedEthernetAddress {
     u64::from_be_bytes([0, 0, a, b, c, d, e, f])
 }
 
-/// Names of the maps, as the daemon finds them in the object.
+/// The names of the maps in the BPF object.
 pub mod map {
-    /// `u32`: number of the active table.
+    /// One `u32`: the index of the active table.
     pub const ACTIVE: &str = "ACTIVE";
-    /// [`super::InterfaceTable`], [`super::TABLES`] of them.
+    /// An array of [`super::TABLES`] values of [`super::InterfaceTable`].
     pub const TABLES: &str = "TABLES";
-    /// `u64` per module: nanoseconds of the boot clock after which nothing new is accepted.
+    /// One `u64` per module: its deadline, in nanoseconds of the boot clock. After the deadline,
+    /// the module accepts no new connection.
     pub const DEADLINES: &str = "DEADLINES";
-    /// `u64` per processor, group and verdict.
+    /// One `u64` per CPU, group and verdict.
     pub const COUNTERS: &str = "COUNTERS";
-    /// Connections that began here while their bucket was also held elsewhere.
+    /// The connections that began on this node while other nodes were holders of their bucket.
     pub const FLOWS: &str = "FLOWS";
-    /// What became of the first fragment of a packet.
+    /// The verdict on the first fragment of each fragmented packet.
     pub const FRAGMENTS: &str = "FRAGMENTS";
     pub const PROGRAM: &str = "havre_filter";
 }
@@ -79,17 +87,17 @@ pub enum BucketCriterion {
     Addr = 0,
     /// Client address and source port.
     Port = 1,
-    /// Identification field of IPv4; IPv6 has none, there it is [`Addr`](Self::Addr).
+    /// The IPv4 identification field. IPv6 has no such field and uses [`Addr`](Self::Addr) instead.
     IpId = 2,
 }
 
-/// Where a rule leads.
+/// The group to which a rule assigns a packet, and how the bucket is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(C)]
 pub struct RuleTarget {
-    /// Number of the group, or [`NO_GROUP_OF_RULE`].
+    /// The number of the group, or [`NO_GROUP_OF_RULE`].
     pub group: u8,
-    /// A [`BucketCriterion`] as number.
+    /// A [`BucketCriterion`] as a number.
     pub criterion: u8,
 }
 
@@ -97,31 +105,33 @@ impl RuleTarget {
     pub const NONE: Self = Self { group: NO_GROUP_OF_RULE, criterion: 0 };
 }
 
-/// [`Vip::flags`]: the slot is taken.
+/// A flag in [`Vip::flags`]: the slot is in use.
 pub const USED: u8 = 1;
-/// [`Vip::flags`]: delivered to every node under the virtual Ethernet address.
+/// A flag in [`Vip::flags`]: frames are sent to a virtual Ethernet address and reach every node.
 pub const INVISIBLE: u8 = 2;
-/// [`Vip::flags`]: this node answers ARP requests for the address, unless `arp_group` is set.
+/// A flag in [`Vip::flags`]: this node answers ARP requests for the address. The flag is ignored if
+/// `arp_group` is set.
 pub const ANSWERS: u8 = 4;
-/// [`Vip::flags`]: the module has no rules: everything passes.
+/// A flag in [`Vip::flags`]: the module has no rules, so every packet is accepted.
 pub const UNRULED: u8 = 8;
 
-/// One virtual address.
+/// One virtual IP address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(C)]
 pub struct Vip {
     pub addr: AddressWords,
-    /// The Ethernet address that clients are told: the virtual one, or this node's.
+    /// The Ethernet address that is announced to clients: the virtual one, or this node's own.
     pub mac: PackedEthernetAddress,
-    /// Rule for TCP to any port.
+    /// The rule for TCP ports that have no rule of their own.
     pub tcp: RuleTarget,
-    /// Rule for UDP to any port.
+    /// The rule for UDP ports that have no rule of their own.
     pub udp: RuleTarget,
-    /// Group whose bucket owners answer ARP requests, or [`NO_GROUP_OF_RULE`].
+    /// The group whose buckets decide which node answers an ARP request, or [`NO_GROUP_OF_RULE`].
+    /// The request is answered by the owner of the requester's bucket.
     pub arp_group: u8,
-    /// Number of the module, for its deadline.
+    /// The number of the module, which selects its deadline.
     pub module: u8,
-    /// Number of the address in [`rule_key`].
+    /// The number that identifies this address in [`rule_key`].
     pub id: u8,
     /// [`USED`], [`INVISIBLE`], [`ANSWERS`], [`UNRULED`].
     pub flags: u8,
@@ -138,7 +148,7 @@ pub struct PortRule {
     pub padding: u16,
 }
 
-/// Everything about one interface.
+/// The filter's whole configuration for one interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(C)]
 pub struct InterfaceTable {
@@ -153,13 +163,15 @@ pub struct InterfaceTable {
     pub member_seed: u32,
     pub vips: [Vip; VIP_SLOTS],
     pub rules: [PortRule; RULE_SLOTS],
-    /// Ethernet addresses of the other members: address * 256 + number + 1; 0 for a free slot.
+    /// A hash table of the other members. Each slot holds Ethernet address * 256 + node number + 1,
+    /// or 0 if it is free.
     pub members: [u64; MEMBER_SLOTS],
-    /// Ethernet address per node; 0 if not known.
+    /// The Ethernet address of each node, or 0 if it is unknown.
     pub macs: [PackedEthernetAddress; NODES_MAX],
-    /// Owner of each bucket of each group: [`OWNER`], [`HELD`], [`NOBODY`].
+    /// The owner of each bucket of each group, encoded with [`OWNER`], [`HELD`] and [`NOBODY`].
     pub owners: [[u8; BUCKETS]; GROUPS_MAX],
-    /// Nodes, one bit each, that may hold connections of a bucket whose owner they are not.
+    /// For each bucket, a bit set of the nodes that may have connections in the bucket. The owner
+    /// is not included.
     pub holders: [[u64; BUCKETS]; GROUPS_MAX],
 }
 
@@ -168,7 +180,7 @@ pub const fn vip_slot(addr: &AddressWords, seed: u32) -> usize {
     chain(addr, seed) as usize & (VIP_SLOTS - 1)
 }
 
-/// A rule's address, protocol and port as one number; never zero.
+/// Packs a rule's address, protocol and port into one number, which is never zero.
 #[inline(always)]
 pub const fn rule_key(vip: u8, protocol: u8, port: u16) -> u32 {
     (vip as u32) << 24 | (protocol as u32) << 16 | port as u32
@@ -194,28 +206,28 @@ pub struct Flow {
     pub vip_port: u16,
 }
 
-/// One fragmented packet.
+/// Identifies one fragmented packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(C)]
 pub struct FragmentKey {
     pub client: AddressWords,
-    /// Identification, 16 bits in IPv4.
+    /// The identification field, which has only 16 bits in IPv4.
     pub id: u32,
-    /// Number of the virtual address.
+    /// The `id` of the virtual IP.
     pub vip: u8,
-    /// Protocol; 0 for IPv6, whose later fragments do not name it.
+    /// The protocol. It is 0 for IPv6, where later fragments do not name the protocol.
     pub protocol: u8,
     /// Zero.
     pub padding: u16,
 }
 
-/// What became of the first fragment of a packet.
+/// The verdict on the first fragment of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(C)]
 pub struct FragmentFate {
     /// [`FATE_DROP`], [`FATE_ACCEPT`] or [`FATE_FORWARD`].
     pub fate: u8,
-    /// Number of the node that it was forwarded to.
+    /// The number of the node to which the fragment was forwarded.
     pub node: u8,
     pub group: u8,
     pub counter: u8,

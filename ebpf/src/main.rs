@@ -1,6 +1,8 @@
-//! The XDP program: reads the active table, asks `havre_ebpf` for the verdict, carries it out and
-//! counts it. Everything that could be decided wrongly is in the library, which ordinary tests run;
-//! here are only the kernel's maps and helpers.
+//! The XDP program. For each frame it reads the active table, gets a verdict from `havre_ebpf`,
+//! counts the verdict and carries it out.
+//!
+//! All decisions are in the library, where ordinary tests can run them. This file contains only the
+//! access to the kernel's maps and helpers.
 #![no_std]
 #![no_main]
 
@@ -17,8 +19,8 @@ use havre_ebpf::{
     counters::COUNTERS_TOTAL,
     hash::is_mapped,
     layout::{
-        FLOWS_MAX, FRAGMENTS_MAX, Flow, FragmentFate, FragmentKey, MODULES_MAX, NO_DEADLINE,
-        TABLES as TABLES_COUNT, InterfaceTable,
+        FLOWS_MAX, FRAGMENTS_MAX, Flow, FragmentFate, FragmentKey, InterfaceTable, MODULES_MAX,
+        NO_DEADLINE, TABLES as TABLES_COUNT,
     },
     packet::FrameBytes,
     rewrite::{FrameDisposition, apply},
@@ -38,7 +40,7 @@ static FLOWS: LruHashMap<Flow, u8> = LruHashMap::pinned(FLOWS_MAX, 0);
 #[map]
 static FRAGMENTS: LruHashMap<FragmentKey, FragmentFate> = LruHashMap::pinned(FRAGMENTS_MAX, 0);
 
-/// State LISTEN of a socket (Linux `include/net/tcp_states.h`).
+/// The socket state LISTEN (Linux `include/net/tcp_states.h`).
 const LISTEN: u32 = 10;
 
 /// A frame in the driver's memory.
@@ -51,8 +53,8 @@ impl FrameBytes for DriverFrame<'_> {
         if start + N > self.0.data_end() {
             return None;
         }
-        // SAFETY: the bytes from `start` lie before the frame's end, as was just compared; the
-        // kernel's verifier refuses the program unless it can prove that.
+        // SAFETY: the check above shows that `N` bytes from `start` lie within the frame. The
+        // kernel's verifier refuses the program unless it can prove the same.
         Some(unsafe { &*(start as *const [u8; N]) })
     }
 
@@ -62,7 +64,8 @@ impl FrameBytes for DriverFrame<'_> {
         if start + N > self.0.data_end() {
             return None;
         }
-        // SAFETY: as above; the frame belongs to this run of the program alone.
+        // SAFETY: as in `part`. In addition, this invocation of the program has exclusive access to
+        // the frame.
         Some(unsafe { &mut *(start as *mut [u8; N]) })
     }
 }
@@ -71,11 +74,11 @@ impl FrameBytes for DriverFrame<'_> {
 struct KernelHelpers<'a>(&'a XdpContext);
 
 impl KernelHelpers<'_> {
-    /// Whether a socket other than a listening one answers to this tuple.
+    /// Returns whether a socket matches this tuple. A listening socket does not count.
     #[inline(always)]
     fn lookup(&self, tuple: &mut bpf_sock_tuple, size: usize) -> bool {
-        // SAFETY: the tuple lives across the call and `size` is that of its variant in use; the
-        // socket, if one is returned, is read once and released once.
+        // SAFETY: the tuple outlives the call, and `size` is the size of the variant in use. If a
+        // socket is returned, it is read once and released once.
         unsafe {
             let namespace = BPF_F_CURRENT_NETNS as i64 as u64;
             let socket = bpf_skc_lookup_tcp(self.0.ctx.cast(), tuple, size as u32, namespace, 0);
@@ -90,11 +93,11 @@ impl KernelHelpers<'_> {
 impl KernelServices for KernelHelpers<'_> {
     #[inline(always)]
     fn has_socket(&self, flow: &Flow) -> bool {
-        // SAFETY: a tuple consists of integers, for which zero is a value.
+        // SAFETY: a tuple consists of integers, for which zero is a valid value.
         let mut tuple: bpf_sock_tuple = unsafe { core::mem::zeroed() };
         let (sport, dport) = (flow.client_port.to_be(), flow.vip_port.to_be());
         if is_mapped(&flow.client) {
-            // SAFETY: the variant for IPv4 is the one that is used below.
+            // SAFETY: only the IPv4 variant of the union is used in this branch.
             let v4 = unsafe { &mut tuple.__bindgen_anon_1.ipv4 };
             v4.saddr = flow.client[3].to_be();
             v4.daddr = flow.vip[3].to_be();
@@ -102,7 +105,7 @@ impl KernelServices for KernelHelpers<'_> {
             v4.dport = dport;
             return self.lookup(&mut tuple, 12);
         }
-        // SAFETY: the variant for IPv6 is the one that is used below.
+        // SAFETY: only the IPv6 variant of the union is used from here on.
         let v6 = unsafe { &mut tuple.__bindgen_anon_1.ipv6 };
         v6.saddr = flow.client.map(u32::to_be);
         v6.daddr = flow.vip.map(u32::to_be);
@@ -113,14 +116,14 @@ impl KernelServices for KernelHelpers<'_> {
 
     #[inline(always)]
     fn has_begun(&self, flow: &Flow) -> bool {
-        // SAFETY: the value is not read, only its presence counts.
+        // SAFETY: the value is not read. Only its presence matters.
         unsafe { FLOWS.get(flow) }.is_some()
     }
 
     #[inline(always)]
     fn began(&self, flow: &Flow) {
-        // A full map forgets the connection that was unused for longest; its socket is then found
-        // instead.
+        // If the map is full, it evicts the least recently used connection. That connection is then
+        // recognised by its socket instead.
         let _ = FLOWS.insert(flow, &1, 0);
     }
 
@@ -130,15 +133,15 @@ impl KernelServices for KernelHelpers<'_> {
         if *deadline == NO_DEADLINE {
             return false;
         }
-        // SAFETY: reads a clock.
+        // SAFETY: the helper only reads a clock.
         let now = unsafe { bpf_ktime_get_boot_ns() };
         now >= *deadline
     }
 
     #[inline(always)]
     fn fate(&self, key: &FragmentKey) -> Option<FragmentFate> {
-        // SAFETY: four bytes that are written as a whole; another fragment of the same packet on
-        // another processor would write the same.
+        // SAFETY: the value is four bytes that are written as a whole. Another CPU may be handling
+        // another fragment of the same packet, but would write the same value.
         unsafe { FRAGMENTS.get(key) }.copied()
     }
 
@@ -148,7 +151,7 @@ impl KernelServices for KernelHelpers<'_> {
     }
 }
 
-/// Entry point: one frame that arrived.
+/// The entry point, which the kernel calls for each frame that arrives.
 #[xdp]
 pub fn havre_filter(ctx: XdpContext) -> u32 {
     let Some(active) = ACTIVE.get(0) else { return xdp_action::XDP_PASS };
@@ -157,7 +160,8 @@ pub fn havre_filter(ctx: XdpContext) -> u32 {
     if let Some((group, counter)) = verdict.counted
         && let Some(count) = COUNTERS.get_ptr_mut(counter.index(group))
     {
-        // SAFETY: this processor's own number, which nothing interrupts this program to change.
+        // SAFETY: the counter belongs to this CPU, and no other code that changes the counter can
+        // interrupt this program.
         unsafe { *count += 1 };
     }
     match apply(&mut DriverFrame(&ctx), table, verdict.action) {

@@ -1,4 +1,5 @@
-//! A [`KernelServices`] made of plain collections, for tests: they stand for the maps and sockets.
+//! A [`KernelServices`] for tests, in which plain collections stand in for the kernel's maps and
+//! sockets.
 
 use core::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +11,11 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub struct MemoryKernel {
-    /// Connections with a socket.
+    /// The connections that have a socket.
     pub sockets: BTreeSet<Flow>,
-    /// Connections that were seen to begin.
+    /// The connections whose first packet was recorded.
     pub begun: RefCell<BTreeSet<Flow>>,
-    /// First fragments.
+    /// The verdicts on first fragments.
     pub fates: RefCell<BTreeMap<FragmentKey, FragmentFate>>,
     /// Modules whose deadline for new connections has passed.
     pub expired: BTreeSet<u8>,

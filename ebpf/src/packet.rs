@@ -1,8 +1,8 @@
-//! Reading headers out of a frame whose bytes cannot be trusted.
+//! Reads headers from a frame whose bytes cannot be trusted.
 
-/// A frame, as bytes that may end anywhere.
+/// The bytes of a frame, which may be truncated anywhere.
 pub trait FrameBytes {
-    /// `N` bytes that begin at `at`, if the frame is that long.
+    /// Returns the `N` bytes that begin at `at`, or `None` if the frame is too short.
     fn part<const N: usize>(&self, at: usize) -> Option<&[u8; N]>;
 
     fn part_mut<const N: usize>(&mut self, at: usize) -> Option<&mut [u8; N]>;
@@ -18,11 +18,11 @@ impl FrameBytes for [u8] {
     }
 }
 
-/// Numbers in network order inside a header.
+/// Reads numbers in network byte order from a header.
 pub trait Fields {
-    /// The two bytes at `at`, which is a constant below the header's length.
+    /// Reads the two bytes at `at`, which must be a constant offset within the header.
     fn be16(&self, at: usize) -> u16;
-    /// The four bytes at `at`, which is a constant below the header's length.
+    /// Reads the four bytes at `at`, which must be a constant offset within the header.
     fn be32(&self, at: usize) -> u32;
 }
 
@@ -37,14 +37,15 @@ impl<const N: usize> Fields for [u8; N] {
     }
 }
 
-/// In the kernel a number is one load: the compiler, which may not assume that the target allows
-/// unaligned loads, would make four of it.
+/// In the kernel, unsafe code reads each number with a single load. Safe code would load each byte
+/// separately, because the compiler cannot assume that BPF allows unaligned loads.
 #[cfg(target_arch = "bpf")]
 impl<const N: usize> Fields for [u8; N] {
     #[inline(always)]
     fn be16(&self, at: usize) -> u16 {
-        // SAFETY: callers pass constants with `at + 2 <= N`, and the kernel's verifier, which
-        // refuses the whole program otherwise, proves that and allows unaligned packet loads.
+        // SAFETY: callers pass constants with `at + 2 <= N`. The kernel's verifier refuses the
+        // program unless it can prove that the load is in bounds. The verifier allows unaligned
+        // loads from a packet.
         u16::from_be(unsafe { self.as_ptr().add(at).cast::<u16>().read() })
     }
 
@@ -61,7 +62,7 @@ pub const ARP: u16 = 0x0806;
 pub const IPV4: u16 = 0x0800;
 /// EtherType of IPv6.
 pub const IPV6: u16 = 0x86dd;
-/// Bytes of an Ethernet header without tags.
+/// The length of an Ethernet header without VLAN tags.
 pub const ETHERNET: usize = 14;
 
 /// Protocol number of TCP.
@@ -79,9 +80,9 @@ pub struct EthernetHeader {
     pub to: u64,
     /// Source.
     pub from: u64,
-    /// EtherType of what follows the tags.
+    /// The EtherType that follows the VLAN tags.
     pub ethertype: u16,
-    /// Offset of the header that follows the tags: 14, 18 or 22.
+    /// The offset of the header that follows the VLAN tags: 14, 18 or 22.
     pub next: usize,
 }
 
@@ -109,35 +110,35 @@ const fn is_tag(ethertype: u16) -> bool {
     ethertype == 0x8100 || ethertype == 0x88a8
 }
 
-/// Extension headers of IPv6 looked through before a packet is refused.
+/// The maximum number of IPv6 extension headers. A packet with more is refused.
 pub const EXTENSIONS_MAX: usize = 6;
 
-/// What follows the headers of IPv6.
+/// The payload that follows the IPv6 header and its extension headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ipv6Payload {
     pub protocol: u8,
     /// Offset of the payload in the frame.
     pub at: usize,
-    /// Offset and flags of the fragment header; 0 if there is none.
+    /// The offset-and-flags field of the fragment header, or 0 if there is no fragment header.
     pub fragment: u16,
-    /// Identification of the fragment header.
+    /// The identification field of the fragment header.
     pub id: u32,
 }
 
 impl Ipv6Payload {
-    /// Whether this is a fragment without the beginning of the payload.
+    /// Returns whether this is a fragment other than the first.
     pub const fn is_later(&self) -> bool {
         self.fragment & 0xfff8 != 0
     }
 
-    /// Whether this is a fragment with the beginning of the payload.
+    /// Returns whether this is the first of several fragments.
     pub const fn is_first(&self) -> bool {
         self.fragment & 0xfff8 == 0 && self.fragment & 1 != 0
     }
 }
 
-/// Walks over the extension headers of IPv6 (RFC 8200 section 4); `None` if there are more than
-/// [`EXTENSIONS_MAX`], or the frame ends within them.
+/// Skips the IPv6 extension headers (RFC 8200 section 4). Returns `None` if there are more than
+/// [`EXTENSIONS_MAX`], or if the frame ends within them.
 #[inline(always)]
 pub fn extensions<P: FrameBytes + ?Sized>(packet: &P, next: u8, at: usize) -> Option<Ipv6Payload> {
     let mut payload = Ipv6Payload { protocol: next, at, fragment: 0, id: 0 };

@@ -1,4 +1,4 @@
-//! Carries out a verdict: changes the frame's bytes and says where the frame goes next.
+//! Carries out the filter's verdict: rewrites the frame and returns where the frame goes next.
 
 use crate::{
     layout::{InterfaceTable, NODES_MAX, PackedEthernetAddress},
@@ -9,14 +9,14 @@ use crate::{
 /// What the kernel does with the frame afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameDisposition {
-    /// To this node's stack.
+    /// Passes it to this node's network stack.
     Pass,
     Drop,
-    /// Out of the interface on which it arrived.
+    /// Sends it out of the interface on which it arrived.
     Transmit,
 }
 
-/// Changes the frame as the action demands. A frame that cannot be changed is dropped.
+/// Rewrites the frame as the action requires. A frame that cannot be rewritten is dropped.
 #[inline(always)]
 pub fn apply<P: FrameBytes + ?Sized>(
     packet: &mut P,
@@ -27,7 +27,8 @@ pub fn apply<P: FrameBytes + ?Sized>(
         FilterAction::Pass => return FrameDisposition::Pass,
         FilterAction::Drop => return FrameDisposition::Drop,
         FilterAction::Accept => {
-            // The stack ignores frames for a virtual Ethernet address: put our own in its place.
+            // The stack ignores frames for a virtual Ethernet address, so replace the destination
+            // with this node's own address.
             return match packet.part_mut::<12>(0) {
                 Some(ethernet) => {
                     set_mac::<12>(ethernet, 0, table.own_mac);
@@ -53,8 +54,8 @@ fn set_mac<const N: usize>(bytes: &mut [u8; N], at: usize, mac: PackedEthernetAd
     bytes[at + 5] = mac as u8;
 }
 
-/// Sends a packet on to another node. The hop limit is decremented, so that two nodes that disagree
-/// about an owner do not forward it to each other for ever.
+/// Forwards a packet to another node, and decrements the packet's hop limit. Otherwise two nodes
+/// that disagree about a bucket's owner could forward the packet to each other for ever.
 #[inline(always)]
 fn forward<P: FrameBytes + ?Sized>(
     packet: &mut P,
@@ -73,7 +74,8 @@ fn forward<P: FrameBytes + ?Sized>(
             return None;
         }
         header[8] = left;
-        // RFC 1624: the checksum grows by what the word loses, 0x0100, with end-around carry.
+        // RFC 1624: the word with the TTL has decreased by 0x0100, so add 0x0100 to the checksum,
+        // with end-around carry.
         let sum = u32::from(header.be16(10)) + 0x0100;
         let sum = (sum + (sum >> 16)) as u16;
         header[10] = (sum >> 8) as u8;
@@ -91,8 +93,9 @@ fn forward<P: FrameBytes + ?Sized>(
     Some(())
 }
 
-/// Turns a request into its reply. The frame comes from this node's own address: a switch must
-/// never learn where a virtual Ethernet address is, or it would stop sending to every node.
+/// Turns an ARP request into its reply. The source of the reply frame is this node's own Ethernet
+/// address, never the virtual one. If a switch learned a port for the virtual Ethernet address, it
+/// would stop sending that address's frames to every node.
 #[inline(always)]
 fn answer_arp<P: FrameBytes + ?Sized>(
     packet: &mut P,
@@ -130,14 +133,15 @@ fn reply_to<P: FrameBytes + ?Sized>(
     Some(())
 }
 
-/// Length of an IPv6 header and a neighbour advertisement without options.
+/// The length of an IPv6 header plus a neighbour advertisement without options.
 const ADVERTISEMENT: usize = 40 + 24;
-/// Length of the option that holds an Ethernet address.
+/// The length of the option that holds an Ethernet address.
 const OPTION: usize = 8;
 
 /// Turns a neighbour solicitation into an advertisement of the same length (RFC 4861 section 4.4).
-/// A solicitation without room for the Ethernet address comes from duplicate address detection,
-/// which needs nothing but the advertisement.
+///
+/// The solicitation may be too short to hold the option with the Ethernet address. Such a
+/// solicitation comes from duplicate address detection, which does not need that option.
 #[inline(always)]
 fn advertise<P: FrameBytes + ?Sized>(
     packet: &mut P,
@@ -158,8 +162,8 @@ fn advertise<P: FrameBytes + ?Sized>(
         bytes[4] = 0;
         bytes[5] = length;
         unspecified = bytes.be32(8) | bytes.be32(12) | bytes.be32(16) | bytes.be32(20) == 0;
-        // Sent to the asker, or to all nodes if it has no address yet; sent from the address asked
-        // for.
+        // The destination is the requester, or all nodes if the requester has no address yet. The
+        // source is the address that was asked for.
         let mut i = 0;
         while i < 16 {
             bytes[24 + i] = if unspecified { ALL_NODES[i] } else { bytes[8 + i] };
@@ -170,12 +174,12 @@ fn advertise<P: FrameBytes + ?Sized>(
         bytes[41] = 0;
         bytes[42] = 0;
         bytes[43] = 0;
-        // Flag "override", and "solicited" if the asker has an address.
+        // Set the flag "override". If the requester has an address, also set "solicited".
         bytes[44] = if unspecified { 0x20 } else { 0x60 };
         bytes[45] = 0;
         bytes[46] = 0;
         bytes[47] = 0;
-        // The pseudo header: both addresses, length and protocol; then the message.
+        // Sum the pseudo header (both addresses, length and protocol) and the message.
         sum = u32::from(length) + 58;
         let mut word = 8;
         while word < ADVERTISEMENT {

@@ -1,19 +1,28 @@
-//! The decision about one frame.
+//! Decides what happens to one frame.
 //!
-//! ```text
-//! not to a virtual address, or to another host's Ethernet address ─> pass, untouched
-//! ARP request, neighbour solicitation for one ─> answer, or leave it to the node that answers
-//! packet to a virtual address: no rule matches ─> drop
-//!   bucket is ours:     a connection that others may hold, and we do not ─> relay to them
-//!                       else ─> accept
-//!   bucket is another's: a connection relayed to us, or that we hold ─> accept
-//!                       every node sees the frame ─> drop     only we see it ─> forward
-//! ```
+//! Each client belongs to a *bucket*. The bucket's *owner* is the node that accepts the client's
+//! new connections. The bucket's *holders* are other nodes that may still have older connections.
 //!
-//! Connections survive the movement of their bucket: docs/adr/0006-moved-connections-relayed.md.
-//! A later fragment is treated like the first fragment of its packet. If it arrives before that
-//! one, every node accepts it when it came to a virtual Ethernet address (alone it does no harm),
-//! and drops it otherwise. ICMP errors go to the node that owns the connection they report on.
+//! | frame | verdict |
+//! |---|---|
+//! | not for a virtual IP address, or sent to another host's Ethernet address | pass it unchanged |
+//! | ARP request or neighbour solicitation for a virtual IP | answer, or leave it to another node |
+//! | for a virtual IP, but no rule matches | drop |
+//! | this node owns the bucket, but only a holder can have the connection | relay to the holders |
+//! | this node owns the bucket, in all other cases | accept |
+//! | another node owns the bucket, but this node has the connection | accept |
+//! | another node owns the bucket, and every node receives the frame | drop |
+//! | another node owns the bucket, and only this node receives the frame | forward to the owner |
+//!
+//! Relaying lets connections survive when their bucket moves to another node. See
+//! docs/adr/0006-moved-connections-relayed.md.
+//!
+//! A later fragment gets the same verdict as the first fragment of its packet. A later fragment may
+//! also arrive before the first one. If it was sent to the virtual Ethernet address, every node
+//! then accepts it, because it does no harm alone. If it was sent to this node's own Ethernet
+//! address, it is dropped.
+//!
+//! An ICMP error about a connection goes to the node that serves that connection.
 
 mod neighbour;
 
@@ -32,18 +41,20 @@ use crate::{
     },
 };
 
-/// What the filter asks of the kernel: sockets, deadlines, and a memory for connections and
-/// fragments.
+/// What the filter needs from the kernel: sockets, deadlines, and maps that remember connections
+/// and fragments.
 pub trait KernelServices {
-    /// Whether this node has a socket of this connection. A listening socket does not count.
+    /// Returns whether this node has a socket for this connection. A listening socket does not
+    /// count.
     fn has_socket(&self, flow: &Flow) -> bool;
-    /// Whether [`began`](Self::began) noted this connection, and the note still exists.
+    /// Returns whether [`began`](Self::began) has recorded this connection and the entry still
+    /// exists.
     fn has_begun(&self, flow: &Flow) -> bool;
-    /// Notes a connection that began here.
+    /// Records that a connection began on this node.
     fn began(&self, flow: &Flow);
-    /// Whether the module's deadline for new connections has passed.
+    /// Returns whether the module's deadline for new connections has passed.
     fn is_expired(&self, module: u8) -> bool;
-    /// What was decided about the first fragment of this packet.
+    /// Returns the verdict on the first fragment of this packet.
     fn fate(&self, key: &FragmentKey) -> Option<FragmentFate>;
     fn set_fate(&self, key: &FragmentKey, fate: FragmentFate);
 }
@@ -51,27 +62,28 @@ pub trait KernelServices {
 /// What is done with a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FilterAction {
-    /// The node's stack gets it unchanged.
+    /// Pass the frame to this node's network stack unchanged.
     Pass,
-    /// The node's stack gets it, under this node's own Ethernet address.
+    /// Pass the frame to this node's network stack, readdressed to this node's own Ethernet
+    /// address.
     Accept,
     Drop,
-    /// It is sent back to the network, to another node.
+    /// Send the frame back to the network, addressed to another node.
     Forward {
         node: u8,
         /// Offset of the IP header.
         at: u8,
     },
-    /// It is turned into the reply to an ARP request.
+    /// Turn the frame into the reply to an ARP request.
     AnswerArp {
-        /// Ethernet address to tell.
+        /// The Ethernet address to announce.
         mac: u64,
         /// Offset of the request.
         at: u8,
     },
-    /// It is turned into a neighbour advertisement.
+    /// Turn the frame into a neighbour advertisement.
     AnswerNeighbour {
-        /// Ethernet address to tell.
+        /// The Ethernet address to announce.
         mac: u64,
         /// Offset of the IPv6 header.
         at: u8,
@@ -81,7 +93,8 @@ pub enum FilterAction {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FilterVerdict {
     pub action: FilterAction,
-    /// Group and counter; `None` if the frame does not concern a virtual address.
+    /// The group and the counter to increment, or `None` if the frame does not concern a virtual
+    /// IP.
     pub counted: Option<(u8, Counter)>,
 }
 
@@ -94,13 +107,14 @@ impl FilterVerdict {
     }
 }
 
-/// A packet to a virtual address.
+/// A packet for a virtual IP.
 #[derive(Clone, Copy)]
 struct Arrival<'a> {
     vip: &'a Vip,
     /// Ethernet address of the sender.
     from: u64,
-    /// Every node of the farm gets this frame: it was sent to the virtual Ethernet address.
+    /// Whether the frame was sent to the virtual Ethernet address, so that every node of the farm
+    /// receives it.
     shared: bool,
     /// Offset of the IP header.
     at: u8,
@@ -114,11 +128,12 @@ struct SegmentPorts {
     protocol: u8,
     client_port: u16,
     vip_port: u16,
-    /// Not the first packet of a connection; always false for UDP.
+    /// Whether the packet belongs to an existing connection instead of opening one. Always false
+    /// for UDP.
     midstream: bool,
 }
 
-/// Decides about one frame.
+/// Returns the verdict on one frame.
 #[inline(always)]
 pub fn judge<P: FrameBytes + ?Sized, K: KernelServices>(
     packet: &P,
@@ -209,8 +224,8 @@ fn ipv6<P: FrameBytes + ?Sized, K: KernelServices>(
     verdict
 }
 
-/// Decides whether the frame is for this node, and whether the other nodes get it too. `Err` holds
-/// the verdict on a frame that is not.
+/// Checks whether the frame is addressed to this node, and whether the other nodes receive it too.
+/// If the frame is not addressed to this node, returns the verdict as `Err`.
 #[inline(always)]
 fn arrive<'a>(
     table: &InterfaceTable,
@@ -221,14 +236,15 @@ fn arrive<'a>(
 ) -> Result<Arrival<'a>, FilterVerdict> {
     let shared = vip.flags & INVISIBLE != 0 && frame.to == vip.mac;
     if !shared && frame.to != table.own_mac {
-        // Every node would accept a broadcast frame; a frame for another host is not ours to judge.
+        // Drop broadcast and multicast frames, because every node would accept them. Pass a frame
+        // for another host unchanged.
         let to_many = frame.to >> 40 & 1 != 0;
         return Err(if to_many { FilterVerdict::DENIED } else { FilterVerdict::PASS });
     }
     Ok(Arrival { vip, from: frame.from, shared, at: frame.next as u8, client, ipid })
 }
 
-/// Judges a packet whose protocol should have ports.
+/// Judges a packet that is not ICMP. Rules can match only TCP and UDP.
 #[inline(always)]
 fn segment<P: FrameBytes + ?Sized, K: KernelServices>(
     packet: &P,
@@ -263,7 +279,8 @@ fn segment<P: FrameBytes + ?Sized, K: KernelServices>(
     decide(table, kernel, arrival, &segment)
 }
 
-/// Every node that gets an echo request answers it; an error goes to the node with the connection.
+/// Judges an ICMP packet. Every node that receives an echo request accepts it. An error message
+/// goes to the node that has the connection.
 #[inline(always)]
 fn icmp<P: FrameBytes + ?Sized, K: KernelServices>(
     packet: &P,
@@ -311,7 +328,8 @@ fn icmpv6<P: FrameBytes + ?Sized, K: KernelServices>(
     embedded(packet, table, kernel, &Arrival { client, ..*arrival }, inner[6], at + 48)
 }
 
-/// Judges an error by the packet quoted in it, which went from the virtual address to the client.
+/// Judges an ICMP error by the packet that the error quotes. The quoted packet was sent from the
+/// virtual IP to the client.
 #[inline(always)]
 fn embedded<P: FrameBytes + ?Sized, K: KernelServices>(
     packet: &P,
@@ -330,7 +348,7 @@ fn embedded<P: FrameBytes + ?Sized, K: KernelServices>(
     decide(table, kernel, arrival, &SegmentPorts { protocol, client_port, vip_port, midstream })
 }
 
-/// Finds rule and bucket, then judges by the bucket's owner.
+/// Finds the packet's rule and bucket, then decides according to who owns the bucket.
 #[inline(always)]
 fn decide<K: KernelServices>(
     table: &InterfaceTable,
@@ -417,19 +435,21 @@ fn own_bucket<K: KernelServices>(
     }
     match relay(arrival, others) {
         Some(relayed) => (relayed, Counter::Relayed),
-        // No other node can have it: our stack answers with a reset, and the client connects again.
+        // No other node can have the connection. Accept the packet, so that the local stack sends a
+        // reset and the client reconnects.
         None => (FilterAction::Accept, Counter::Accepted),
     }
 }
 
-/// Forwards to the node with the lowest number among `nodes`, if there is any.
+/// Returns an action that forwards to the lowest-numbered node in `nodes`, or `None` if `nodes` is
+/// empty.
 #[inline(always)]
 fn relay(arrival: &Arrival<'_>, nodes: u64) -> Option<FilterAction> {
     let node = lowest(nodes);
     (nodes != 0).then_some(FilterAction::Forward { node, at: arrival.at })
 }
 
-/// Number of the lowest bit; the kernel's instruction set has no such instruction.
+/// Returns the position of the lowest set bit. BPF has no instruction for this.
 #[inline(always)]
 const fn lowest(nodes: u64) -> u8 {
     let alone = nodes & nodes.wrapping_neg();
@@ -467,20 +487,21 @@ fn foreign_bucket<K: KernelServices>(
     let nobody = word & NOBODY != 0;
     let own = bit(table.own);
     let may_hold = segment.midstream && word & HELD != 0 && holders(table, place) & own != 0;
-    // Under a shared address the owner gets the packet too, and relays it to us if need be.
+    // If the frame went to the virtual Ethernet address, the bucket's owner receives it too and
+    // relays it to this node if necessary.
     if may_hold && (!arrival.shared || nobody) {
         if kernel.has_socket(&flow_of(arrival, segment)) {
             return (FilterAction::Accept, Counter::Kept);
         }
         if let Some(member) = find_member(table, arrival.from) {
-            // A relayed packet visits the holders in ascending order, and none twice.
+            // A relayed packet visits the holders in ascending order, and visits no holder twice.
             let earlier = bit(member) | bit(member).wrapping_sub(1) | own | own.wrapping_sub(1);
             let from_owner = !nobody && member == u32::from(word & OWNER);
             let passed = if from_owner { own | own.wrapping_sub(1) | bit(member) } else { earlier };
             return match relay(arrival, holders(table, place) & !passed) {
                 Some(relayed) => (relayed, Counter::Relayed),
-                // The end of the chain: no node has the connection, so our stack answers with a
-                // reset.
+                // This is the last holder, so no node has the connection. Accept the packet, so
+                // that the local stack sends a reset.
                 None => (FilterAction::Accept, Counter::Kept),
             };
         }
@@ -557,7 +578,7 @@ fn find_rule(table: &InterfaceTable, vip: &Vip, protocol: u8, port: u16) -> Rule
     if protocol == TCP { vip.tcp } else { vip.udp }
 }
 
-/// The number of the other member with this Ethernet address.
+/// Returns the node number of the other member that has this Ethernet address.
 #[inline(always)]
 fn find_member(table: &InterfaceTable, mac: u64) -> Option<u32> {
     let slot = table.members[member_slot(mac, table.member_seed) & (MEMBER_SLOTS - 1)];

@@ -1,13 +1,15 @@
-//! The test harness. It reports a test whose prerequisite is missing as ignored, with the reason.
+//! The test harness. If a test's prerequisite is missing, the harness reports the test as ignored
+//! and gives the reason.
 //!
-//! Rust's test library, libtest, decides at compile time which tests are ignored, but whether a
-//! test runs as root, or whether a tool is installed, is known only at run time. A test program
-//! therefore calls [`install!`] once, and its tests state their prerequisites with [`need`].
+//! Rust's test library, libtest, decides at compile time which tests are ignored. But some
+//! prerequisites, such as root or an installed tool, can be checked only at run time. A test
+//! program therefore calls [`install!`] once, and its tests state their prerequisites with
+//! [`need`].
 //!
 //! The program then acts as a supervisor. It asks libtest which tests the command line selects,
 //! starts itself again for each of them, and prints the results in libtest's format. `#[test]`,
 //! `#[ignore]`, `#[should_panic]` and `#[tokio::test]` work as usual, because libtest still runs
-//! each test. As every test has its own process, tests share no static variables.
+//! each test. Every test has its own process, so tests share no static variables.
 //!
 //! See docs/internals/testing.md.
 
@@ -18,10 +20,14 @@ mod supervisor;
 
 pub use supervisor::{TestLoad, supervise};
 
-/// Names the file in which a test's process records missing prerequisites, one on each line.
-/// A process that has this variable is a test, or was started by one, and does not supervise.
+/// This environment variable names a file. A test's process records its missing prerequisites in
+/// that file, one per line.
+///
+/// If the variable is set, the process is a test or was started by a test. Such a process does not
+/// act as a supervisor.
 const MISSING_FILE: &str = "HAVRE_TEST_MISSING_FILE";
-/// Ends that file when a missing prerequisite has stopped the test, as opposed to a failure.
+/// If a missing prerequisite stops the test, this becomes the last line of [`MISSING_FILE`]. The
+/// line distinguishes such a stop from a failure.
 const STOPPED: &str = "(stopped)";
 
 /// Makes this test program supervise its tests. Write it once, in the root file of the program.

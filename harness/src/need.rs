@@ -1,7 +1,8 @@
 //! Prerequisites of tests. If one is missing, the test stops and is reported as ignored.
 //!
 //! Under `CI=true` the test fails instead, unless `HAVRE_TESTS_MAY_LACK` lists the prerequisite.
-//! It also fails in a program without [`install!`](crate::install), so it never passes by mistake.
+//! The test also fails if its program does not call [`install!`](crate::install). A test therefore
+//! never passes by mistake.
 
 use std::{
     env,
@@ -13,7 +14,8 @@ use std::{
 
 use crate::{MISSING_FILE, STOPPED};
 
-/// Lists, with commas, the prerequisites that a CI machine cannot have.
+/// This environment variable lists the prerequisites that a CI machine is allowed to lack,
+/// separated by commas.
 const MAY_LACK: &str = "HAVRE_TESTS_MAY_LACK";
 
 /// Stops the test because `what` is missing. `what` completes the sentence "The test needs ...".
@@ -31,9 +33,10 @@ pub fn that(present: bool, what: &str) {
     }
 }
 
-/// Returns `present`, for a prerequisite of only one part of a test.
+/// Declares a prerequisite of only one part of a test, and returns `present`.
 ///
-/// If it is missing, the other parts still run and can fail, but the test cannot pass.
+/// If the prerequisite is missing, the other parts still run and can fail, but the test cannot
+/// pass.
 #[track_caller]
 #[must_use = "the part must be left out if its prerequisite is missing"]
 pub fn for_part(present: bool, what: &str) -> bool {
@@ -43,9 +46,9 @@ pub fn for_part(present: bool, what: &str) -> bool {
     present
 }
 
-/// Stops the test unless it runs as root, and may create namespaces and mount FUSE.
+/// Stops the test unless it runs as root and may create namespaces and mount FUSE.
 ///
-/// Root in a container often may not.
+/// In a container, even root often lacks these permissions.
 #[track_caller]
 pub fn root() {
     // CAP_NET_ADMIN and CAP_SYS_ADMIN. Source: Linux 6.1 include/uapi/linux/capability.h.
@@ -66,7 +69,7 @@ pub fn programs(names: &[&str]) {
     }
 }
 
-/// As [`for_part`], for a program.
+/// Like [`for_part`], where the prerequisite is an installed program.
 #[track_caller]
 #[must_use = "the part must be left out if its program is missing"]
 pub fn program_for_part(name: &str) -> bool {
@@ -91,5 +94,6 @@ fn record(what: &str, stops: bool) {
     let lines = if stops { format!("{what}\n{STOPPED}\n") } else { format!("{what}\n") };
     let file = OpenOptions::new().append(true).open(path);
     let written = file.and_then(|mut file| file.write_all(lines.as_bytes()));
-    written.unwrap_or_else(|error| panic!("this test needs {what}, and cannot say so: {error}"));
+    written
+        .unwrap_or_else(|error| panic!("this test needs {what}, and cannot record that: {error}"));
 }

@@ -1,4 +1,4 @@
-//! The part of libtest's command line that the supervisor must understand.
+//! Parses the part of libtest's command line that the test supervisor must understand.
 
 use std::num::NonZeroUsize;
 
@@ -14,13 +14,13 @@ pub(crate) struct HarnessOptions {
     pub(crate) no_capture: bool,
     pub(crate) show_output: bool,
     pub(crate) report_time: bool,
-    /// Prints no line for a test that passes.
+    /// Whether the line for a passing test is omitted.
     pub(crate) quiet: bool,
 }
 
 impl HarnessOptions {
-    /// Returns `None` if libtest must handle the command line itself: for `--list`, `--help`,
-    /// another output format, or a mistake.
+    /// Parses the arguments. Returns `None` if libtest must handle them itself, as for `--list`,
+    /// `--help`, another output format or an invalid option.
     pub(crate) fn parse(arguments: impl IntoIterator<Item = String>) -> Option<Self> {
         let mut options = Self::default();
         let mut arguments = arguments.into_iter();

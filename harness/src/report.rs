@@ -66,7 +66,7 @@ pub(crate) fn print_summary(
     failed.is_empty()
 }
 
-/// Counts the tests for each missing prerequisite, so that a user sees what to install.
+/// Prints the number of tests for each missing prerequisite, so that the user sees what to install.
 fn print_reasons(tests: &[FinishedTest]) {
     let mut counts = BTreeMap::<&str, usize>::new();
     for test in tests {
@@ -98,8 +98,9 @@ fn print_outputs(title: &str, tests: &[&FinishedTest]) {
     }
 }
 
-/// Whether libtest printed this line about the one test of a process. The supervisor prints its own
-/// lines instead, so that tools which add up summaries count each test once.
+/// Returns whether `line` is one of the result lines that libtest prints in a child process. The
+/// supervisor replaces those lines with its own. Otherwise tools that add up summaries would count
+/// each test twice.
 fn is_summary(line: &str) -> bool {
     let is_result = line.ends_with(" ... ok") || line.ends_with(" ... FAILED");
     matches!(line, "running 1 test" | "failures:")

@@ -1,4 +1,4 @@
-//! Runs each selected test in its own process, as many at a time as the processors allow.
+//! Runs each selected test in its own process, with as many tests at a time as the CPUs allow.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,25 +19,25 @@ use crate::{
     report::{self, FinishedTest, TestStatus},
 };
 
-/// The unit in which [`TestLoad`] shares out a processor.
-const SLOTS_PER_PROCESSOR: usize = 6;
-/// Beyond this many processors, memory and the disk limit the tests instead.
-const PROCESSORS_MAX: usize = 8;
-/// After this time a test is named as still running, as libtest does.
+/// Each CPU is divided into this many slots. A test's [`TestLoad`] decides how many slots it takes.
+const SLOTS_PER_CPU: usize = 6;
+/// The maximum number of CPUs that are used. With more, memory and the disk become the bottleneck.
+const CPUS_MAX: usize = 8;
+/// If a test runs longer than this, a message says that it is still running, as in libtest.
 const SLOW: Duration = Duration::from_secs(60);
 /// libtest's exit code for a failed run.
 const FAILURE: i32 = 101;
 
-/// How much of the machine a test takes. Tests start in this order, then by name.
+/// How much of the machine a test needs. Tests start in the order of these variants, then by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TestLoad {
-    /// It measures times or saturates the machine, so no other test runs beside it.
+    /// The test measures times or saturates the machine, so no other test runs at the same time.
     Exclusive,
-    /// It keeps about one processor busy.
+    /// The test keeps about one CPU busy.
     Busy,
-    /// Two such tests share a processor.
+    /// Two such tests share a CPU.
     Moderate,
-    /// It mostly waits, so three such tests share a processor.
+    /// The test mostly waits, so three such tests share a CPU.
     Waiting,
 }
 
@@ -45,18 +45,19 @@ impl TestLoad {
     const fn slots(self, all: usize) -> usize {
         match self {
             Self::Exclusive => all,
-            Self::Busy => SLOTS_PER_PROCESSOR,
-            Self::Moderate => SLOTS_PER_PROCESSOR / 2,
-            Self::Waiting => SLOTS_PER_PROCESSOR / 3,
+            Self::Busy => SLOTS_PER_CPU,
+            Self::Moderate => SLOTS_PER_CPU / 2,
+            Self::Waiting => SLOTS_PER_CPU / 3,
         }
     }
 }
 
-/// Runs the tests and exits. Returns if libtest must run in this process instead.
+/// Runs the tests and exits. Returns only if libtest must run in this process instead.
 ///
 /// Only [`install!`](crate::install) calls this.
 pub fn supervise(load_of: fn(&str) -> TestLoad) {
-    // cargo-nextest would count an ignored test as passed. Without the supervisor it fails.
+    // Do not supervise under cargo-nextest, which would count an ignored test as passed. A test
+    // with a missing prerequisite then fails, which is safer.
     if env::var_os(MISSING_FILE).is_some() || env::var_os("NEXTEST").is_some() {
         return;
     }
@@ -78,7 +79,7 @@ pub fn supervise(load_of: fn(&str) -> TestLoad) {
 struct Supervisor {
     program: PathBuf,
     options: HarnessOptions,
-    /// Holds the output and the missing prerequisites of each test.
+    /// The directory that holds the output of each test and the list of its missing prerequisites.
     scratch: PathBuf,
     /// The tests that `#[ignore]` keeps from running.
     ignored: BTreeSet<String>,
@@ -97,7 +98,7 @@ impl Supervisor {
         Ok(Self { program, options, scratch, ignored })
     }
 
-    /// Returns whether no test failed.
+    /// Runs the selected tests. Returns true if none of them failed.
     fn run(self, load_of: fn(&str) -> TestLoad) -> io::Result<bool> {
         let begun = Instant::now();
         let names = list(&self.program, &self.options.selection)?;
@@ -114,12 +115,13 @@ impl Supervisor {
     }
 
     fn run_all(&self, queue: &[(TestLoad, String)]) -> Vec<FinishedTest> {
-        let processors = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let all_slots = processors.min(PROCESSORS_MAX) * SLOTS_PER_PROCESSOR;
+        let cpus = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let all_slots = cpus.min(CPUS_MAX) * SLOTS_PER_CPU;
         let slots = |index: usize| queue[index].0.slots(all_slots);
         let tests_max = self.options.threads.map_or(usize::MAX, NonZeroUsize::get);
         let (sender, results) = mpsc::channel();
-        // The start time of each running test, until it has been named as slow.
+        // The start time of each running test. It becomes `None` once the test has been reported as
+        // slow.
         let mut running = BTreeMap::<usize, Option<Instant>>::new();
         let mut due = (0..queue.len()).peekable();
         let mut finished = Vec::new();
@@ -160,7 +162,8 @@ impl Supervisor {
             ["log", "missing"].map(|it| self.scratch.join(format!("{index}.{it}")));
         let is_ignored = self.ignored.contains(name);
         File::create(&missing)?;
-        // A file and not a pipe, because a process that the test leaves behind keeps it open.
+        // Use a file instead of a pipe. If the test left a process running, that process would keep
+        // a pipe open.
         let output = File::create(&log)?;
         let mut command = Command::new(&self.program);
         command.args(["--exact", name, "--color=never"]).env(MISSING_FILE, &missing);
@@ -197,7 +200,7 @@ impl Drop for Supervisor {
     }
 }
 
-/// The names of the tests that these arguments select.
+/// Returns the names of the tests that these arguments select.
 fn list(program: &Path, selection: &[String]) -> io::Result<Vec<String>> {
     let listed =
         Command::new(program).args(["--list", "--format=terse"]).args(selection).output()?;
@@ -208,7 +211,7 @@ fn list(program: &Path, selection: &[String]) -> io::Result<Vec<String>> {
     Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
-/// Judges a test by its exit code and by what it wrote into its [`MISSING_FILE`].
+/// Derives a test's status from its exit code and from what it wrote into its [`MISSING_FILE`].
 fn status_of(code: Option<i32>, missing: &str) -> TestStatus {
     let mut needs: BTreeSet<&str> = missing.lines().collect();
     let stopped = needs.remove(STOPPED);

@@ -4,7 +4,7 @@ use std::{env, process::Command};
 
 havre_harness::install!();
 
-/// Whether the run succeeded, and its output.
+/// Runs this test program with the given arguments. Returns whether it succeeded, and its output.
 fn run(arguments: &str, environment: &[(&str, &str)]) -> (bool, String) {
     let mut command = Command::new(env::current_exe().expect("this program has a path"));
     for name in ["HAVRE_TEST_MISSING_FILE", "HAVRE_TESTS_MAY_LACK", "CI", "NEXTEST"] {

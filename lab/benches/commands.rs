@@ -1,9 +1,10 @@
-//! How long commands take from start to end:
-//! `cargo bench --bench commands [-- RUNS]`.
+//! Measures how long `havre` commands take from start to exit.
 //!
-//! `config check` of a `userconfig.xml` of 500 lines, and `state` of a daemon with 32 modules, each
-//! beside `havre --version`, which is the start of the program and nothing else. The commands take
-//! turns, so that other load on the machine affects them alike.
+//! Run it with `cargo bench --bench commands [-- RUNS]`.
+//!
+//! The commands are `config check` on a `userconfig.xml` of 500 lines, and `state` on a daemon with
+//! 32 modules. The baseline is `havre --version`, which only starts the program. The commands run
+//! in turn, so that other load on the machine affects them equally.
 
 use std::{
     fmt::Write as _,
@@ -22,8 +23,8 @@ const LINES: usize = 500;
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn main() -> Result<()> {
-    let words = std::env::args().skip(1);
-    let runs = words.filter_map(|word| word.parse().ok()).next().unwrap_or(100).max(1);
+    let arguments = std::env::args().skip(1);
+    let runs = arguments.filter_map(|word| word.parse().ok()).next().unwrap_or(100).max(1);
     let program = PathBuf::from(env!("CARGO_BIN_EXE_havre"));
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("userconfig.xml");
@@ -45,35 +46,42 @@ fn main() -> Result<()> {
     }
     let mut times = vec![Vec::with_capacity(runs); commands.len()];
     for _ in 0..runs {
-        for (words, times) in commands.iter().zip(&mut times) {
-            times.push(measure(&program, words)?);
+        for (arguments, times) in commands.iter().zip(&mut times) {
+            times.push(measure(&program, arguments)?);
         }
     }
-    println!("{runs} runs each, in ms: least, median, 95 %, longest");
-    for (words, mut times) in commands.iter().zip(times) {
+    println!("{runs} runs each, in ms: minimum, median, p95, maximum");
+    for (arguments, mut times) in commands.iter().zip(times) {
         times.sort();
         let at = |share: usize| times[(runs - 1) * share / 100].as_secs_f64() * 1e3;
-        let shown = words.iter().filter(|word| !word.contains('/') && **word != "--state-dir");
+        let shown = arguments.iter().filter(|word| !word.contains('/') && **word != "--state-dir");
         let name = shown.copied().collect::<Vec<_>>().join(" ");
         println!("{name:24} {:6.1} {:6.1} {:6.1} {:6.1}", at(0), at(50), at(95), at(100));
     }
     Ok(())
 }
 
-fn measure(program: &Path, words: &[&str]) -> Result<Duration> {
+fn measure(program: &Path, arguments: &[&str]) -> Result<Duration> {
     let mut command = Command::new(program);
-    command.args(words).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let begun = Instant::now();
     let done = command.output()?;
     let took = begun.elapsed();
-    // `state -lq` tells the state by its exit code; only a signal is no answer.
-    let answered = words.contains(&"-lq") && done.status.code().is_some();
-    let said = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success() || answered, "{}: {}: {said}", words.join(" "), done.status);
+    // `state -lq` reports the state in its exit code, so any exit code counts as success. The
+    // command has failed only if a signal killed it.
+    let answered = arguments.contains(&"-lq") && done.status.code().is_some();
+    let output = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
+    ensure!(
+        done.status.success() || answered,
+        "{}: {}: {output}",
+        arguments.join(" "),
+        done.status
+    );
     Ok(took)
 }
 
-/// A `userconfig.xml` of [`LINES`] lines with many of each element that takes time to check.
+/// Returns a `userconfig.xml` of [`LINES`] lines. The file has many copies of the elements that are
+/// slow to check.
 fn userconfig() -> String {
     let mut text = "<!DOCTYPE safe>\n<safe>\n<service mode=\"mirror\">\n\
         <heart><heartbeat name=\"default\"/></heart>\n<rfs>\n"
@@ -105,7 +113,7 @@ fn userconfig() -> String {
     text + "<user/>\n</service>\n</safe>\n"
 }
 
-/// A cluster whose first node runs [`MODULES`] light modules.
+/// Builds a cluster whose first node runs [`MODULES`] light modules.
 fn cluster_of_many(directory: &Path, program: &Path) -> Result<Cluster> {
     let module = |number: usize| ModuleSpec {
         name: format!("light{number}"),

@@ -1,5 +1,8 @@
-//! What the console costs a real daemon, and whether clients that flood or stall delay a takeover:
-//! `cargo bench --bench console [-- ROUNDS]`. The clients are `curl`.
+//! Measures how much CPU and memory the web console uses in a real daemon. Also measures whether
+//! clients can delay a failover by flooding the console or by stalling their connections. The
+//! clients are `curl` processes.
+//!
+//! Run it with `cargo bench --bench console [-- ROUNDS]`.
 
 use std::{
     fs,
@@ -21,7 +24,7 @@ use havre_runtime::node::daemon::CONSOLE_PORT_DEFAULT;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const PAGES: usize = 50;
-/// Connections that flood, and as many that stall.
+/// The number of connections of each hostile kind: flooding and stalled.
 const HOSTILE: usize = 100;
 const WATCHED: Duration = Duration::from_secs(15);
 
@@ -42,7 +45,7 @@ fn main() -> Result<()> {
     for round in 0..2 * rounds {
         let primary = pair.wait_until_whole(LIMIT)?;
         let session = Session::open(&pair, 1 - primary, &password)?;
-        let hostile = (round % 2 == 1).then(|| session.besiege()).transpose()?;
+        let hostile = (round % 2 == 1).then(|| session.flood_and_stall()).transpose()?;
         sleep(Duration::from_secs(2));
         let begun = Instant::now();
         pair.cluster.power_off(primary)?;
@@ -52,9 +55,9 @@ fn main() -> Result<()> {
         pair.cluster.revive(primary)?;
     }
     times.iter_mut().for_each(|times| times.sort_unstable());
-    let [calm, besieged] = &times;
-    let ratio = besieged[rounds / 2] as f64 / calm[rounds / 2] as f64;
-    println!("takeover, ms: calm {calm:?}; {} hostile connections {besieged:?}", 2 * HOSTILE);
+    let [calm, flooded] = &times;
+    let ratio = flooded[rounds / 2] as f64 / calm[rounds / 2] as f64;
+    println!("takeover, ms: calm {calm:?}; {} hostile connections {flooded:?}", 2 * HOSTILE);
     println!("ratio of the medians: {ratio:.2}");
     Ok(())
 }
@@ -76,7 +79,10 @@ fn open_pages(pair: &LaboratoryPair, session: &Session) -> Result<()> {
     pair.cluster.havre(1, &["failover", "off"])?;
     for page in &mut pages {
         let lines = BufReader::new(page.0.stdout.as_mut().context("piped")?).lines();
-        ensure!(lines.map_while(Result::ok).any(|line| revision(&line) > Some(before)), "it ended");
+        ensure!(
+            lines.map_while(Result::ok).any(|line| revision(&line) > Some(before)),
+            "the event stream ended"
+        );
     }
     let again = session.curl(&format!("/?[1-{PAGES}]")).output()?.stdout;
     let changed = String::from_utf8_lossy(&again).matches("protection=\"unprotected\"").count();
@@ -88,7 +94,7 @@ fn revision(event: &str) -> Option<u64> {
     event.split_once("\"revision\":")?.1.split(',').next()?.parse().ok()
 }
 
-/// Processor time and memory of a process while nothing changes.
+/// Measures the CPU usage and the memory of a process while the cluster is idle.
 fn cost(pid: u32) -> Result<String> {
     let ticks = || -> Result<u64> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
@@ -100,7 +106,7 @@ fn cost(pid: u32) -> Result<String> {
     let percent = (ticks()? - before) as f64 / WATCHED.as_secs_f64();
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("VmRSS")?;
-    Ok(format!("{percent:.1} % of a processor, {}", memory.trim()))
+    Ok(format!("{percent:.1} % of a CPU, {}", memory.trim()))
 }
 
 struct Session {
@@ -127,8 +133,9 @@ impl Session {
         curl
     }
 
-    /// Pages are asked for without a pause, and handshakes are begun and never finished.
-    fn besiege(&self) -> Result<(Client, Vec<TcpStream>)> {
+    /// Floods the console with page requests, and opens connections that start a TLS handshake but
+    /// never finish it.
+    fn flood_and_stall(&self) -> Result<(Client, Vec<TcpStream>)> {
         let mut flood = self.curl("/?[1-100000]");
         flood.args(["--parallel", "--parallel-immediate", "--parallel-max", &HOSTILE.to_string()]);
         let flood = Client(flood.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
@@ -141,12 +148,12 @@ impl Session {
     }
 }
 
-/// Ends when dropped.
+/// A client process, which is killed on drop.
 struct Client(Child);
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }

@@ -1,12 +1,16 @@
-//! How long it takes from the death of a process until the script that repairs it runs:
-//! `cargo bench --bench deaths [-- DEATHS]`.
+//! Measures the time from the death of a process until its recovery script runs: `cargo bench
+//! --bench deaths [-- DEATHS]`.
 //!
-//! Havre: a real daemon watches a process with `<errd>`, `action="restart"`, loop guard on; counted
-//! is the time from the kill to the first line of `stop_both`. Beside it, in the same run and on
-//! machines of the same laboratory: systemd with `Restart=always`, to the first line of
-//! `ExecStopPost`, and monit (if it is installed) with its shortest period of 1 s, to the first
-//! line of the program that it starts. The script is bash's in all three, and the clock is read by
-//! bash itself.
+//! Three supervisors are measured in the same run, on machines of the same laboratory. Each time
+//! counts from the kill:
+//!
+//! - Havre: a real daemon monitors the process with `<errd>` and `action="restart"`, with the
+//!   restart limit enabled. The time ends at the first line of `stop_both`.
+//! - systemd with `Restart=always`. The time ends at the first line of `ExecStopPost`.
+//! - monit, if it is installed, with its shortest polling period of 1 s. The time ends at the first
+//!   line of the program that monit starts.
+//!
+//! In all three cases the script is a bash script, and bash itself reads the clock.
 
 use std::{
     fs,
@@ -22,28 +26,29 @@ use havre_lab::machines::cluster::{Cluster, ClusterSpec, ModuleSpec};
 const MODULE: &str = "app";
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
-/// Deaths measured under monit. It polls once per second, so each of them takes seconds.
+/// The maximum number of kills under monit. The limit is low because monit polls only once per
+/// second, so each measurement takes seconds.
 const MONIT_DEATHS_MAX: usize = 10;
-/// Pause between the start of a process and its death.
+/// How long a process runs before it is killed.
 const LIFE: Duration = Duration::from_millis(200);
-/// More than two of monit's periods.
+/// How long a process runs under monit. This is more than two polling periods.
 const MONIT_LIFE: Duration = Duration::from_millis(2_500);
 
 /// A program that restarts dead processes: Havre, systemd or monit.
 struct ProcessSupervisor {
     name: &'static str,
-    /// Number of its machine in the laboratory.
+    /// The index of the supervisor's machine in the laboratory.
     machine: usize,
-    /// Where the process writes its process ID (`pid`) and the scripts the times at which they run
-    /// (`times`).
+    /// The directory that holds the files `pid` and `times`. The process writes its PID to `pid`,
+    /// and each script appends the current time to `times`.
     folder: PathBuf,
     life: Duration,
     deaths: usize,
 }
 
 fn main() -> Result<()> {
-    let words = std::env::args().skip(1);
-    let deaths = words.filter_map(|word| word.parse().ok()).next().unwrap_or(100);
+    let arguments = std::env::args().skip(1);
+    let deaths = arguments.filter_map(|word| word.parse().ok()).next().unwrap_or(100);
     if !rustix::process::geteuid().is_root() {
         println!("skipped: needs root");
         return Ok(());
@@ -51,17 +56,17 @@ fn main() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let program = PathBuf::from(env!("CARGO_BIN_EXE_havre"));
     let mut cluster = Cluster::build(directory.path(), &program, spec())?;
-    let mut repairers = vec![havre(&mut cluster, deaths)?];
-    repairers.extend(systemd(&mut cluster, deaths).map_err(|e| println!("systemd: {e:#}")).ok());
-    repairers.extend(monit(&cluster, deaths).map_err(|e| println!("monit: {e:#}")).ok());
+    let mut supervisors = vec![havre(&mut cluster, deaths)?];
+    supervisors.extend(systemd(&mut cluster, deaths).map_err(|e| println!("systemd: {e:#}")).ok());
+    supervisors.extend(monit(&cluster, deaths).map_err(|e| println!("monit: {e:#}")).ok());
     println!("from death to script, in ms: deaths, p50, p99, longest");
-    for repairer in &repairers {
-        let times = repairer.measure(&cluster)?;
+    for supervisor in &supervisors {
+        let times = supervisor.measure(&cluster)?;
         // Percentile by nearest rank.
         let at = |share: f64| times[((times.len() as f64 * share).ceil() as usize).max(1) - 1];
         println!(
             "{:8} {:4} {:8.2} {:8.2} {:8.2}",
-            repairer.name,
+            supervisor.name,
             times.len(),
             at(0.5),
             at(0.99),
@@ -149,19 +154,20 @@ fn monit(cluster: &Cluster, deaths: usize) -> Result<ProcessSupervisor> {
     Ok(ProcessSupervisor { name: "monit", machine, folder, life: MONIT_LIFE, deaths })
 }
 
-/// Runs a program on a machine to its end; returns what it prints.
-fn run(cluster: &Cluster, machine: usize, words: &[&str]) -> Result<String> {
-    let mut command = Command::new(words[0]);
-    command.args(&words[1..]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+/// Runs a program on a machine, waits for it to exit and returns its output.
+fn run(cluster: &Cluster, machine: usize, arguments: &[&str]) -> Result<String> {
+    let mut command = Command::new(arguments[0]);
+    command.args(&arguments[1..]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let output = cluster.lab().machine(machine).spawn(&mut command)?.wait_with_output()?;
     if !output.status.success() {
-        bail!("{} ended with {}", words.join(" "), output.status);
+        bail!("{} ended with {}", arguments.join(" "), output.status);
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 impl ProcessSupervisor {
-    /// Times from death to script in milliseconds, shortest first.
+    /// Kills the process repeatedly. Returns the times from the kill to the script in milliseconds,
+    /// shortest first.
     fn measure(&self, cluster: &Cluster) -> Result<Vec<f64>> {
         let mut times = Vec::new();
         let mut last = String::new();
@@ -171,13 +177,14 @@ impl ProcessSupervisor {
                 (!pid.is_empty() && pid != last).then_some(pid)
             })
             .context("no new process")?;
-            // Varied, so that the deaths do not fall into step with a polling period.
+            // The delay varies, so that the kills do not synchronise with a polling period.
             std::thread::sleep(self.life + self.life / 8 * (number as u32 % 8));
-            let before = self.noted().len();
+            let before = self.script_times().len();
             let script = format!("echo $EPOCHREALTIME; kill -9 {pid}");
             let killed = run(cluster, self.machine, &["bash", "-c", &script])?;
             let killed = seconds(&killed).context("bash reads the clock")?;
-            let ran = until(|| self.noted().get(before).copied()).context("no script ran")?;
+            let ran =
+                until(|| self.script_times().get(before).copied()).context("no script ran")?;
             times.push((ran - killed) * 1_000.0);
             last = pid;
         }
@@ -185,12 +192,12 @@ impl ProcessSupervisor {
         Ok(times)
     }
 
-    fn noted(&self) -> Vec<f64> {
+    fn script_times(&self) -> Vec<f64> {
         read(&self.folder.join("times")).lines().filter_map(seconds).collect()
     }
 }
 
-/// Text of a file; nothing if it is not there yet.
+/// Returns the text of a file, or an empty string if the file does not exist yet.
 fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! Latency of the health check of a real daemon while every processor is busy:
-//! `cargo bench --bench health [-- REQUESTS]`.
+//! Measures the latency of a real daemon's health check, first on an idle machine and then while
+//! all CPUs are busy: `cargo bench --bench health [-- REQUESTS]`.
 
 use std::{
     io::{self, Read, Write},
@@ -38,8 +38,8 @@ fn main() -> anyhow::Result<()> {
     pair.start_all()?;
     pair.wait_for(0, State::Prim, LIMIT)?;
     let address = SocketAddr::from((pair.cluster.lab().machine(0).v4(0), HEALTH_PORT_DEFAULT));
-    let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    for busy in [0, processors] {
+    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    for busy in [0, cpus] {
         let job = || pair.cluster.lab().as_client(|| measure(address, requests));
         let times = hogs::beside(busy, job)?;
         print(busy, times);
@@ -64,7 +64,8 @@ fn print(busy: usize, mut times: Vec<Duration>) {
     );
 }
 
-/// One request after the other, with a pause between, as load balancers ask.
+/// Sends requests one at a time with a pause between them, as a load balancer does. Returns their
+/// latencies.
 fn measure(address: SocketAddr, requests: usize) -> io::Result<Vec<Duration>> {
     let request = format!("GET /health/{MODULE} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     let mut times = Vec::with_capacity(requests);
@@ -72,11 +73,11 @@ fn measure(address: SocketAddr, requests: usize) -> io::Result<Vec<Duration>> {
         let begun = Instant::now();
         let mut stream = TcpStream::connect(address)?;
         stream.write_all(request.as_bytes())?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply)?;
         times.push(begun.elapsed());
-        if !answer.starts_with("HTTP/1.1 200 ") {
-            return Err(io::Error::other(answer));
+        if !reply.starts_with("HTTP/1.1 200 ") {
+            return Err(io::Error::other(reply));
         }
         std::thread::sleep(Duration::from_millis(2));
     }

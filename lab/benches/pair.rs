@@ -1,11 +1,13 @@
-//! How long clients of a pair wait when roles change, and what a pair costs while nothing happens:
-//! `cargo bench --bench pair [-- swap|failover|hogs|idle|load] [ROUNDS]`.
+//! Measures how long the clients of a mirror pair wait during a switchover or failover, and what an
+//! idle pair costs: `cargo bench --bench pair [-- swap|failover|hogs|idle|load] [ROUNDS]`.
 //!
-//! `load` writes into the replicated directory for some seconds per kind of work and tells how much
-//! memory each daemon and each holder has had resident.
+//! The part `load` runs each workload for a few seconds in the replicated directory. It reports the
+//! resident memory of each daemon and of each descriptor store (the process that keeps the mounts
+//! open).
 //!
-//! Real daemons, a witness and the ledger on a replicated directory, in namespaces; time-out 1 s.
-//! With `HAVRE_KEEP=1` the directory with the daemons' traces stays.
+//! The pair consists of real daemons and a witness in namespaces, with a heartbeat timeout of 1 s.
+//! The application is the ledger test server on a replicated directory. With `HAVRE_KEEP=1`, the
+//! directory with the daemons' traces is not deleted.
 
 use std::{
     fs, io,
@@ -28,14 +30,14 @@ use havre_lab::{
 use havre_linux::storage::descriptor_store::socket_in;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// How long idle processor time is measured, and how long failovers are watched for while all
-/// processors are busy.
+/// The duration of the parts `idle` and `hogs`. The part `idle` measures the CPU time of an idle
+/// pair, and `hogs` watches for false failovers while all CPUs are busy.
 const WATCHED: Duration = Duration::from_secs(60);
 const HOGS: usize = 16;
 /// Clock ticks per second in `/proc/PID/stat`.
 const TICKS: f64 = 100.0;
 
-/// Kinds of work of `havre bench`. Each fills different buffers of the daemon.
+/// The workloads of `havre bench`. Each fills different buffers of the daemon.
 const LOADS: [&str; 5] = [
     "sequential 1024 KiB",
     "4 KiB write + fdatasync",
@@ -54,11 +56,13 @@ struct Bench {
 }
 
 fn main() -> Result<()> {
-    let words: Vec<String> = std::env::args().skip(1).filter(|word| word != "--bench").collect();
-    let rounds = words.iter().find_map(|word| word.parse().ok()).unwrap_or(10);
+    let arguments: Vec<String> =
+        std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
+    let rounds = arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(10);
     let wanted = |part: &str| {
         let named = ["swap", "failover", "hogs", "idle", "load"];
-        words.iter().any(|w| w == part) || !words.iter().any(|w| named.contains(&w.as_str()))
+        arguments.iter().any(|w| w == part)
+            || !arguments.iter().any(|w| named.contains(&w.as_str()))
     };
     if !rustix::process::geteuid().is_root() {
         println!("skipped: needs root");
@@ -98,12 +102,12 @@ impl Bench {
     fn workload(&self) -> Result<Workload> {
         let workload = Workload::start(self.pair.cluster.lab().client_namespace()?, self.address);
         if !workload.wait_for(100, LIMIT) {
-            bail!("the application does not answer");
+            bail!("the application does not respond");
         }
         Ok(workload)
     }
 
-    fn whole(&self) -> Result<usize> {
+    fn wait_until_in_sync(&self) -> Result<usize> {
         let begun = Instant::now();
         while begun.elapsed() < LIMIT {
             if let Some(primary) = self.pair.primary()
@@ -113,51 +117,57 @@ impl Bench {
                 return Ok(primary);
             }
         }
-        bail!("the pair does not become whole: {:?} {:?}", self.pair.status(0), self.pair.status(1))
+        bail!(
+            "the pair does not reach PRIM and SECOND: {:?} {:?}",
+            self.pair.status(0),
+            self.pair.status(1)
+        )
     }
 
-    /// Planned exchanges of the roles.
+    /// Measures the service gap of planned switchovers.
     fn swap(&self, rounds: usize) -> Result<()> {
         let mut gaps = Vec::new();
         for _ in 0..rounds {
-            let primary = self.whole()?;
+            let primary = self.wait_until_in_sync()?;
             let workload = self.workload()?;
             let begun = Instant::now();
             self.pair.command(primary, ModuleCommand::Swap)?;
             self.pair.wait_for(1 - primary, State::Prim, LIMIT)?;
             if !workload.wait_for(100, LIMIT) {
-                bail!("the application does not answer after the swap");
+                bail!("the application does not respond after the switchover");
             }
             gaps.push(workload.stop().longest_gap(begun));
         }
-        print("planned swap, service gap", &gaps);
+        print("planned switchover, service gap", &gaps);
         Ok(())
     }
 
-    /// Everything on the primary is killed and its cable cut.
+    /// Measures the service gap of failovers. Each round kills all processes on the primary and
+    /// cuts its cable.
     fn failover(&mut self, rounds: usize) -> Result<()> {
         let mut gaps = Vec::new();
         for _ in 0..rounds {
-            let primary = self.whole()?;
+            let primary = self.wait_until_in_sync()?;
             let workload = self.workload()?;
             let begun = Instant::now();
             self.pair.cluster.power_off(primary)?;
             self.pair.wait_for_one_of(1 - primary, &[State::Alone, State::Prim], LIMIT)?;
             if !workload.wait_for(100, LIMIT) {
-                bail!("the application does not answer after the failover");
+                bail!("the application does not respond after the failover");
             }
             gaps.push(workload.stop().longest_gap(begun));
             self.pair.cluster.revive(primary)?;
         }
-        self.whole()?;
+        self.wait_until_in_sync()?;
         print("failover, service gap", &gaps);
         Ok(())
     }
 
-    /// Processor time and memory of each daemon while no client writes.
+    /// Measures the CPU time and memory of each daemon while no client writes.
     fn idle(&self) -> Result<()> {
-        self.whole()?;
-        // Marks of the last writes are cleared after two checkpoints.
+        self.wait_until_in_sync()?;
+        // The dirty regions of the last writes are cleared only after two checkpoints, so wait that
+        // long.
         std::thread::sleep(Duration::from_secs(25));
         let names = ["node1", "node2", "witness"];
         let pids = [0, 1, WITNESS].map(|node| self.pair.cluster.daemon_pid(node));
@@ -168,7 +178,7 @@ impl Bench {
             let pid = pids[index].with_context(|| format!("{name} does not run"))?;
             let used = cpu(pid).context("it runs")? - before[index].context("it ran")?;
             println!(
-                "idle {name}: {:.2} % of a processor, {:.1} MB resident",
+                "idle {name}: {:.2} % of a CPU, {:.1} MB resident",
                 used * 100.0 / begun.elapsed().as_secs_f64(),
                 resident(pid, "VmRSS:")?,
             );
@@ -176,15 +186,16 @@ impl Bench {
         Ok(())
     }
 
-    /// Memory of each daemon and each holder while the replicated directory is written.
+    /// Measures the memory of each daemon and each descriptor store while a workload writes to the
+    /// replicated directory.
     fn load(&self) -> Result<()> {
-        let primary = self.whole()?;
+        let primary = self.wait_until_in_sync()?;
         let mut processes = Vec::new();
         for (node, role) in [(primary, "primary"), (1 - primary, "secondary")] {
             let pid = self.pair.cluster.daemon_pid(node).with_context(|| format!("no {role}"))?;
             processes.push((role.to_owned(), pid));
-            if let Some(pid) = holder_of(&self.pair.cluster.state_dir(node))? {
-                processes.push((format!("{role}'s holder"), pid));
+            if let Some(pid) = descriptor_store_of(&self.pair.cluster.state_dir(node))? {
+                processes.push((format!("{role}'s descriptor store"), pid));
             }
         }
         for (index, work) in LOADS.iter().enumerate() {
@@ -195,7 +206,7 @@ impl Bench {
             let directory = self.data.join(format!("load{index}"));
             let mut command = Command::new(&self.program);
             command.args(["bench", "--seconds", "4", "--work", work]).arg(&directory);
-            // The replicated directory is mounted in that machine's mount namespace only.
+            // The replicated directory is mounted only in the primary's mount namespace.
             let machine = self.pair.cluster.lab().machine(primary);
             machine.enter(|| fs::create_dir(&directory))?;
             let worker = machine.spawn(command.stdout(Stdio::piped()))?;
@@ -204,18 +215,20 @@ impl Bench {
                 bail!("{work}: {}", done.status);
             }
             let rate = String::from_utf8_lossy(&done.stdout).trim().parse::<f64>()?;
-            println!("load: {work}, {rate:.0} per second; resident now, at most, in MB:");
+            println!(
+                "load: {work}, {rate:.0} per second; resident memory now and at its peak, in MB:"
+            );
             for (role, pid) in &processes {
                 let [now, most] = [resident(*pid, "VmRSS:")?, resident(*pid, "VmHWM:")?];
-                println!("  {role:20} {now:6.1} {most:6.1}");
+                println!("  {role:28} {now:6.1} {most:6.1}");
             }
         }
         Ok(())
     }
 
-    /// Whether busy processors cause a failover.
+    /// Checks whether fully loaded CPUs cause a failover.
     fn hogs(&self) -> Result<()> {
-        let primary = self.whole()?;
+        let primary = self.wait_until_in_sync()?;
         let transitions = || [0, 1].map(|node| self.pair.status(node).map(|s| s.since));
         let before = transitions();
         let (begun, seen) = hogs::beside(HOGS, || -> Result<_> {
@@ -236,7 +249,7 @@ impl Bench {
     }
 }
 
-/// Processor time of a process so far, in seconds.
+/// Returns the CPU time that a process has used so far, in seconds.
 fn cpu(pid: u32) -> Option<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = stat.rsplit_once(')')?;
@@ -245,16 +258,16 @@ fn cpu(pid: u32) -> Option<f64> {
     Some((ticks(11)? + ticks(12)?) / TICKS)
 }
 
-/// The process that keeps the mounts of a node, if it has one.
-fn holder_of(state_dir: &Path) -> io::Result<Option<u32>> {
+/// Returns the PID of a node's descriptor store, or `None` if the node has none.
+fn descriptor_store_of(state_dir: &Path) -> io::Result<Option<u32>> {
     let socket = socket_in(state_dir);
     for entry in fs::read_dir("/proc")? {
         let entry = entry?;
-        // Processes end while they are looked at.
-        let words = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        let words: Vec<&[u8]> = words.split(|byte| *byte == 0).collect();
-        if words.contains(&b"holder".as_slice())
-            && words.contains(&socket.as_os_str().as_bytes())
+        // A process may exit during the scan, so read errors are ignored.
+        let arguments = fs::read(entry.path().join("cmdline")).unwrap_or_default();
+        let arguments: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
+        if arguments.contains(&b"holder".as_slice())
+            && arguments.contains(&socket.as_os_str().as_bytes())
             && let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok())
         {
             return Ok(Some(pid));
@@ -263,7 +276,7 @@ fn holder_of(state_dir: &Path) -> io::Result<Option<u32>> {
     Ok(None)
 }
 
-/// A memory field of `/proc/PID/status`, in MB.
+/// Returns a memory field of `/proc/PID/status`, in MB.
 fn resident(pid: u32, field: &str) -> io::Result<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix(field));
@@ -277,5 +290,8 @@ fn print(what: &str, gaps: &[Duration]) {
     let (least, most) = (gaps.first().copied(), gaps.last().copied());
     let median = gaps.get(gaps.len() / 2).copied();
     let [least, median, most] = [least, median, most].map(Option::unwrap_or_default);
-    println!("{what}: {least} / {median} / {most} ms (least / median / most of {})", gaps.len());
+    println!(
+        "{what}: {least} / {median} / {most} ms (minimum / median / maximum of {})",
+        gaps.len()
+    );
 }

@@ -1,12 +1,12 @@
-//! The table of docs/performance.md: `cargo bench --bench volume [-- DIRECTORY OPTIONS]`, the same
-//! as `havre bench`.
+//! Measures the replication table of docs/performance.md: `cargo bench --bench volume [-- DIRECTORY
+//! OPTIONS]`. It does the same as `havre bench`.
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 fn main() -> ExitCode {
-    let words: Vec<OsString> =
-        std::env::args_os().skip(1).filter(|word| word != "--bench").collect();
-    match havre_lab::bench::run(&[], Path::new("/var/lib/havre"), &words) {
+    let arguments: Vec<OsString> =
+        std::env::args_os().skip(1).filter(|argument| argument != "--bench").collect();
+    match havre_lab::bench::run(&[], Path::new("/var/lib/havre"), &arguments) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("{error:#}");

@@ -1,11 +1,14 @@
-//! `havre bench`: what replication costs on this machine, as ratios to the plain directory.
+//! `havre bench`: measures what replication costs on this machine, relative to a plain directory.
 //!
-//! The same work is done in the plain directory, through the mount alone, and replicated under
-//! both contracts, place after place in each round; the median of the rounds counts. Application,
-//! source and target share the processors of one machine, unless `--remote` names a second one.
-//! Results are kept in docs/performance.md.
+//! Each round runs the same workloads in several *places*: the plain directory, the FUSE mount
+//! without replication, and a replicated directory. The replicated directory is measured under both
+//! *contracts*, `async="second"` and `async="none"`. The table shows the median of the rounds.
+//!
+//! The application and both ends of the replication (source and target) share the CPUs of one
+//! machine, unless `--remote` names a second machine. The results are published in
+//! docs/performance.md.
 
-pub(crate) mod aio;
+pub mod aio;
 mod arguments;
 mod block;
 mod copies;
@@ -42,18 +45,19 @@ use self::{
     work::BenchmarkWork,
 };
 
-/// The shortest time for a work.
+/// The shortest duration for which a workload can run.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// Measures and prints the table. `program`: the arguments of this executable that lead here.
+/// Runs the benchmark and prints the table. `program` holds the arguments that make this executable
+/// run `bench`. The benchmark starts its worker processes with those arguments.
 ///
 /// # Errors
-/// Not root, or a mount or a stream fails; the text names it.
+/// Fails if the caller is not root, or if a mount or a replication stream fails.
 pub fn run(program: &[OsString], state_dir: &Path, words: &[OsString]) -> Result<ExitCode> {
     match words {
-        [first, rest @ ..] if first == "modules" => return modules::run(rest),
-        [first, rest @ ..] if first == "copies" => return copies::run(rest),
-        [first, directory, notes] if first == "run-guest" => {
+        [name, rest @ ..] if name == "modules" => return modules::run(rest),
+        [name, rest @ ..] if name == "copies" => return copies::run(rest),
+        [name, directory, notes] if name == "run-guest" => {
             return guest::run(Path::new(directory), &guest::GuestNotes(notes.into()));
         }
         _ => {}
@@ -64,13 +68,13 @@ pub fn run(program: &[OsString], state_dir: &Path, words: &[OsString]) -> Result
     };
     if let Some(name) = &arguments.work {
         let work = BenchmarkWork::ALL.into_iter().find(|work| work.name() == *name);
-        let work = work.with_context(|| format!("there is no work called {name}"))?;
+        let work = work.with_context(|| format!("there is no workload called {name}"))?;
         println!("{}", work.measure(&arguments.directories.directory, arguments.seconds)?);
         return Ok(ExitCode::SUCCESS);
     }
     let plan = BenchmarkPlan::of(&arguments, program, state_dir)?;
     if !matches!(plan.pairing, BenchmarkPairing::Remote(_)) {
-        keep_mounts_private().context("a mount namespace")?;
+        keep_mounts_private().context("cannot create a mount namespace")?;
     }
     interrupt::catch();
     println!("{}", machine::description());
@@ -78,13 +82,14 @@ pub fn run(program: &[OsString], state_dir: &Path, words: &[OsString]) -> Result
     Ok(ExitCode::SUCCESS)
 }
 
-/// What is mounted from now on goes with this process, however it ends.
+/// Enters a private mount namespace, so that later mounts disappear when this process exits or is
+/// killed.
 fn keep_mounts_private() -> std::io::Result<()> {
     havre_linux::process::namespace::unshare(UnshareFlags::NEWNS)?;
     Ok(mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?)
 }
 
-/// The arguments, or the exit code after help or a complaint was printed.
+/// Parses the arguments. Returns an exit code instead if the help or a usage error was printed.
 fn parse<A: Parser>(name: &str, words: &[OsString]) -> Result<Result<A, ExitCode>> {
     match A::try_parse_from(std::iter::once(&OsString::from(name)).chain(words)) {
         Ok(arguments) => Ok(Ok(arguments)),
@@ -106,7 +111,11 @@ fn measure(plan: &BenchmarkPlan) -> Result<BenchmarkTable> {
             for (row, work) in plan.works.iter().enumerate() {
                 interrupt::check()?;
                 let context = || format!("{} in {}", work.name(), place.name());
-                table.add(row, column, one(plan, &mut site, *work).with_context(context)?);
+                table.add(
+                    row,
+                    column,
+                    measure_workload(plan, &mut site, *work).with_context(context)?,
+                );
                 site.settle()?;
             }
             table.add_memory(column, site.memory_peak_kib());
@@ -116,53 +125,56 @@ fn measure(plan: &BenchmarkPlan) -> Result<BenchmarkTable> {
     Ok(table)
 }
 
-fn one(
+fn measure_workload(
     plan: &BenchmarkPlan,
     site: &mut BenchmarkDirectory,
     work: BenchmarkWork,
 ) -> Result<BenchmarkResult> {
-    // What is done once for a work stays out of its processor time.
+    // Prepare the workload first, so that the preparation does not count as its CPU time.
     match work {
         _ if site.disk.is_some() => {}
         BenchmarkWork::PgBench { .. } => site.start_server()?,
-        // Not in this process: killed with a file open on its own mount, it could never end.
+        // Create the file in a child process, because this process serves the mount. If this
+        // process were killed while it had a file open there, it could never exit.
         _ if work.overwrites() => {
-            site.within(|| in_process(plan, site.directory(), work, MOMENT))?;
+            site.within(|| run_in_worker(plan, site.directory(), work, MOMENT))?;
         }
         _ => {}
     }
     site.settle()?;
-    let (paths, all, begun) = (site.processor_time(), machine::busy_time(), Instant::now());
+    let (paths, all, begun) = (site.cpu_time(), machine::busy_time(), Instant::now());
     let rate = match (&site.disk, work) {
         (Some(disk), _) => disk.measure(work, plan.time)?,
         (None, BenchmarkWork::Sqlite(journal)) => {
             site.within(|| database::sqlite(site.directory(), journal, plan.time))?
         }
         (None, BenchmarkWork::PgBench { clients }) => site.pgbench(clients, plan.time)?,
-        (None, _) => site.within(|| in_process(plan, site.directory(), work, plan.time))?,
+        (None, _) => site.within(|| run_in_worker(plan, site.directory(), work, plan.time))?,
     };
     let operations = (rate * begun.elapsed().as_secs_f64()).max(1.0);
     let each = |spent: Duration| spent.as_secs_f64() * 1e6 / operations;
     let result = BenchmarkResult {
         rate,
-        paths_us: each(site.processor_time().saturating_sub(paths)),
+        paths_us: each(site.cpu_time().saturating_sub(paths)),
         machine_us: each(machine::busy_time().saturating_sub(all)),
     };
     site.ensure_replicated()?;
     Ok(result)
 }
 
-fn in_process(
+fn run_in_worker(
     plan: &BenchmarkPlan,
     directory: &Path,
     work: BenchmarkWork,
     time: Duration,
 ) -> Result<f64> {
-    let [program, words @ ..] = &plan.worker[..] else { bail!("the program has a name") };
+    let [program, words @ ..] = &plan.worker[..] else {
+        bail!("the command line of the worker is empty")
+    };
     let seconds = time.as_secs_f64().to_string();
     let mut command = Command::new(program);
     command.args(words).arg(directory).args(["--seconds", &seconds, "--work", &work.name()]);
     let done = command.stderr(Stdio::inherit()).output()?;
-    ensure!(done.status.success(), "its process failed: {}", done.status);
+    ensure!(done.status.success(), "the worker process failed: {}", done.status);
     Ok(String::from_utf8_lossy(&done.stdout).trim().parse()?)
 }

@@ -1,4 +1,5 @@
-//! `havre lab`: scenario files and power cuts on real daemons, with the exit codes of `havre-sim`.
+//! `havre lab`: runs scenario files, power cuts and upgrades on real daemons. The exit codes are
+//! the same as those of `havre-sim`.
 
 mod files;
 
@@ -19,10 +20,11 @@ use super::{
 };
 use crate::machines::{directory::LaboratoryDirectory, disks};
 
-/// Seeds that are searched for a round with all words of `--only`: enough for every combination.
-const WORDS_AFTER: u64 = 10_000;
+/// How many seeds are tried in the search for a round that matches `--only`. This many seeds are
+/// enough to produce every possible combination of words.
+const SEEDS_SEARCHED: u64 = 10_000;
 
-/// Tries real daemons in network namespaces: scenario files of the simulator, and power cuts.
+/// Tests real daemons in network namespaces, with scenario files and power cuts.
 #[derive(Debug, Parser)]
 #[command(name = "havre lab", max_term_width = 100)]
 struct LaboratoryArguments {
@@ -32,82 +34,80 @@ struct LaboratoryArguments {
 
 #[derive(Debug, Subcommand)]
 enum LaboratoryCommand {
-    /// Run scenario files, or every one below a folder. Needs root.
+    /// Run scenario files, or all scenario files under a folder. Needs root.
     #[command(after_help = "Exit codes: 0 as expected, 1 a property was violated, 2 wrong usage \
         or scenario, 3 inconclusive (also if a step is not possible on real machines), 5 failure \
         of the laboratory itself.\n\
         Example: havre lab run scenarios/mirror/swap.toml --junit reports/lab.xml --html reports")]
     Run(files::ScenarioArguments),
-    /// Play the standard faults against a module and its real application. Needs root.
+    /// Inject the standard faults into a module and its real application. Needs root.
     Try(super::trying::TryArguments),
-    /// Cut the power of one node or both, again and again, and count what is lost. Needs root.
+    /// Repeatedly cut the power of one or both nodes and count lost data. Needs root.
     #[command(
-        after_help = "Each round builds a pair on disks of its own, writes records that are \
-        acknowledged, cuts the power (what the disks have not written is lost), lets it return, \
-        and compares everything. Its seed decides who loses power, when and in which order it \
-        returns.\n\
+        after_help = "Each round builds a pair with its own disks, writes acknowledged records, \
+        cuts the power (data that the disks have not written is lost), restores the power and \
+        compares all data. The round's seed decides which machines lose power, when they lose it \
+        and in which order they come back.\n\
         Words: second none (async=), witness alone, one-disk two-disks, resync swap, primary \
         secondary both, at-once primary-dies-first secondary-dies-first, primary-returns-first \
         secondary-returns-first, witness-too, again.\n\
-        Exit codes: 0 nothing lost and always in sync again, 1 not so, 2 wrong usage, 5 failure of \
-        the laboratory itself.\n\
+        Exit codes: 0 nothing was lost and the pair always got back in sync, 1 data was lost or \
+        the pair did not get back in sync, 2 wrong usage, 5 failure of the laboratory itself.\n\
         Example: havre lab power --rounds 100"
     )]
     Power {
         /// Number of rounds.
         #[arg(long, default_value_t = 10)]
         rounds: u64,
-        /// Seed of the first round; the next has the next one.
+        /// The seed of the first round. Each later round uses the next seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Leave out every round that has not all of these words.
+        /// Run only the rounds that are described by all of these words (listed below).
         #[arg(long, value_name = "WORD", value_delimiter = ',')]
         only: Vec<String>,
         /// Print what happens.
         #[arg(short, long)]
         verbose: bool,
-        /// Keep the files of the machines of every round, and say where.
+        /// Keep the machines' files from every round, and print their location.
         #[arg(long)]
         keep: bool,
     },
-    /// Update a pair of another release to this one, node by node, while a client writes. Needs
-    /// root.
-    #[command(
-        after_help = "The pair is installed by the other program. In each mixture one release \
-        takes over from the other and follows it.\n\
-        Exit codes: as of `havre lab power`.\n\
-        Example: havre lab update /tmp/havre-0.1.0"
-    )]
+    /// Upgrade a pair from another release, node by node, under load. Needs root.
+    #[command(after_help = "The other release's program installs the pair. While the nodes run \
+        different releases, each release takes over from the other and is its secondary.\n\
+        Exit codes: as for `havre lab power`.\n\
+        Example: havre lab update /tmp/havre-0.1.0")]
     Update {
-        /// The program of the other release.
+        /// The `havre` program of the other release.
         from: PathBuf,
         /// Print what happens.
         #[arg(short, long)]
         verbose: bool,
-        /// Keep the files of the machines, and say where.
+        /// Keep the machines' files, and print their location.
         #[arg(long)]
         keep: bool,
     },
-    /// Pack what is on the disks of a pair of another release, for `havre lab open`. Needs root.
+    /// Archive a pair's disks from another release, for `havre lab open`. Needs root.
     #[command(after_help = "The power of all machines is cut while the pair is in sync.\n\
         Example: havre lab store /tmp/havre-0.1.0 stored.tar.gz")]
     Store {
-        /// The program of the other release.
+        /// The `havre` program of the other release.
         from: PathBuf,
-        /// The file that is written.
+        /// The archive to write.
         archive: PathBuf,
     },
-    /// Start a pair of this release on what another one had on its disks. Needs root.
-    #[command(after_help = "It must be in sync by itself, with every record, and go on.\n\
-        Exit codes: as of `havre lab power`.\n\
+    /// Start a pair of this release on the disks of another release. Needs root.
+    #[command(after_help = "The pair must get in sync automatically, still hold every record and \
+        accept new writes.\n\
+        Exit codes: as for `havre lab power`.\n\
         Example: havre lab open stored.tar.gz")]
     Open {
-        /// What `havre lab store` wrote.
+        /// An archive that `havre lab store` wrote.
         archive: PathBuf,
         /// Print what happens.
         #[arg(short, long)]
         verbose: bool,
-        /// Keep the files of the machines, and say where.
+        /// Keep the machines' files, and print their location.
         #[arg(long)]
         keep: bool,
     },
@@ -120,10 +120,10 @@ pub(super) fn factor(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Runs the command.
+/// Runs `havre lab` with the given arguments.
 ///
 /// # Errors
-/// Not root, or no place for files.
+/// Fails if the caller is not root, or if the laboratory's directory cannot be created.
 pub fn run(words: &[OsString]) -> Result<ExitCode> {
     let name = OsString::from("havre lab");
     let arguments = match LaboratoryArguments::try_parse_from(std::iter::once(&name).chain(words)) {
@@ -140,22 +140,22 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
             cut_power(rounds, seed, &only, verbose, keep)
         }
         LaboratoryCommand::Update { from, verbose, keep } => {
-            let from = real(&from)?;
+            let from = canonical(&from)?;
             let name = format!("update {}", from.display());
-            one(&name, verbose, keep, |directory, program, tell| {
-                versions::update(directory, program, &from, tell)
+            run_single_trial(&name, verbose, keep, |directory, program, log| {
+                versions::update(directory, program, &from, log)
             })
         }
         LaboratoryCommand::Open { archive, verbose, keep } => {
-            let archive = real(&archive)?;
+            let archive = canonical(&archive)?;
             let name = format!("open {}", archive.display());
-            one(&name, verbose, keep, |directory, program, tell| {
-                versions::open(directory, program, &archive, tell)
+            run_single_trial(&name, verbose, keep, |directory, program, log| {
+                versions::open(directory, program, &archive, log)
             })
         }
         LaboratoryCommand::Store { from, archive } => {
             let program = may_try()?;
-            let (from, archive) = (real(&from)?, std::path::absolute(archive)?);
+            let (from, archive) = (canonical(&from)?, std::path::absolute(archive)?);
             let directory = LaboratoryDirectory::create("lab", false)?;
             versions::store(directory.path(), &program, &from, &archive, &mut |_| {})?;
             Ok(ExitCode::SUCCESS)
@@ -163,25 +163,26 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
     }
 }
 
-/// The absolute path of an existing file.
-fn real(path: &Path) -> Result<PathBuf> {
+/// Returns the absolute path of an existing file.
+fn canonical(path: &Path) -> Result<PathBuf> {
     path.canonicalize().with_context(|| path.display().to_string())
 }
 
-/// The path of this program. Fails unless a pair on disks can be built here.
+/// Checks that a pair with its own disks can be built on this machine, and returns the path of this
+/// program.
 pub(super) fn may_try() -> Result<PathBuf> {
     needs_root()?;
     disks::PROGRAMS.into_iter().try_for_each(crate::machines::require)?;
-    std::env::current_exe().context("the path of this program")
+    std::env::current_exe().context("cannot find the path of this program")
 }
 
-fn one(
+fn run_single_trial(
     name: &str,
     verbose: bool,
     keep: bool,
     run: impl FnOnce(&Path, &Path, &mut dyn FnMut(&str)) -> Result<trial::TrialOutcome>,
 ) -> Result<ExitCode> {
-    let (code, _) = on_trial(name, name, verbose, keep, run)?;
+    let (code, _) = run_trial(name, name, verbose, keep, run)?;
     Ok(ExitCode::from(code))
 }
 
@@ -201,9 +202,9 @@ fn cut_power(
 ) -> Result<ExitCode> {
     let wanted =
         |plan: &PowerCutPlan| only.iter().all(|word| plan.words().contains(&word.as_str()));
-    let known = (0..WORDS_AFTER).map(PowerCutPlan::new).any(|plan| wanted(&plan));
+    let known = (0..SEEDS_SEARCHED).map(PowerCutPlan::new).any(|plan| wanted(&plan));
     if !known {
-        eprintln!("no round has all the words {}; see --help", only.join(","));
+        eprintln!("no round matches all of the words {}; see --help", only.join(","));
         return Ok(ExitCode::from(USAGE));
     }
     let (mut table, mut worst) = (PowerCutTable::default(), 0);
@@ -212,8 +213,8 @@ fn cut_power(
         let name = format!("seed {:<5}{plan}", plan.seed);
         let again = format!("power --rounds 1 --seed {}", plan.seed);
         let (code, outcome) =
-            on_trial(&name, &again, verbose, keep, |directory, program, tell| {
-                power::run(&plan, directory, program, tell)
+            run_trial(&name, &again, verbose, keep, |directory, program, log| {
+                power::run(&plan, directory, program, log)
             })?;
         if let Some(outcome) = outcome {
             table.add(&plan, &outcome);
@@ -224,8 +225,9 @@ fn cut_power(
     Ok(ExitCode::from(worst))
 }
 
-/// Runs one trial in a directory of its own and prints what came of it.
-fn on_trial(
+/// Runs one trial in a new directory and prints the outcome. `again` holds the arguments to give to
+/// `havre lab` to repeat the trial.
+fn run_trial(
     name: &str,
     again: &str,
     verbose: bool,
@@ -235,12 +237,12 @@ fn on_trial(
     let program = may_try()?;
     let directory = LaboratoryDirectory::create("lab", keep)?;
     let began = Instant::now();
-    let mut tell = |text: &str| {
+    let mut log = |text: &str| {
         if verbose {
             println!("  {:6.1} {text}", began.elapsed().as_secs_f64());
         }
     };
-    let (code, outcome) = match run(directory.path(), &program, &mut tell) {
+    let (code, outcome) = match run(directory.path(), &program, &mut log) {
         Err(error) => {
             println!("{name}: FAILED: {error:#}");
             (INTERNAL, None)
@@ -252,18 +254,19 @@ fn on_trial(
     };
     if keep || code != 0 {
         println!("          files of the machines: {}", directory.keep().display());
-        println!("          again: havre lab {again}");
+        println!("          to repeat: havre lab {again}");
     }
     Ok((code, outcome))
 }
 
-/// A violation is worse than a failure of the laboratory, which is worse than no conclusion.
+/// Returns the worse of two exit codes. A violation is worse than a failure of the laboratory,
+/// which is worse than an inconclusive run.
 pub(super) fn worse(one: u8, other: u8) -> u8 {
-    let command = |code| match code {
+    let severity = |code| match code {
         VIOLATED => 3,
         INTERNAL => 2,
         INCONCLUSIVE => 1,
         _ => 0,
     };
-    if command(other) > command(one) { other } else { one }
+    if severity(other) > severity(one) { other } else { one }
 }

@@ -1,5 +1,5 @@
-//! The copies of a replicated directory as they lie beneath the mounts, to be compared name by
-//! name.
+//! Lists each node's copy of a replicated directory, so that two copies can be compared file by
+//! file. The listing reads the backing directory, not Havre's mount.
 
 use std::{
     collections::BTreeMap,
@@ -19,39 +19,41 @@ use rustix::{
 
 use crate::machines::LaboratoryMachine;
 
-/// What Havre keeps for itself at the top of a replicated directory.
+/// Havre keeps its own files in this subdirectory, at the top of a replicated directory.
 const OWN: &str = ".havre";
 
-/// Everything in a copy: kind, mode, owner, size and digest of the contents, by name.
+/// A description of every entry of a copy, by path: type, mode, owner, size and digest of the
+/// contents.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CopyListing(BTreeMap<PathBuf, String>);
 
 impl CopyListing {
-    /// Reads the copy on a machine whose replicated directory is `replicated`, one level below the
-    /// top of a disk.
+    /// Lists the backing directory of `replicated` on a machine. `replicated` must be directly
+    /// under the root of a disk.
     ///
     /// # Errors
-    /// The machine is off, or a file changed its name meanwhile.
+    /// Fails if the machine is off, or if a file is renamed while the listing is read.
     pub fn beneath(machine: &LaboratoryMachine, replicated: &Path) -> io::Result<Self> {
         let (Some(disk), Some(name)) = (replicated.parent(), replicated.file_name()) else {
             return Err(io::Error::other(format!("{} has no parent", replicated.display())));
         };
         machine.enter(|| {
-            // A copy of this mount without the mounts on top of it: the directory beneath, not
-            // Havre's mount.
+            // Clone the disk's mount without the mounts on top of it. The clone shows the backing
+            // directory instead of Havre's mount.
             let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
             let bare = open_tree(CWD, disk, flags)?;
-            // Reached through the working directory, which is this thread's own. There is no path
-            // to the descriptor, because the machine's `/proc` does not know this thread.
+            // Reach the clone through the working directory, which is private to this thread.
+            // `/proc/self/fd` cannot be used, because the machine's `/proc` does not know this
+            // thread.
             rustix::process::fchdir(&bare)?;
             Self::read(Path::new(name))
         })
     }
 
-    /// Reads a directory.
+    /// Lists a directory recursively.
     ///
     /// # Errors
-    /// As [`beneath`](Self::beneath).
+    /// See [`beneath`](Self::beneath).
     pub fn read(top: &Path) -> io::Result<Self> {
         let mut found = BTreeMap::new();
         let mut folders = vec![PathBuf::new()];
@@ -72,7 +74,7 @@ impl CopyListing {
         Ok(Self(found))
     }
 
-    /// Number of names.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -81,7 +83,8 @@ impl CopyListing {
         self.0.is_empty()
     }
 
-    /// The names at which two copies differ, with what is there in each.
+    /// Returns one line for each path that differs between the two copies. The line holds the
+    /// description from each copy.
     pub fn differences(&self, other: &Self) -> Vec<String> {
         let names = self.0.keys().chain(other.0.keys().filter(|name| !self.0.contains_key(*name)));
         let nothing = "nothing".to_owned();
@@ -128,7 +131,7 @@ mod tests {
         let read = |index: usize| CopyListing::read(places[index].path()).expect("it can be read");
         fs::write(places[0].path().join(OWN).join("aside"), "").expect("written");
         assert_eq!(read(0).differences(&read(1)), Vec::<String>::new());
-        assert_eq!(read(0).len(), 3, "what Havre keeps at the top does not count");
+        assert_eq!(read(0).len(), 3, "Havre's own directory at the top is not counted");
         fs::write(places[0].path().join("folder/file"), "more").expect("written");
         fs::write(places[1].path().join("only"), "").expect("written");
         let found = read(0).differences(&read(1));

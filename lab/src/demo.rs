@@ -1,8 +1,10 @@
-//! `havre demo`: a pair and a witness on this machine, a client that writes, a primary that dies,
-//! and the count of what was lost; or, with `--farm`, three nodes that share an address.
+//! `havre demo`: shows a failover on this machine.
 //!
-//! Everything runs in namespaces of its own ([`crate::machines`]). Without root the same faults run in
-//! the simulator.
+//! The demo builds a pair and a witness, lets a client write, kills the primary and counts the lost
+//! writes. With `--farm` it builds three nodes that share a virtual IP address instead.
+//!
+//! Every machine runs in its own namespaces ([`crate::machines`]). Without root, the same faults
+//! run in the simulator.
 
 pub mod application;
 mod console;
@@ -32,27 +34,27 @@ use crate::machines::{
 
 /// Port of the application.
 pub const PORT: u16 = 7000;
-/// Silence after which the nodes of the demonstration give each other up.
+/// A node of the demo treats its peer as dead if no heartbeat arrives for this long.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const PULSE: Duration = Duration::from_millis(100);
-/// Records acknowledged before and after each fault.
+/// The number of records that must be acknowledged before and after each fault.
 const RECORDS: u64 = 500;
-/// Longest wait for any one step of the demonstration.
+/// The timeout for each step of the demo.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Arguments of `havre demo`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct DemoArgs {
-    /// Show three nodes that share an address instead of a pair.
+    /// Show a farm of three nodes that share a virtual IP address, instead of a pair.
     #[arg(long)]
     pub farm: bool,
-    /// Leave the cluster running, and print address and password of its console.
+    /// Leave the cluster running, and print the address and password of its console.
     #[arg(long)]
     pub keep: bool,
     /// Run the bundled application even if PostgreSQL (nginx, with --farm) is installed.
     #[arg(long)]
     pub ledger: bool,
-    /// How often the primary (with --farm, a node) is killed.
+    /// How many times the primary (with --farm, a node) is killed.
     #[arg(
         long,
         value_name = "N",
@@ -62,10 +64,10 @@ pub struct DemoArgs {
     pub rounds: u32,
 }
 
-/// Runs the demonstration. The exit code is not zero if an acknowledged write was lost.
+/// Runs the demo. The exit code is non-zero if an acknowledged write was lost.
 ///
 /// # Errors
-/// The cluster does not come up; the text names the trace of the daemon concerned.
+/// Fails if the cluster does not start. The error names the trace file of the affected daemon.
 pub fn run(args: &DemoArgs) -> Result<ExitCode> {
     if args.farm {
         return farm::run(args);
@@ -75,19 +77,19 @@ pub fn run(args: &DemoArgs) -> Result<ExitCode> {
     }
     let application = Application::choose(args.ledger);
     let directory = LaboratoryDirectory::create("demo", false)?;
-    let program = std::env::current_exe().context("the path of this program")?;
+    let program = std::env::current_exe().context("cannot find the path of this program")?;
     say(&format!("the application is {}", application.name()));
     say("building two nodes and a witness in network namespaces");
     let spec = application.spec(directory.path(), &program)?;
     let mut pair = LaboratoryPair::build(directory.path(), &program, spec)?;
     application.prepare(&pair.disk(0))?;
-    say("starting the daemons; node1 becomes primary, node2 copies its data");
+    say("starting the daemons; node1 becomes primary, and node2 copies the data from node1");
     pair.start_all()?;
-    say(&format!("the application answers at the virtual address {}", pair.virtual_address()));
+    say(&format!("the application answers at the virtual IP address {}", pair.virtual_address()));
     let report = rounds(&mut pair, &application, args.rounds)?;
     print!("{report}");
     if args.keep {
-        say("the cluster runs on. From another terminal, as root:");
+        say("the cluster keeps running. From another terminal, as root:");
         keep(&mut pair.cluster, "state", None, directory.path())?;
         start_again(&pair)?;
     }
@@ -96,7 +98,8 @@ pub fn run(args: &DemoArgs) -> Result<ExitCode> {
     Ok(if report.lost() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The last checks need the pair as it was; the user may have stopped it.
+/// Starts the module again on both nodes if the user has stopped it, because the final checks need
+/// a pair that is in sync.
 fn start_again(pair: &LaboratoryPair) -> Result<()> {
     let begun = Instant::now();
     while let Err(error) = pair.wait_until_whole(TIMEOUT) {
@@ -104,7 +107,7 @@ fn start_again(pair: &LaboratoryPair) -> Result<()> {
             return Err(error);
         }
         for node in [0, 1] {
-            // Refused where it is started.
+            // A node on which the module is already started refuses the command.
             let _ = pair.command(node, ModuleCommand::Start);
         }
     }
@@ -115,18 +118,19 @@ fn say(text: &str) {
     println!("demo: {text}");
 }
 
-/// What the pair of the demonstration runs: a ledger on a replicated directory, which is made in
-/// `directory`.
+/// Returns the specification of the demo's pair, and creates its replicated directory inside
+/// `directory`. The pair runs the ledger, which is the bundled application.
 ///
 /// # Errors
-/// The directory cannot be made.
+/// Fails if the directory cannot be created.
 pub fn spec(directory: &Path, program: &Path) -> Result<PairSpec> {
     let data = directory.join("data");
     std::fs::create_dir(&data).with_context(|| data.display().to_string())?;
     Ok(ledger_in(&data, program))
 }
 
-/// A pair that runs the ledger, whose file lies in the replicated directory `data`.
+/// Returns the specification of a pair that runs the ledger, with its file in the replicated
+/// directory `data`.
 pub fn ledger_in(data: &Path, program: &Path) -> PairSpec {
     let start = format!(
         "#!/bin/sh\n\
@@ -150,7 +154,7 @@ pub fn ledger_in(data: &Path, program: &Path) -> PairSpec {
     }
 }
 
-/// Kills the primary a number of times under load and reads everything back at the end.
+/// Kills the primary `count` times under load, then reads all records back.
 fn rounds(
     pair: &mut LaboratoryPair,
     application: &Application,
@@ -174,7 +178,7 @@ fn rounds(
 
 fn round(pair: &mut LaboratoryPair, workload: &Workload, number: u32) -> Result<FailoverRound> {
     await_records(workload, "before the fault")?;
-    let primary = pair.primary().context("exactly one node should be primary")?;
+    let primary = pair.primary().context("the pair does not have exactly one primary")?;
     let name = |node: usize| format!("node{}", node + 1);
     say(&format!(
         "round {number}: {} records acknowledged; killing everything on {} and cutting its cable",
@@ -187,7 +191,10 @@ fn round(pair: &mut LaboratoryPair, workload: &Workload, number: u32) -> Result<
     pair.wait_for(other, State::Alone, LIMIT)?;
     say(&format!("{} has taken over after {} ms", name(other), fault_at.elapsed().as_millis()));
     await_records(workload, "after the takeover")?;
-    say(&format!("bringing {} back: it copies what changed meanwhile", name(primary)));
+    say(&format!(
+        "bringing {} back: it resynchronises what changed while it was off",
+        name(primary)
+    ));
     pair.cluster.revive(primary)?;
     let copied = follow_resync(pair, other, primary)?;
     say(&format!("{} is up to date again", name(primary)));
@@ -199,10 +206,10 @@ fn await_records(workload: &Workload, when: &str) -> Result<()> {
     if workload.wait_for(RECORDS, LIMIT) {
         return Ok(());
     }
-    bail!("the application acknowledges no more records {when}")
+    bail!("the application has stopped acknowledging records {when}")
 }
 
-/// Shows the progress of a resynchronisation until the target is up to date; returns how many bytes
+/// Prints the progress of a resync until the target is up to date. Returns the number of bytes that
 /// were copied.
 fn follow_resync(pair: &LaboratoryPair, source: usize, target: usize) -> Result<u64> {
     let begun = Instant::now();
@@ -217,26 +224,30 @@ fn follow_resync(pair: &LaboratoryPair, source: usize, target: usize) -> Result<
             return pair.bytes_resynchronised(target);
         }
         if begun.elapsed() > LIMIT {
-            bail!("not up to date in time; see {}", pair.cluster.trace_file(target).display());
+            bail!(
+                "the resync did not finish in time; see {}",
+                pair.cluster.trace_file(target).display()
+            );
         }
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
-/// Every record that the application has now.
+/// Returns every record that the application holds now.
 ///
 /// # Errors
-/// It does not answer.
+/// Fails if the application does not respond.
 pub fn read_back(pair: &LaboratoryPair, application: &Application) -> Result<Vec<String>> {
     let connect = application.client(pair.virtual_address());
     pair.cluster
         .lab()
         .as_client(move || connect(Duration::from_secs(10))?.read())
-        .context("the application cannot be read back")
+        .context("cannot read the records back from the application")
 }
 
-/// Says how to enter the machines of the nodes and of the clients, and leaves everything running
-/// until the user has seen enough. `words`: what to ask a node.
+/// Prints how to enter the nodes and the clients' machine. Then keeps everything running until the
+/// user ends the demo. `words` holds the arguments of the `havre` command that is suggested for
+/// each node.
 fn keep(cluster: &mut Cluster, words: &str, clients: Option<&str>, directory: &Path) -> Result<()> {
     (0..cluster.nodes()).try_for_each(|node| say_how_to_enter(cluster, node, words))?;
     clients.iter().for_each(|line| println!("  {line}"));

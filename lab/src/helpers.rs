@@ -1,5 +1,5 @@
-//! Hidden commands of `havre` that a laboratory starts on its machines: their first process, and
-//! two small test applications.
+//! Hidden commands of `havre` that the laboratory starts on its machines: the init process of a
+//! machine, and two small test applications.
 
 use std::{ffi::OsString, path::Path};
 
@@ -7,10 +7,10 @@ use anyhow::{Context, Result, bail};
 
 use crate::{ledger, machines};
 
-/// Runs a hidden command with the words that follow its name.
+/// A function that runs a hidden command with the arguments that follow the command's name.
 pub type HelperCommand = fn(&[OsString]) -> Result<()>;
 
-/// The hidden command with this name.
+/// Returns the hidden command with this name.
 pub fn named(name: &str) -> Option<HelperCommand> {
     match name {
         machines::init::COMMAND => Some(|words| machines::init::run(words).context("lab")),
@@ -22,7 +22,10 @@ pub fn named(name: &str) -> Option<HelperCommand> {
 
 fn run_ledger(arguments: &[OsString]) -> Result<()> {
     let [file, address] = arguments else { bail!("usage: havre ledger FILE ADDRESS:PORT") };
-    let address = address.to_str().and_then(|a| a.parse().ok()).context("not ADDRESS:PORT")?;
+    let address = address
+        .to_str()
+        .and_then(|a| a.parse().ok())
+        .context("the address must have the form ADDRESS:PORT")?;
     ledger::serve(Path::new(file), address).with_context(|| file.display().to_string())
 }
 
@@ -32,7 +35,10 @@ fn run_web_server(arguments: &[OsString]) -> Result<()> {
         [name, address, notes] => (name, address, Some(Path::new(notes))),
         _ => bail!("usage: havre lab-web NAME ADDRESS:PORT [NOTES]"),
     };
-    let name = name.to_str().context("not a name")?;
-    let address = address.to_str().and_then(|a| a.parse().ok()).context("not ADDRESS:PORT")?;
+    let name = name.to_str().context("the name is not UTF-8")?;
+    let address = address
+        .to_str()
+        .and_then(|a| a.parse().ok())
+        .context("the address must have the form ADDRESS:PORT")?;
     machines::farm::server::serve(name, address, notes).context("web server")
 }

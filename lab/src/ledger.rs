@@ -1,11 +1,18 @@
-//! A small application for demonstrations and tests: it appends lines to a file, makes each durable
-//! before it acknowledges it, and returns all of them on request.
+//! The *ledger*: a small TCP server that demos and tests use as the protected application. It
+//! appends lines to a file, syncs each line before acknowledging it, and returns all lines on
+//! request.
 //!
-//! Protocol, one line each way: `append TEXT` -> `ok`, after the line is durable; `read` -> every
-//! line, then `.`; anything else -> `error REASON`. A line that a crash left half written was never
-//! acknowledged and is removed when the application starts again.
+//! | request (one line) | reply |
+//! |---|---|
+//! | `append TEXT` | `ok`, after the line is durable |
+//! | `read` | every line, then `.` |
+//! | anything else | `error REASON` |
 //!
-//! In an existing folder instead of a file, it keeps lines in several ways (`scattered.rs`).
+//! If a crash leaves a line half written, that line was never acknowledged, and the next start
+//! removes it.
+//!
+//! If the path is an existing directory instead of a file, the ledger stores the lines in several
+//! different ways (see `scattered.rs`).
 
 mod scattered;
 
@@ -24,15 +31,15 @@ use scattered::ScatteredRecords;
 
 /// The hidden command that runs the application.
 pub const COMMAND: &str = "ledger";
-/// Longest line of a client.
+/// The maximum length of a line from a client.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
-/// End of the answer to `read`.
+/// The line that ends the reply to `read`.
 const END: &str = ".";
 
 /// Serves one ledger until the process is killed.
 ///
 /// # Errors
-/// The file cannot be opened or repaired, or the port cannot be had.
+/// Fails if the file cannot be opened or repaired, or if the address cannot be bound.
 pub fn serve(path: &Path, address: SocketAddr) -> io::Result<()> {
     let ledger = Arc::new(LedgerStore::open(path)?);
     let listener = TcpListener::bind(address)?;
@@ -41,8 +48,8 @@ pub fn serve(path: &Path, address: SocketAddr) -> io::Result<()> {
         let ledger = Arc::clone(&ledger);
         let client = client?;
         thread::Builder::new().stack_size(128 * 1024).spawn(move || {
-            // A client that went away ends its connection, nothing else.
-            let _ = ledger.converse(&client);
+            // An I/O error ends only this client's connection.
+            let _ = ledger.serve_client(&client);
         })?;
     }
     Ok(())
@@ -51,7 +58,7 @@ pub fn serve(path: &Path, address: SocketAddr) -> io::Result<()> {
 #[derive(Debug)]
 struct LedgerStore {
     path: PathBuf,
-    kept: Mutex<LedgerStorage>,
+    storage: Mutex<LedgerStorage>,
 }
 
 #[derive(Debug)]
@@ -60,7 +67,7 @@ enum LedgerStorage {
     Scattered(ScatteredRecords),
 }
 
-/// Removes what follows the last whole line.
+/// Truncates the file after its last complete line.
 fn cut_torn_line(mut file: &File) -> io::Result<()> {
     let mut content = Vec::new();
     file.read_to_end(&mut content)?;
@@ -74,7 +81,7 @@ fn cut_torn_line(mut file: &File) -> io::Result<()> {
 
 impl LedgerStore {
     fn open(path: &Path) -> io::Result<Self> {
-        let kept = if path.is_dir() {
+        let storage = if path.is_dir() {
             LedgerStorage::Scattered(ScatteredRecords::open(path)?)
         } else {
             let mut file = OpenOptions::new()
@@ -87,10 +94,10 @@ impl LedgerStore {
             file.seek(SeekFrom::End(0))?;
             LedgerStorage::Lines(file)
         };
-        Ok(Self { path: path.to_owned(), kept: Mutex::new(kept) })
+        Ok(Self { path: path.to_owned(), storage: Mutex::new(storage) })
     }
 
-    fn converse(&self, client: &TcpStream) -> io::Result<()> {
+    fn serve_client(&self, client: &TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
         let mut reader = BufReader::new(client);
         let mut writer = BufWriter::new(client);
@@ -118,11 +125,11 @@ impl LedgerStore {
 
     /// Appends a line durably.
     ///
-    /// A disk that fails ends the application: what it holds afterwards is known only to the next
-    /// start (after a failed fsync the kernel forgets what was not written).
+    /// If the disk fails, the application exits. After a failed fsync the kernel discards the
+    /// unwritten data, so only the next start can find out what the file contains.
     fn append(&self, text: &str) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let done = match &mut *kept {
+        let mut storage = self.storage.lock().unwrap_or_else(PoisonError::into_inner);
+        let done = match &mut *storage {
             LedgerStorage::Lines(file) => {
                 let line = format!("{text}\n");
                 file.write_all(line.as_bytes()).and_then(|()| file.sync_data())
@@ -136,7 +143,7 @@ impl LedgerStore {
     }
 
     fn lines(&self) -> io::Result<Vec<String>> {
-        match &*self.kept.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.storage.lock().unwrap_or_else(PoisonError::into_inner) {
             LedgerStorage::Lines(_) => BufReader::new(File::open(&self.path)?).lines().collect(),
             LedgerStorage::Scattered(scattered) => scattered.lines(),
         }
@@ -150,30 +157,32 @@ pub struct LedgerClient {
 }
 
 impl LedgerClient {
-    /// Connects within `limit`, which then also bounds each answer.
+    /// Connects to a ledger. `limit` is the timeout for each reply. The timeout for connecting is a
+    /// quarter of `limit`.
     ///
     /// # Errors
-    /// Nobody listens, or not in time.
+    /// Fails if the connection is refused or times out.
     pub fn connect(address: SocketAddr, limit: Duration) -> io::Result<Self> {
-        // Only the kernels take part here, and they repeat a lost request after a second at the
-        // earliest: giving up before that and connecting again finds an address that moves sooner.
+        // The handshake involves only the two kernels, so a short timeout is enough. The kernel
+        // waits at least one second before it retransmits a lost SYN. After a failover, a new
+        // connection attempt reaches the new holder of the virtual IP address sooner than that.
         let stream = TcpStream::connect_timeout(&address, limit / 4)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(limit))?;
         stream.set_write_timeout(Some(limit))?;
-        // Bytes that the other end does not confirm in time end the connection.
+        // Close the connection if the server does not acknowledge sent bytes in time.
         let milliseconds = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         sockopt::set_tcp_user_timeout(&stream, milliseconds)?;
         Ok(Self { reader: BufReader::new(stream) })
     }
 
-    /// Appends a line; when this returns without error, the line is durable.
+    /// Appends a line. If the call succeeds, the line is durable.
     ///
     /// # Errors
-    /// The line was not acknowledged: it may or may not be there.
+    /// Fails if the line was not acknowledged. The line may or may not have been stored.
     pub fn append(&mut self, text: &str) -> io::Result<()> {
-        self.say(&format!("append {text}\n"))?;
-        match self.hear()?.as_str() {
+        self.send(&format!("append {text}\n"))?;
+        match self.receive_line()?.as_str() {
             "ok" => Ok(()),
             other => Err(io::Error::other(other.to_owned())),
         }
@@ -182,23 +191,23 @@ impl LedgerClient {
     /// Reads every line.
     ///
     /// # Errors
-    /// The connection broke.
+    /// Fails if the connection breaks.
     pub fn read(&mut self) -> io::Result<Vec<String>> {
-        self.say("read\n")?;
+        self.send("read\n")?;
         let mut lines = Vec::new();
         loop {
-            match self.hear()? {
+            match self.receive_line()? {
                 end if end == END => return Ok(lines),
                 line => lines.push(line),
             }
         }
     }
 
-    fn say(&mut self, text: &str) -> io::Result<()> {
+    fn send(&mut self, text: &str) -> io::Result<()> {
         self.reader.get_mut().write_all(text.as_bytes())
     }
 
-    fn hear(&mut self) -> io::Result<String> {
+    fn receive_line(&mut self) -> io::Result<String> {
         let mut line = String::new();
         self.reader.read_line(&mut line)?;
         match line.strip_suffix('\n') {
@@ -234,15 +243,15 @@ mod tests {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
         let address = listener.local_addr().expect("bound");
         thread::scope(|scope| {
-            scope.spawn(|| ledger.converse(&listener.accept().expect("one client").0));
+            scope.spawn(|| ledger.serve_client(&listener.accept().expect("one client").0));
             let mut client =
                 LedgerClient::connect(address, Duration::from_secs(5)).expect("connects");
             client.append("a b").expect("durable");
             client.append("c").expect("durable");
             assert_eq!(client.read().expect("reads"), ["a b", "c"]);
             let error = {
-                client.say("nonsense\n").expect("sent");
-                client.hear().expect("answered")
+                client.send("nonsense\n").expect("sent");
+                client.receive_line().expect("answered")
             };
             assert!(error.starts_with("error"), "{error}");
         });

@@ -1,16 +1,22 @@
-//! A laboratory on one machine: nodes in network, mount and process namespaces of their own,
-//! joined by virtual switches that can be cut in every way a real network fails.
+//! The *laboratory*: several simulated machines on one Linux host, which run real daemons.
 //!
-//! Nothing outside is touched: namespaces have no names, and live only as long as descriptors of
-//! this process keep them; when this process ends, however it ends, everything in them ends.
-//! Needs root.
+//! Each machine has its own network, mount and PID namespaces. Virtual switches connect the
+//! machines, and tests can break the connections in the ways that a real network fails. The
+//! laboratory needs root.
+//!
+//! The host is not changed. The namespaces have no names and exist only while this process holds
+//! descriptors for them. When this process exits or is killed, everything in the namespaces is
+//! killed too.
 //!
 //! ```text
-//!   machine 1 [net0] --veth--+                       each machine: own network namespace for its
-//!             [net1] --veth--|-- switch namespace    whole life; own mount and process namespaces
-//!   machine 2 [net0] --veth--+   (bridges net0,      from power-on to power-off, so that killing
-//!             [net1] --veth--+   net1; clients)      a machine is one kill of its first process
+//!   machine 1 [net0] --veth--+
+//!             [net1] --veth--|-- switch namespace
+//!   machine 2 [net0] --veth--+   (bridges net0,
+//!             [net1] --veth--+   net1; clients)
 //! ```
+//!
+//! A machine keeps its network namespace for its whole life. Its mount and PID namespaces last from
+//! power-on to power-off, so killing the machine's init process is enough to power it off.
 
 mod boot;
 pub mod cable;
@@ -44,11 +50,12 @@ use havre_linux::network::xdp::{InterfaceFilter, bpffs};
 use namespace::NetworkNamespace;
 use wiring::{PortState, SwitchPort};
 
-/// Machines that fit in one laboratory: the last byte of an address is its number.
+/// The maximum number of machines in one laboratory. The last byte of a machine's address is
+/// derived from its number.
 const MACHINES_MAX: usize = 90;
-/// Last byte of the switch's own address, at which clients run.
+/// The last byte of the switch's own address, which clients use as their source address.
 pub(crate) const CLIENT_HOST: u8 = 254;
-/// The programs that laboratories start, each with its Debian package.
+/// The programs that the laboratory starts, each with the Debian package that provides it.
 const PACKAGES: [(&str, &str); 9] = [
     ("ip", "iproute2"),
     ("mkfs.ext4", "e2fsprogs"),
@@ -61,21 +68,21 @@ const PACKAGES: [(&str, &str); 9] = [
     ("unshare", "util-linux"),
 ];
 
-/// One laboratory: a switch with some networks, and machines.
+/// One laboratory: a switch with one or more networks, and the machines that are connected to it.
 #[derive(Debug)]
 pub struct Lab {
     directory: PathBuf,
     program: PathBuf,
     switch: NetworkNamespace,
     networks: u8,
-    /// Size of the disks of machines that are added.
+    /// The disk size for machines that are added from now on.
     disk_bytes: u64,
     machines: Vec<LaboratoryMachine>,
     /// Empty filters on the switch's ports, see [`carry_whole_frames`](Self::carry_whole_frames).
     filters: Vec<InterfaceFilter>,
 }
 
-/// A directory that every machine sees at the same path, each with contents of its own.
+/// A directory that has the same path on every machine, but separate contents on each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedPath {
     /// The path on every machine.
@@ -83,8 +90,8 @@ pub struct SharedPath {
 }
 
 impl Lab {
-    /// Builds a switch with `networks` networks. Files are kept under `directory`, which must
-    /// exist and belong to this laboratory alone; `program` is the `havre` executable.
+    /// Builds a switch with `networks` networks. The files go under `directory`, which must exist
+    /// and must not be used for anything else. `program` is the `havre` executable.
     pub fn new(directory: &Path, program: &Path, networks: u8) -> io::Result<Self> {
         if !rustix::process::geteuid().is_root() {
             let text = "a laboratory of network namespaces needs root";
@@ -113,15 +120,17 @@ impl Lab {
         })
     }
 
-    /// Adds a machine connected to every network, switched on. Its first interface is `net0`.
+    /// Adds a machine, connects it to every network and powers it on. The machine's first interface
+    /// is `net0`.
     ///
-    /// `shared`: absolute paths of existing directories that become the machine's own.
+    /// `shared` lists the absolute paths of existing directories. The machine gets its own contents
+    /// in each of these directories.
     pub fn add_machine(&mut self, name: &str, shared: &[SharedPath]) -> io::Result<usize> {
         self.add(name, shared, false)
     }
 
-    /// As [`add_machine`](Self::add_machine), with each path on a disk of the machine that loses
-    /// in a power cut what was not written yet ([`disks`]).
+    /// Like [`add_machine`](Self::add_machine), but puts each path on a separate disk. Such a disk
+    /// loses unwritten data in a power cut ([`disks`]).
     pub fn add_machine_with_disks(
         &mut self,
         name: &str,
@@ -130,8 +139,8 @@ impl Lab {
         self.add(name, shared, true)
     }
 
-    fn add(&mut self, name: &str, shared: &[SharedPath], real: bool) -> io::Result<usize> {
-        if real {
+    fn add(&mut self, name: &str, shared: &[SharedPath], on_disks: bool) -> io::Result<usize> {
+        if on_disks {
             disks::PROGRAMS.into_iter().try_for_each(require)?;
         }
         let number = self.machines.len();
@@ -149,7 +158,7 @@ impl Lab {
         let mut binds = Vec::new();
         for (index, path) in shared.iter().enumerate() {
             let own = disk(&directory, index);
-            if real {
+            if on_disks {
                 disks::format(&own, self.disk_bytes)?;
             } else {
                 fs::create_dir_all(&own)?;
@@ -192,14 +201,14 @@ impl Lab {
         Ok(SwitchPort { name: outer })
     }
 
-    /// Lets packet filters of machines send frames back to the network, as they can with real
-    /// cards. Costs some speed, so only laboratories with farms ask for it.
+    /// Lets the machines' packet filters send frames back to the network, as they can on real
+    /// network interfaces. This costs some speed, so only laboratories with farms enable it.
     pub fn carry_whole_frames(&mut self) -> io::Result<()> {
         let names: Vec<String> =
             self.machines.iter().flat_map(|m| &m.ports).map(|port| port.name.clone()).collect();
         let directory = &self.directory;
-        // A virtual cable takes frames from the filter at its one end only if there is one at the
-        // other: an empty one, that lives as long as this laboratory.
+        // A veth pair accepts frames from an XDP program at one end only if the other end has an
+        // XDP program too. Attach an empty filter there for the lifetime of this laboratory.
         let filters = self.switch.enter(|| {
             let mount = bpffs::mount(directory)?;
             let filter = |name: &String| {
@@ -217,29 +226,30 @@ impl Lab {
         Ok(())
     }
 
-    /// The machine with that number, in the order in which they were added.
+    /// Returns the machine with this number. Machines are numbered in the order in which they were
+    /// added.
     pub fn machine(&self, number: usize) -> &LaboratoryMachine {
         &self.machines[number]
     }
 
-    /// The machine with that number, to power it on and off.
+    /// Returns the machine with this number mutably, so that it can be powered on and off.
     pub fn machine_mut(&mut self, number: usize) -> &mut LaboratoryMachine {
         &mut self.machines[number]
     }
 
-    /// Cuts one machine's cable: both ends see that the link is down.
+    /// Unplugs one machine's cable. Both ends see that the link is down.
     pub fn unplug(&self, machine: usize, network: u8) -> io::Result<()> {
         let port = &self.machines[machine].ports[usize::from(network)];
         self.switch.enter(|| wiring::switch_off(&port.name))
     }
 
-    /// Lets the switch drop every frame from and to one machine: nobody sees a link go down.
+    /// Makes the switch drop every frame from and to one machine. The link stays up at both ends.
     pub fn isolate(&self, machine: usize, network: u8) -> io::Result<()> {
         let port = &self.machines[machine].ports[usize::from(network)];
         self.switch.enter(|| wiring::set_port_state(&port.name, PortState::Disabled))
     }
 
-    /// Repairs what [`unplug`](Self::unplug) and [`isolate`](Self::isolate) did.
+    /// Undoes [`unplug`](Self::unplug) and [`isolate`](Self::isolate).
     pub fn repair(&self, machine: usize, network: u8) -> io::Result<()> {
         let port = &self.machines[machine].ports[usize::from(network)];
         self.switch.enter(|| {
@@ -248,65 +258,67 @@ impl Lab {
         })
     }
 
-    /// Loses everything that `from` sends to `to` on one network, silently, and nothing else.
+    /// Silently drops everything that `from` sends to `to` on one network. All other traffic is
+    /// unaffected.
     pub fn cut_one_way(&self, from: usize, to: usize, network: u8) -> io::Result<()> {
         let to = address_v4(network, self.machines[to].host).into();
         let interface = interface_name(network);
         self.machines[from].namespace.enter(|| wiring::misdirect(&interface, to))
     }
 
-    /// Repairs what [`cut_one_way`](Self::cut_one_way) did.
+    /// Undoes [`cut_one_way`](Self::cut_one_way).
     pub fn heal_one_way(&self, from: usize, to: usize, network: u8) -> io::Result<()> {
         let to = address_v4(network, self.machines[to].host).into();
         let interface = interface_name(network);
         self.machines[from].namespace.enter(|| wiring::forget_neighbour(&interface, to))
     }
 
-    /// Runs `job` as a client of every network: on a thread in the switch's namespace. Sockets
-    /// made there stay there.
+    /// Runs `job` on a thread in the switch's namespace. A client in that namespace can reach every
+    /// network. Sockets that `job` creates stay in the namespace.
     pub fn as_client<T: Send>(&self, job: impl FnOnce() -> T + Send) -> T {
         self.switch.enter(job)
     }
 
-    /// A handle with which threads of any lifetime can act as clients.
+    /// Returns a handle with which any thread, scoped or not, can enter the clients' namespace.
     pub fn client_namespace(&self) -> io::Result<ClientNamespace> {
         Ok(ClientNamespace(self.switch.try_clone()?))
     }
 
-    /// The IPv4 address on one network of the machine that is added as number `machine`.
+    /// Returns the IPv4 address that machine number `machine` has, or will have, on one network.
     pub fn machine_v4(network: u8, machine: usize) -> Ipv4Addr {
         address_v4(network, u8::try_from(machine + 1).expect("a laboratory has few machines"))
     }
 
-    /// A free IPv4 address of one network, for a virtual address.
+    /// Returns an unused IPv4 address on one network, for use as a virtual IP address.
     pub fn virtual_v4(network: u8) -> Ipv4Addr {
         address_v4(network, 100)
     }
 
-    /// A free IPv6 address of one network, for a virtual address.
+    /// Returns an unused IPv6 address on one network, for use as a virtual IP address.
     pub fn virtual_v6(network: u8) -> Ipv6Addr {
         address_v6(network, 100)
     }
 }
 
-/// The place in which clients run.
+/// The network namespace in which clients run.
 #[derive(Debug)]
 pub struct ClientNamespace(NetworkNamespace);
 
 impl ClientNamespace {
-    /// Moves the calling thread there for the rest of its life.
+    /// Moves the calling thread into the namespace permanently.
     pub fn move_in(&self) -> io::Result<()> {
         self.0.move_in()
     }
 }
 
-/// Whether a program is installed.
+/// Returns whether a program is on the `PATH`.
 pub fn is_installed(name: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join(name).is_file())
 }
 
-/// Turns the error of starting `program` into one that names it, and its package if it is missing.
+/// Adds the name of `program` to the error that occurred when the program was started. If the
+/// program is missing, the message also names the package to install.
 pub(crate) fn start_error(program: &OsStr, error: io::Error) -> io::Error {
     let name = program.to_string_lossy();
     let text = match PACKAGES.iter().find(|(known, _)| *known == name) {
@@ -318,7 +330,7 @@ pub(crate) fn start_error(program: &OsStr, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// Fails, naming the program and its package, unless `program` is installed.
+/// Checks that `program` is installed. The error names the program and its package.
 pub(crate) fn require(program: &str) -> io::Result<()> {
     if is_installed(program) {
         return Ok(());
@@ -326,14 +338,20 @@ pub(crate) fn require(program: &str) -> io::Result<()> {
     Err(start_error(program.as_ref(), io::ErrorKind::NotFound.into()))
 }
 
-/// Waits for the end of a program and of its output.
+/// Waits until a program has exited and its output is closed.
 ///
 /// # Errors
-/// The program runs longer than `limit`. It is not killed, and ends with its machine.
+/// Fails if the program runs longer than `limit`. In that case the program keeps running until its
+/// machine is powered off.
 pub fn output_within(child: Child, limit: Duration) -> io::Result<Output> {
     let (sender, ended) = mpsc::channel();
     std::thread::spawn(move || sender.send(child.wait_with_output()));
-    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no end in {limit:?}")));
+    let late = |_| {
+        Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("the program did not exit within {limit:?}"),
+        ))
+    };
     ended.recv_timeout(limit).unwrap_or_else(late)
 }
 
@@ -359,34 +377,35 @@ impl LaboratoryMachine {
         &self.name
     }
 
-    /// Its IPv4 address on one network.
+    /// Returns the machine's IPv4 address on one network.
     pub fn v4(&self, network: u8) -> Ipv4Addr {
         address_v4(network, self.host)
     }
 
-    /// Its IPv6 address on one network.
+    /// Returns the machine's IPv6 address on one network.
     pub fn v6(&self, network: u8) -> Ipv6Addr {
         address_v6(network, self.host)
     }
 
-    /// A directory of its own that outlives power cuts.
+    /// Returns the machine's own directory on the host, which survives power cuts.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Where its own contents of a shared path are kept, in the order given to
-    /// [`Lab::add_machine`].
+    /// Returns the path on the host that holds this machine's contents of a shared path. `index` is
+    /// the position of the shared path in the list given to [`Lab::add_machine`].
     pub fn disk(&self, index: usize) -> PathBuf {
         disk(&self.directory, index)
     }
 
-    /// Stops its disks, if it has any: what they have not written is lost, and every later access
+    /// Stops the machine's disks, if it has any. Unwritten data is lost, and every later access
     /// fails.
     pub fn stop_disks(&self) -> io::Result<()> {
         let disks: Vec<&Path> = self.disks().map(|(_, at)| at.as_path()).collect();
         match &self.boot {
             Some(boot) if !disks.is_empty() => {
-                // Stopped first, so that no program sees one disk fail while another still works.
+                // Freeze the processes first, so that no program sees one disk fail while another
+                // disk still works.
                 boot.signal_all(rustix::process::Signal::STOP)?;
                 disks.iter().try_for_each(|at| disks::lose_power(&self.seen_from_outside(at)?))
             }
@@ -394,12 +413,14 @@ impl LaboratoryMachine {
         }
     }
 
-    /// Image file and mount point of each disk; other shared paths are plain directories.
+    /// Returns the image file and the mount point of each disk. Shared paths that are plain
+    /// directories are skipped.
     fn disks(&self) -> impl Iterator<Item = &(PathBuf, PathBuf)> {
         self.binds.iter().filter(|(from, _)| from.is_file())
     }
 
-    /// A path of the machine as this process reaches it, while the machine is on.
+    /// Translates a path on the machine to the path by which this process reaches it. The machine
+    /// must be on.
     pub fn seen_from_outside(&self, path: &Path) -> io::Result<PathBuf> {
         let root = PathBuf::from(format!("/proc/{}/root", self.boot()?.pid()));
         Ok(root.join(path.strip_prefix("/").unwrap_or(path)))
@@ -409,12 +430,14 @@ impl LaboratoryMachine {
         self.boot.is_some()
     }
 
-    /// The first process, as seen from outside: `nsenter -a -t PID` gives a shell there.
+    /// Returns the PID of the machine's init process, as the host sees it. `nsenter -a -t PID`
+    /// opens a shell on the machine.
     pub fn first_process(&self) -> Option<u32> {
         self.boot.as_ref().map(RunningMachine::pid)
     }
 
-    /// Switches it on: new mount and process namespaces, its disks mounted, no program running.
+    /// Powers the machine on: creates new mount and PID namespaces and mounts the disks. No program
+    /// runs yet.
     pub fn power_on(&mut self) -> io::Result<()> {
         if self.boot.is_none() {
             self.boot = Some(RunningMachine::start(&self.program, &self.namespace, &self.binds)?);
@@ -422,9 +445,9 @@ impl LaboratoryMachine {
         Ok(())
     }
 
-    /// Kills every process on it at once, with SIGKILL; mounts vanish, addresses added since
-    /// power-on vanish too, as in a machine that loses its power. What its disks have not written
-    /// is lost first, if it has any.
+    /// Cuts the machine's power. If the machine has disks, they first lose their unwritten data.
+    /// Then every process is killed with SIGKILL. All mounts and addresses that were added since
+    /// power-on disappear.
     pub fn power_off(&mut self) -> io::Result<()> {
         let stopped = self.stop_disks();
         if let Some(boot) = self.boot.take() {
@@ -439,11 +462,12 @@ impl LaboratoryMachine {
         self.namespace.enter(|| wiring::remove_addresses_except(&own))
     }
 
-    /// Starts a systemd that manages these units (name and text) and nothing else; programs are
-    /// started beside it from now on. It is gone after a power cut.
+    /// Starts a systemd that manages only `units`. Each unit is given as a name and a text. From
+    /// now on, programs are started in that systemd's namespaces. The systemd is not started again
+    /// after a power cut.
     ///
     /// # Errors
-    /// The machine is off, or systemd cannot run here.
+    /// Fails if the machine is off, or if systemd cannot run on this host.
     pub fn start_services(&mut self, units: &[(String, String)]) -> io::Result<()> {
         services::is_possible().map_err(|why| io::Error::new(io::ErrorKind::Unsupported, why))?;
         let Some(boot) = &mut self.boot else {
@@ -452,28 +476,29 @@ impl LaboratoryMachine {
         services::start(boot, &self.directory, units)
     }
 
-    /// Starts a program on it.
+    /// Starts a program on the machine.
     pub fn spawn(&self, command: &mut Command) -> io::Result<Child> {
         self.boot()?.spawn(command)
     }
 
-    /// Runs `job` on a thread in its network and with its mounts; threads started there stay
-    /// there. Programs are started with [`spawn`](Self::spawn).
+    /// Runs `job` on a thread in the machine's network and mount namespaces. Threads that `job`
+    /// starts inherit these namespaces. To start a program, use [`spawn`](Self::spawn) instead.
     pub fn enter<T: Send>(&self, job: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         self.boot()?.enter(job)
     }
 
-    /// Runs `job` on a thread in its network, whether it is switched on or not.
+    /// Runs `job` on a thread in the machine's network namespace, even if the machine is off.
     pub fn in_network<T: Send>(&self, job: impl FnOnce() -> T + Send) -> T {
         self.namespace.enter(job)
     }
 
-    /// Stops every process on it (SIGSTOP). Its kernel goes on, and still answers pings.
+    /// Stops every process on the machine with SIGSTOP. The kernel keeps running and still answers
+    /// pings.
     pub fn freeze(&self) -> io::Result<()> {
         self.boot()?.signal_all(rustix::process::Signal::STOP)
     }
 
-    /// Lets a frozen machine go on.
+    /// Resumes the processes of a frozen machine.
     pub fn thaw(&self) -> io::Result<()> {
         self.boot()?.signal_all(rustix::process::Signal::CONT)
     }

@@ -1,8 +1,11 @@
-//! Rounds of power cuts: a client writes records to a pair on disks of its own, while power is cut
-//! and returns at times drawn from a seed. Afterwards the data is checked.
+//! `havre lab power`: tests a pair against power cuts, in rounds.
 //!
-//! A round is right if no acknowledged record is lost, both copies are equal beneath the mounts,
-//! and the pair is in sync and serves again without anybody's help.
+//! In each round a client writes records to a pair whose disks lose unwritten data. The power is
+//! cut and restored at times that are derived from the round's seed. Afterwards the data is
+//! checked.
+//!
+//! A round passes if no acknowledged record is lost, the backing directories of both copies are
+//! equal, and the pair is in sync and serves again without an administrator's help.
 
 mod plan;
 mod round;
@@ -15,7 +18,7 @@ pub use round::run;
 use super::trial::TrialOutcome;
 use crate::machines::pair::contract_word;
 
-/// All rounds, summed up by what lost its power.
+/// The results of all rounds, grouped by which machines lost power.
 #[derive(Debug, Clone, Default)]
 pub struct PowerCutTable {
     rows: BTreeMap<String, Row>,
@@ -31,17 +34,17 @@ struct Row {
 }
 
 impl PowerCutTable {
-    /// Counts a round.
+    /// Adds the outcome of a round.
     pub fn add(&mut self, plan: &PowerCutPlan, outcome: &TrialOutcome) {
         let who = if plan.other.is_some() { "both" } else { plan.words()[plan.words().len() - 1] };
         let during = match plan.moment {
             PairActivity::Serving => "",
             PairActivity::Resynchronising => ", in a resynchronisation",
-            PairActivity::Swapping(_) => ", in a swap",
+            PairActivity::Swapping(_) => ", in a switchover",
         };
-        let witness = if plan.ground.witness { "witness" } else { "no witness" };
+        let witness = if plan.setup.witness { "witness" } else { "no witness" };
         let name =
-            format!("{who}{during}, async={}, {witness}", contract_word(plan.ground.contract));
+            format!("{who}{during}, async={}, {witness}", contract_word(plan.setup.contract));
         for name in [name, "ALL".to_owned()] {
             let row = self.rows.entry(name).or_default();
             row.rounds += 1;
@@ -52,7 +55,7 @@ impl PowerCutTable {
         }
     }
 
-    /// The table as text.
+    /// Formats the table.
     pub fn text(&self) -> String {
         let mut text = format!(
             "{:<62}{:>7}{:>13}{:>6}{:>14}{:>12}\n",

@@ -1,14 +1,17 @@
-//! Performs a scenario file of the simulator on real daemons in a [`Cluster`]: the same steps, the
-//! same conditions, the same judge ([`Oracle`]), in real time.
+//! Runs one of the simulator's scenario files on real daemons in a [`Cluster`], in real time. The
+//! steps and the conditions are the same as in the simulator. So is the [`Oracle`], which checks
+//! the properties.
 //!
-//! Facts come from kernels (addresses, listening sockets), from processes, from the modules' logs
-//! and from the client; what a daemon says of itself is used only where a condition is about a
-//! state. What cannot be done to real machines is named, and the verdict is never better than
-//! inconclusive then.
+//! The oracle receives *facts*. They come from the kernel (addresses, listening sockets), from
+//! processes, from the modules' logs and from the client. A daemon's own status report is used only
+//! to evaluate conditions about a module's state.
+//!
+//! If a step is impossible on real machines, the outcome names that step, and the run cannot pass:
+//! at best it is inconclusive.
 //!
 //! ```text
-//!  every 2 ms:  senses -> facts -> oracle, triggers      due steps -> actions -> cluster, firewall
-//!  every 20 ms: conditions of the steps that wait
+//!  every 2 ms:  observer -> facts -> oracle, triggers    due steps -> actions -> cluster, firewall
+//!  every 20 ms: conditions of the waiting steps
 //! ```
 
 mod actions;
@@ -47,40 +50,43 @@ use stage::ScenarioCluster;
 
 use crate::machines::firewall::LinkFaults;
 
-/// Pause between two looks at kernels, processes and logs.
+/// The interval at which the kernel, the processes and the logs are polled.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// Pause between two looks at a condition, in the scenario's time.
+/// The interval at which conditions are evaluated, in the scenario's time.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
-/// How long daemons may take to answer and to hear each other before the scenario begins.
+/// How long the daemons may take to respond and to exchange heartbeats before the scenario begins.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// What one run on real daemons has shown.
+/// The result of one run on real daemons.
 #[derive(Debug)]
 pub struct ScenarioOutcome {
-    /// The verdict; never `Passed` if something was not possible.
+    /// The verdict. It is never `Passed` if anything was skipped.
     pub verdict: ScenarioResult,
-    /// What the file demands and real machines cannot do.
+    /// The scenario's steps and settings that are impossible on real machines.
     pub skipped: Vec<String>,
-    /// Properties of the file that only the simulator can judge.
+    /// The scenario's properties that only the simulator can check.
     pub not_judged: Vec<Property>,
-    /// Records that the client saw acknowledged; of a farm, requests that were answered.
+    /// The number of records that were acknowledged to the client. For a farm, the number of
+    /// requests that were answered.
     pub acknowledged: u64,
-    /// What was seen, in the time of the plan.
+    /// The observed facts, with their times on the plan's clock.
     pub timeline: Vec<(SimTime, Fact)>,
 }
 
-/// Runs a plan once. Files are kept under `directory`, which must exist and belong to this run
-/// alone; `scale` stretches every span of the plan and the module's time-outs, for machines that
-/// are too busy; `tell` is called with each fact as it is seen.
+/// Runs a plan once.
+///
+/// The files go under `directory`, which must exist and must not be used for anything else. `scale`
+/// multiplies every duration of the plan and the module's timeouts, which helps on a busy host.
+/// `log` is called with each fact when it is observed.
 ///
 /// # Errors
-/// The cluster cannot be built or does not come up; a fault cannot be made although it should.
+/// Fails if the cluster cannot be built or does not start, or if injecting a supported fault fails.
 pub fn run(
     plan: &RunPlan,
     directory: &Path,
     program: &Path,
     scale: f64,
-    tell: &mut dyn FnMut(SimTime, &str),
+    log: &mut dyn FnMut(SimTime, &str),
 ) -> Result<ScenarioOutcome> {
     if let Some(why) = farm::too_large(&plan.setup) {
         return Ok(ScenarioOutcome {
@@ -92,7 +98,7 @@ pub fn run(
         });
     }
     let stage = ScenarioCluster::build(&plan.setup, directory, program, scale)?;
-    let mut run = ScenarioRun::new(plan, stage, program, scale, tell)?;
+    let mut run = ScenarioRun::new(plan, stage, program, scale, log)?;
     run.begin().context("the cluster does not come up")?;
     while !run.ended {
         run.turn()?;
@@ -101,14 +107,14 @@ pub fn run(
     run.finish()
 }
 
-/// A run under way.
+/// A run in progress.
 struct ScenarioRun<'a> {
     plan: &'a RunPlan,
     stage: ScenarioCluster,
     program: PathBuf,
     subjects: CheckerSubjects,
     firewall: LinkFaults,
-    senses: MachineObserver,
+    observer: MachineObserver,
     load: ScenarioLoad,
     /// Present if the module is a farm.
     farm: Option<FarmObserver>,
@@ -116,9 +122,10 @@ struct ScenarioRun<'a> {
     scale: f64,
     began: Instant,
     due: Vec<(SimTime, DueAction)>,
-    /// The step that waits for an event, and how many occurrences it has seen.
+    /// The index of the step that waits for a trigger, the trigger, and how often the trigger has
+    /// occurred so far.
     armed: Option<(usize, Trigger, u64)>,
-    /// Steps whose conditions are looked at, and since when.
+    /// The steps that wait for their conditions, each with the time at which it began to wait.
     waiting: Vec<(usize, SimTime)>,
     checked: SimTime,
     probes: Vec<Option<HitCounter>>,
@@ -131,7 +138,7 @@ struct ScenarioRun<'a> {
     settled: bool,
     calmed: bool,
     ended: bool,
-    tell: &'a mut dyn FnMut(SimTime, &str),
+    log: &'a mut dyn FnMut(SimTime, &str),
 }
 
 impl<'a> ScenarioRun<'a> {
@@ -140,13 +147,14 @@ impl<'a> ScenarioRun<'a> {
         stage: ScenarioCluster,
         program: &Path,
         scale: f64,
-        tell: &'a mut dyn FnMut(SimTime, &str),
+        log: &'a mut dyn FnMut(SimTime, &str),
     ) -> Result<Self> {
-        let senses = MachineObserver::open(&stage).context("looking at the machines")?;
-        let subjects = CheckerSubjects::open(&stage, program).context("what checkers look at")?;
+        let observer = MachineObserver::open(&stage).context("cannot observe the machines")?;
+        let subjects = CheckerSubjects::open(&stage, program)
+            .context("cannot set up what the checkers monitor")?;
         let load = ScenarioLoad::new(&plan.setup.load, scale);
         let farm = plan.setup.farm.as_ref().map(|share| FarmObserver::new(&stage, share, scale));
-        let farm = farm.transpose().context("the clients")?;
+        let farm = farm.transpose().context("cannot start the clients")?;
         let oracle = Oracle::new(&plan.setup, &judging::by_oracle(plan));
         let skipped = stage::impossible(&plan.setup).map(|text| (None, text)).into_iter().collect();
         Ok(Self {
@@ -155,7 +163,7 @@ impl<'a> ScenarioRun<'a> {
             program: program.to_owned(),
             subjects,
             firewall: LinkFaults::default(),
-            senses,
+            observer,
             load,
             farm,
             oracle,
@@ -175,17 +183,21 @@ impl<'a> ScenarioRun<'a> {
             settled: false,
             calmed: false,
             ended: false,
-            tell,
+            log,
         })
     }
 
-    /// Starts the daemons and waits until they hear each other; then the plan's time begins.
+    /// Starts the daemons, waits until they receive each other's heartbeats, and starts the plan's
+    /// clock.
     fn begin(&mut self) -> Result<()> {
         self.stage.start_all()?;
         let begun = Instant::now();
         while !self.stage.all_hear() {
             if begun.elapsed() > START_LIMIT {
-                bail!("the daemons do not hear each other; see {}", self.stage.traces());
+                bail!(
+                    "the daemons do not receive each other's heartbeats; see {}",
+                    self.stage.traces()
+                );
             }
             std::thread::sleep(CHECK_EVERY);
         }
@@ -219,7 +231,8 @@ impl<'a> ScenarioRun<'a> {
         self.farm.as_ref().map_or_else(|| self.load.acknowledged(), FarmObserver::answered)
     }
 
-    /// Time since the plan began, in the plan's own time: `scale` is taken out.
+    /// Returns the time on the plan's clock: the real time since the plan began, divided by
+    /// `scale`.
     fn now(&self) -> SimTime {
         let elapsed = self.began.elapsed().as_secs_f64() / self.scale;
         SimTime::ZERO + Duration::from_secs_f64(elapsed)
@@ -229,7 +242,7 @@ impl<'a> ScenarioRun<'a> {
         self.look()?;
         let now = self.now();
         if now >= self.plan.ends {
-            let text = "the plan did not come to its end in time".to_owned();
+            let text = "the plan did not finish in time".to_owned();
             self.oracle.report(Violation::new(now, Property::WaitsEnd, text));
             self.ended = true;
         }
@@ -248,9 +261,9 @@ impl<'a> ScenarioRun<'a> {
         Ok(())
     }
 
-    /// Reports everything that has happened since the last look.
+    /// Polls the machines and reports everything that has happened since the previous poll.
     fn look(&mut self) -> Result<()> {
-        let facts = self.senses.look(&mut self.stage)?;
+        let facts = self.observer.look(&mut self.stage)?;
         for fact in facts {
             self.fact(&fact);
         }
@@ -259,7 +272,7 @@ impl<'a> ScenarioRun<'a> {
             self.triggered(Trigger::Ack);
         }
         if let Some((host, how)) = self.stage.ended_by_itself() {
-            let text = format!("the daemon of {host} ended by itself: {how}");
+            let text = format!("the daemon of {host} exited unexpectedly: {how}");
             self.oracle.report(Violation::new(self.now(), Property::NoPanic, text));
         }
         Ok(())
@@ -267,7 +280,7 @@ impl<'a> ScenarioRun<'a> {
 
     fn fact(&mut self, fact: &Fact) {
         let now = self.now();
-        (self.tell)(
+        (self.log)(
             now,
             &match fact.host() {
                 Some(host) => format!("{host} {fact}"),
@@ -307,8 +320,8 @@ impl<'a> ScenarioRun<'a> {
         }
     }
 
-    /// Called when the step before this one is done: schedules a step that follows it after a time,
-    /// or begins to count the events that the step waits for.
+    /// Prepares a step after the previous step has finished. If the step has a delay, schedules the
+    /// step. If the step waits for a trigger, begins to count the occurrences of that trigger.
     fn prepare_step(&mut self, index: usize) {
         match self.plan.steps.get(index).map(|step| &step.when) {
             Some(When::After(span)) => self.due.push((self.now() + *span, DueAction::Step(index))),
@@ -332,8 +345,7 @@ impl<'a> ScenarioRun<'a> {
                 self.ended = true;
             }
             action => {
-                // Before the step is performed: it may cause the event for which the next step
-                // waits.
+                // Prepare the next step first. It may wait for a trigger that this step causes.
                 self.prepare_step(index + 1);
                 let line = step.line.map_or_else(String::new, |line| format!(" (line {line})"));
                 let probe = self.act(index, action).with_context(|| step_text(step) + &line)?;
@@ -343,13 +355,13 @@ impl<'a> ScenarioRun<'a> {
         Ok(())
     }
 
-    /// Notes that a step, or the setup, demands what cannot be done to real machines.
+    /// Records that a step is impossible on real machines.
     fn skip(&mut self, index: usize, why: &str) {
         let step = &self.plan.steps[index];
         let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
         let text = format!("{line}{} not possible here: {why}", step_text(step));
         let now = self.now();
-        (self.tell)(now, &text);
+        (self.log)(now, &text);
         self.skipped.insert(Some(index), text);
     }
 
@@ -375,7 +387,7 @@ impl<'a> ScenarioRun<'a> {
         };
         let skipped: Vec<String> = self.skipped.into_values().collect();
         let mut verdict = fuzz::judge(self.plan, [report]);
-        // An expectation that fails after a fault which could not be made proves nothing.
+        // If a fault could not be injected, a failed expectation proves nothing.
         let unconvincing = match &verdict {
             ScenarioResult::Passed | ScenarioResult::Inconclusive(_) => true,
             ScenarioResult::Violated { violation, .. } => violation.property == Property::Expected,

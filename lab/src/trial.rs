@@ -1,5 +1,8 @@
-//! A pair under trial: a client writes records through its virtual address, and in the end every
-//! acknowledged one is read back and both copies are compared beneath the mounts.
+//! A *trial*: the common part of the power-cut and upgrade tests of a pair.
+//!
+//! A client writes records through the pair's virtual IP address while the caller injects faults.
+//! At the end, every acknowledged record is read back, and the backing directories of the two
+//! copies are compared.
 
 use std::{
     fs::{self, File},
@@ -22,47 +25,48 @@ use crate::{
     machines::pair::{LaboratoryPair, MODULE, PairSetup, PairSpec},
 };
 
-/// The ledger shuffles names if it finds this directory.
+/// The path that is excluded from replication. If its parent directory exists, the ledger also
+/// renames and links files there.
 const EXCLUDED: &str = "ledger/shuffled/local";
-/// Silence after which the nodes give each other up. Without a witness a busy machine must not
-/// make two primaries.
+/// The heartbeat timeout. It is long, because on a busy host a short timeout could give a pair
+/// without a witness two primaries.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const PULSE: Duration = Duration::from_millis(200);
-/// Longest wait for anything that copies no data.
+/// The timeout for a step that copies no data.
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
-/// How long the pair may take until it is in sync again.
+/// How long the pair may take to get back in sync.
 const WHOLE_LIMIT: Duration = Duration::from_secs(240);
-/// Pause of the client after each record.
+/// The client's pause after each record.
 const PAUSE: Duration = Duration::from_millis(1);
-/// Longest wait until the copies are equal: writes that no barrier covers reach the secondary
-/// within about a second.
+/// How long the copies may take to become equal. If no barrier (such as `fsync`) follows a write,
+/// the write reaches the secondary within about a second.
 const EQUAL_LIMIT: Duration = Duration::from_secs(20);
 
-/// What a trial showed.
+/// The result of a trial.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TrialOutcome {
-    /// Records that were acknowledged.
+    /// The number of records that were acknowledged.
     pub acknowledged: usize,
-    /// Those of them that the application lacks afterwards.
+    /// The acknowledged records that the application no longer has.
     pub lost: Vec<u64>,
-    /// Names at which the copies differ.
+    /// The paths at which the copies differ.
     pub differences: Vec<String>,
-    /// How long the pair took to be in sync after the last thing that was done to it.
+    /// How long the pair took to get in sync after the last fault or command.
     pub in_sync_after: Duration,
-    /// Why the pair does not serve again by itself, if it does not.
+    /// Why the pair did not recover automatically. `None` if it did recover.
     pub stuck: Option<String>,
 }
 
 impl TrialOutcome {
-    /// Whether everything is as it should be.
+    /// Returns whether the trial passed.
     pub const fn is_right(&self) -> bool {
         self.lost.is_empty() && self.differences.is_empty() && self.stuck.is_none()
     }
 
-    /// The outcome in one line.
+    /// Describes the outcome in one line.
     pub fn words(&self) -> String {
         if let Some(why) = &self.stuck {
-            return format!("NOT IN SYNC by itself: {why}");
+            return format!("NOT IN SYNC (the pair did not recover automatically): {why}");
         }
         let copies = if self.differences.is_empty() { "copies equal" } else { "copies DIFFER" };
         let (all, lost) = (self.acknowledged, self.lost.len());
@@ -72,12 +76,12 @@ impl TrialOutcome {
     }
 }
 
-/// Why a trial does not go on.
+/// Why a trial cannot continue.
 #[derive(Debug)]
 pub(super) enum TrialError {
-    /// The laboratory fails.
+    /// The laboratory itself has failed.
     Lab(anyhow::Error),
-    /// The pair does not do what it should.
+    /// The pair did not behave as expected.
     Stuck(anyhow::Error),
 }
 
@@ -87,30 +91,32 @@ impl<E: Into<anyhow::Error>> From<E> for TrialError {
     }
 }
 
-/// A pair that serves, and its client.
+/// A running pair and its client.
 pub(super) struct Trial<'a> {
     pub(super) pair: LaboratoryPair,
     /// The replicated directory, as the nodes see it.
     pub(super) data: PathBuf,
     workload: Workload,
-    /// What was acknowledged before this trial.
+    /// The records that were acknowledged before this trial began.
     before: Vec<u64>,
-    tell: &'a mut dyn FnMut(&str),
+    log: &'a mut dyn FnMut(&str),
 }
 
-/// What the application does with names besides keeping its records.
+/// Which operations on file names the application performs in addition to storing its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NameChanges {
-    /// Nothing that an earlier release might replicate wrongly.
+    /// The application avoids operations that an older release might replicate incorrectly.
     Plain,
-    /// It also renames and links files, into and out of an excluded directory.
+    /// The application also renames and links files, into and out of an excluded directory.
     Shuffled,
 }
 
-/// Builds the machines of a pair and what they run; nothing is installed yet. Files are kept under
-/// `directory`. The nodes see their data below `disk`, which must exist or lie below `directory`.
+/// Builds the machines of a pair and prepares its application, but installs nothing.
+///
+/// The files go under `directory`. The nodes see their data under `disk`, which must either exist
+/// or be under `directory`.
 pub(super) fn prepare(
-    ground: PairSetup,
+    setup: PairSetup,
     directory: &Path,
     disk: &Path,
     program: &Path,
@@ -121,11 +127,12 @@ pub(super) fn prepare(
     let excluded = (names == NameChanges::Shuffled).then_some(EXCLUDED);
     let spec =
         PairSpec { timeout: TIMEOUT, pulse: PULSE, excluded, ..demo::ledger_in(&data, &ledger) };
-    let pair = LaboratoryPair::prepare(ground, directory, program, spec)?;
+    let pair = LaboratoryPair::prepare(setup, directory, program, spec)?;
     for node in [0, 1] {
         pair.cluster.lab().machine(node).enter(|| {
             symlink(program, &ledger)?;
-            // If this is a directory, the ledger writes its records in several ways.
+            // When given a directory instead of a file, the ledger writes its records in several
+            // ways.
             fs::create_dir(data.join("ledger"))?;
             excluded.map_or(Ok(()), |path| fs::create_dir_all(data.join(path)))?;
             Ok(rustix::fs::syncfs(File::open(disk)?)?)
@@ -135,40 +142,41 @@ pub(super) fn prepare(
 }
 
 impl<'a> Trial<'a> {
-    /// Starts a pair that [`prepare`] has built and that was installed since, and a client that
-    /// writes.
+    /// Starts a pair and a client that writes. The pair must have been built by [`prepare`] and
+    /// then installed.
     pub(super) fn start(
         mut pair: LaboratoryPair,
         disk: &Path,
-        tell: &'a mut dyn FnMut(&str),
+        log: &'a mut dyn FnMut(&str),
     ) -> Result<Self> {
         pair.start_all()?;
-        Self::go_on(pair, disk, Vec::new(), tell)
+        Self::resume(pair, disk, Vec::new(), log)
     }
 
-    /// Starts a client of a pair that has acknowledged these records already.
-    pub(super) fn go_on(
+    /// Starts a client for a running pair that has already acknowledged the records in `before`.
+    pub(super) fn resume(
         pair: LaboratoryPair,
         disk: &Path,
         before: Vec<u64>,
-        tell: &'a mut dyn FnMut(&str),
+        log: &'a mut dyn FnMut(&str),
     ) -> Result<Self> {
         let address: SocketAddr = (pair.virtual_address(), PORT).into();
         let place = pair.cluster.lab().client_namespace()?;
-        // The record after the last acknowledged one may exist too: its number is left out.
+        // Skip one record number. The record after the last acknowledged one may have been stored
+        // without an acknowledgement.
         let last = before.iter().max().map_or(0, |last| last + 1);
         let workload = Workload::start_paced(place, to_ledger(address), PAUSE, last);
-        Ok(Self { pair, data: disk.join("data"), workload, before, tell })
+        Ok(Self { pair, data: disk.join("data"), workload, before, log })
     }
 
-    /// Says what happens to a machine.
-    pub(super) fn say(&mut self, what: &str, node: usize) {
+    /// Logs what is happening to a machine.
+    pub(super) fn log_event(&mut self, what: &str, node: usize) {
         let records = self.workload.acknowledged();
         let name = self.pair.cluster.lab().machine(node).name();
-        (self.tell)(&format!("{name} {what} ({records} records)"));
+        (self.log)(&format!("{name} {what} ({records} records)"));
     }
 
-    /// Waits until more records are acknowledged.
+    /// Waits until `count` more records are acknowledged.
     pub(super) fn records(&self, count: u64) -> Result<(), TrialError> {
         if self.workload.wait_for(count, LIMIT) {
             return Ok(());
@@ -177,23 +185,23 @@ impl<'a> Trial<'a> {
         Err(TrialError::Stuck(anyhow!("no more records are acknowledged: {states:?}")))
     }
 
-    /// Waits until both nodes serve and are in sync; returns how long it took.
+    /// Waits until the pair is in sync, and returns how long that took.
     pub(super) fn whole(&mut self) -> Result<Duration, TrialError> {
         let begun = Instant::now();
         let primary = self.pair.wait_until_whole(WHOLE_LIMIT).map_err(TrialError::Stuck)?;
         let took = begun.elapsed();
-        self.say("is primary of a pair in sync", primary);
+        self.log_event("is primary, and the pair is in sync", primary);
         Ok(took)
     }
 
-    /// Ends the client; returns the pair and what was acknowledged.
+    /// Stops the client. Returns the pair and the acknowledged records.
     pub(super) fn end(self) -> (LaboratoryPair, Vec<u64>) {
         let seen = self.workload.stop().acknowledged;
         (self.pair, self.before.into_iter().chain(seen.into_iter().map(|(n, _)| n)).collect())
     }
 
-    /// Ends the client and says what is left of its records. `played`: how long the pair took to
-    /// be in sync in the end, or why it is not.
+    /// Stops the client, checks the records and the copies, and returns the outcome. `played` holds
+    /// how long the pair took to get in sync at the end, or the reason why the pair is not in sync.
     pub(super) fn judge(self, played: Result<Duration, TrialError>) -> Result<TrialOutcome> {
         let in_sync_after = match played {
             Ok(after) => after,
@@ -228,12 +236,12 @@ impl<'a> Trial<'a> {
     }
 }
 
-/// The names at which the copies differ once they had the time to become equal.
+/// Gives the copies time to become equal, then returns the paths that still differ.
 fn differences(pair: &LaboratoryPair, data: &Path) -> Result<Vec<String>> {
     let begun = Instant::now();
     loop {
-        // The application's last change may have cost a resync, which removes files while they are
-        // listed. So a failed listing is repeated too.
+        // Retry a failed listing too. The application's last change may have caused a resync, which
+        // removes files while they are being listed.
         let found = pair.wait_until_whole(WHOLE_LIMIT).and_then(|_| {
             let [one, two] =
                 [0, 1].map(|node| CopyListing::beneath(pair.cluster.lab().machine(node), data));
@@ -250,23 +258,25 @@ fn differences(pair: &LaboratoryPair, data: &Path) -> Result<Vec<String>> {
     }
 }
 
-/// What `havre verify` objects to. Nothing, if a node has a release without that command.
+/// Runs `havre verify` and returns its error, if any. Skips the check if a node runs a release
+/// without that command.
 fn verified(pair: &LaboratoryPair) -> Vec<String> {
     let has_it = |node| pair.cluster.havre(node, &["verify", "--help"]).is_ok();
-    let said = (has_it(0) && has_it(1)).then(|| pair.cluster.havre(0, &["verify", "-m", MODULE]));
-    Vec::from_iter(said.and_then(Result::err).map(|error| format!("{error:#}")))
+    let output = (has_it(0) && has_it(1)).then(|| pair.cluster.havre(0, &["verify", "-m", MODULE]));
+    Vec::from_iter(output.and_then(Result::err).map(|error| format!("{error:#}")))
 }
 
-/// Puts state and logs of the module beside the traces, where they outlive the disks.
+/// Saves the module's state and log next to the daemons' trace files. These files remain when the
+/// machines' disks are gone.
 fn keep_logs(pair: &LaboratoryPair) {
     for node in [0, 1] {
         let place = pair.cluster.lab().machine(node).directory();
         let logs: [(_, &[&str]); 2] =
             [("state.txt", &["state", "-v"]), ("module.log", &["log", "-m", MODULE, "-s", "400"])];
         for (name, words) in logs {
-            let said = pair.cluster.havre(node, words);
-            let text = said.unwrap_or_else(|error| format!("{error:#}"));
-            // If this fails, the traces are still there.
+            let output = pair.cluster.havre(node, words);
+            let text = output.unwrap_or_else(|error| format!("{error:#}"));
+            // If this fails, the traces are still available.
             let _ = fs::write(place.join(name), text);
         }
     }

@@ -1,14 +1,17 @@
-//! `havre lab try`: a module and its real application on whole servers, under the standard faults.
+//! `havre lab try`: runs a module with its real application on complete servers, and injects the
+//! standard faults.
 //!
-//! | part | job |
+//! | submodule | purpose |
 //! |---|---|
-//! | `description` | what the module's folder `try` says |
-//! | `fitting` | the module with the laboratory's addresses and time-outs |
-//! | `wrapping` | the laboratory's scripts around the module's own |
-//! | `site` | servers with the module installed; waiting for them |
-//! | `client`, `watch` | what is acknowledged; where the application runs |
-//! | `faults` | what is done, and what must follow |
-//! | `run`, `table` | one case from boot to logs; results for people |
+//! | `description` | reads the module and its folder `try`, which describes the test cases |
+//! | `fitting` | adapts the module to the laboratory's addresses and timeouts |
+//! | `wrapping` | wraps the module's scripts in scripts of the laboratory |
+//! | `site` | installs the module on the servers, and waits for conditions there |
+//! | `client` | calls the module's test client and records what it acknowledges |
+//! | `watch` | watches on which nodes the application runs |
+//! | `faults` | injects each fault and checks the recovery |
+//! | `run` | runs one case, from booting the servers to saving their logs |
+//! | `table` | formats the results |
 
 mod client;
 mod description;
@@ -31,48 +34,51 @@ use self::{description::DescribedModule, faults::StandardFault, fitting::FittedM
 use super::command::{INCONCLUSIVE, INTERNAL, USAGE, VIOLATED, factor, may_try, worse};
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Two nodes and a witness boot from this machine's own files, each on a \
-    layer of its own: install the application here first. The module's folder `try` holds the \
-    client (docs/user/trying.md).\n\
-    Exit codes: 0 all held, 1 the service did not come back, two ran, a write was lost or a stop \
-    script left a process, 2 wrong usage or module, 3 the application is not installed, 5 failure \
-    of the laboratory itself.\n\
+#[command(after_help = "Two nodes and a witness boot from this machine's own files, each on its \
+    own writable overlay, so install the application on this machine first. The module's folder \
+    `try` holds the test client (docs/user/trying.md).\n\
+    Exit codes: 0 every case passed, 1 the service did not come back, the application ran on both \
+    nodes, a write was lost or a stop script left a process, 2 wrong usage or module, 3 the \
+    application is not installed, 5 failure of the laboratory itself.\n\
     Examples:\n  havre lab try modules/mariadb\n  \
     havre lab try shop.safe --with tests/try --faults power-cut,swap --junit results.xml")]
 pub(super) struct TryArguments {
-    /// Packages (X.safe), folders of modules, or a folder that holds some.
+    /// Module packages (X.safe), module folders, or a folder that contains several modules.
     #[arg(required = true, value_name = "MODULE")]
     modules: Vec<PathBuf>,
-    /// Play only these, in this order.
+    /// Inject only these faults, in this order.
     #[arg(long, value_name = "FAULT,...", value_delimiter = ',')]
     faults: Vec<StandardFault>,
-    /// Only the cases of try.toml with these names.
+    /// Run only the cases that have these names in try.toml.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     case: Vec<String>,
-    /// Value of a macro of userconfig.xml; may be repeated.
+    /// Set a macro of userconfig.xml. May be repeated.
     #[arg(long, value_name = "NAME=VALUE")]
     set: Vec<String>,
-    /// Take try.toml, client and prepare from this folder instead of the module's own.
+    /// Take try.toml, client and prepare from this folder instead of the module's folder `try`.
     #[arg(long, value_name = "FOLDER")]
     with: Option<PathBuf>,
-    /// The system that the servers boot; it is only read.
+    /// The root file system that the servers boot from. It is never written to.
     #[arg(long, value_name = "FOLDER", default_value = "/")]
     root: PathBuf,
-    /// Size of each disk of a server; it takes room only for what is written.
+    /// The size of each disk of a server. Only written data takes space.
     #[arg(long, value_name = "GIB", default_value_t = 16)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=4096))]
     disk: u64,
-    /// Stretch the heartbeat time-out (2 s) and all patience, on a busy machine.
+    /// Multiply the heartbeat timeout (2 s) and all grace periods by this factor. Use this on a
+    /// busy machine.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     scale: f64,
-    /// Run this after the last fault or the first failure, while the servers are up. In it,
-    /// `node1 COMMAND`, `node2 COMMAND` and `witness COMMAND` run something there.
+    /// Run this shell command after the last fault or the first failure, while the servers are
+    /// still up. Within it, `node1 COMMAND`, `node2 COMMAND` and `witness COMMAND` run a command on
+    /// that server.
     #[arg(long, value_name = "COMMAND")]
     shell: Option<String>,
-    /// Keep the servers' logs of every case in this folder, not only those of a failure.
+    /// Save the servers' logs in this folder, for every case. By default, logs are saved only after
+    /// a failure.
     #[arg(long, value_name = "FOLDER")]
     logs: Option<PathBuf>,
-    /// Put the summary into this Markdown file, in the place of the last one.
+    /// Write the summary table into this Markdown file, replacing the previous table.
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
     #[command(flatten)]
@@ -87,7 +93,8 @@ pub(super) fn run(arguments: &TryArguments) -> Result<ExitCode> {
         Ok(found) => found,
         Err(error) => {
             eprintln!("havre: {}", terminal::lines(&format!("{error:#}")));
-            // A file of results that cannot be written is the error that was just told.
+            // Ignore a failure to write the results file. That failure would be the error that was
+            // just printed.
             let _ = arguments.results.publish(&[refusal(&error)]);
             return Ok(ExitCode::from(USAGE));
         }
@@ -122,7 +129,7 @@ fn refusal(error: &anyhow::Error) -> TestCase {
     }
 }
 
-/// Reads and checks everything before the first server boots.
+/// Reads and validates all modules and options before the first server boots.
 fn cases(arguments: &TryArguments) -> Result<Vec<FittedModule>> {
     arguments.results.prepare()?;
     let (mut cases, mut names) = (Vec::new(), Vec::new());

@@ -1,5 +1,8 @@
-//! Two releases in one pair: installed by the other release, then updated node by node, with
-//! takeovers and swaps in every mixture, while a client writes.
+//! `havre lab update`: tests a rolling upgrade from another release.
+//!
+//! The other release installs a pair. The pair is then upgraded node by node while a client writes.
+//! While the nodes run different releases, the test performs failovers and switchovers in both
+//! directions.
 
 mod stored;
 
@@ -15,32 +18,33 @@ use crate::machines::{
     pair::{LaboratoryPair, PairSetup},
 };
 
-/// Records that each mixture has to acknowledge.
+/// The number of records that must be acknowledged after each step.
 const RECORDS: u64 = 100;
-const GROUND: PairSetup =
+const SETUP: PairSetup =
     PairSetup { contract: BarrierAcknowledgement::Received, witness: true, disks: Disks::One };
 
-/// Updates a pair from the release `other` to `program`, node by node. Files are kept under
-/// `directory`, which must exist and belong to it alone; `tell` gets what happens.
+/// Upgrades a pair from the release `other` to `program`, node by node. The files go under
+/// `directory`, which must exist and must not be used for anything else. `log` receives progress
+/// messages.
 ///
 /// # Errors
-/// The laboratory itself fails: there is no verdict.
+/// Fails if the laboratory itself fails. The test then has no verdict.
 pub fn update(
     directory: &Path,
     program: &Path,
     other: &Path,
-    tell: &mut dyn FnMut(&str),
+    log: &mut dyn FnMut(&str),
 ) -> Result<TrialOutcome> {
     let disk = directory.join("disk");
     let pair = built_by(other, (directory, &disk), program)?;
-    let mut trial = Trial::start(pair, &disk, tell)?;
+    let mut trial = Trial::start(pair, &disk, log)?;
     let played = play(&mut trial, program);
     trial.judge(played)
 }
 
-/// Builds a pair that another release has installed and will run.
+/// Builds a pair that uses the release `other`, both for the installation and for the daemons.
 fn built_by(other: &Path, places: (&Path, &Path), program: &Path) -> Result<LaboratoryPair> {
-    let mut pair = trial::prepare(GROUND, places.0, places.1, program, trial::NameChanges::Plain)?;
+    let mut pair = trial::prepare(SETUP, places.0, places.1, program, trial::NameChanges::Plain)?;
     let witness = pair.cluster.witness();
     for member in [0, 1].into_iter().chain(witness) {
         pair.cluster.set_program(member, other);
@@ -51,10 +55,11 @@ fn built_by(other: &Path, places: (&Path, &Path), program: &Path) -> Result<Labo
 
 fn play(trial: &mut Trial<'_>, program: &Path) -> Result<Duration, TrialError> {
     trial.records(RECORDS)?;
-    change(trial, 1, program)?;
-    // Each release takes over from the other one and follows it.
+    upgrade_node(trial, 1, program)?;
+    // Each of the two releases performs one takeover, and then has the other release as its
+    // secondary.
     for primary in [0, 1] {
-        trial.say("loses power", primary);
+        trial.log_event("loses power", primary);
         trial.pair.cluster.power_off(primary)?;
         trial.records(RECORDS)?;
         trial.pair.cluster.revive(primary)?;
@@ -62,24 +67,28 @@ fn play(trial: &mut Trial<'_>, program: &Path) -> Result<Duration, TrialError> {
     }
     let witness = trial.pair.cluster.witness();
     if let Some(member) = witness {
-        trial.say("changes its release", member);
+        trial.log_event("switches to the other release", member);
         trial.pair.cluster.stop(member, LIMIT)?;
         trial.pair.cluster.set_program(member, program);
         trial.pair.cluster.start(member)?;
     }
     for primary in [0, 1] {
-        trial.say("is told to swap", primary);
+        trial.log_event("receives the switchover command", primary);
         trial.pair.command(primary, ModuleCommand::Swap).map_err(TrialError::Stuck)?;
         trial.pair.wait_for(1 - primary, State::Prim, LIMIT).map_err(TrialError::Stuck)?;
         settle(trial)?;
     }
-    // Unlike the documented procedure, this updates a node while it is primary.
-    change(trial, 0, program)
+    // Unlike the documented procedure, this upgrades a node while it is primary.
+    upgrade_node(trial, 0, program)
 }
 
-/// Ends a node's daemon as the service manager does, and starts `program` in its place.
-fn change(trial: &mut Trial<'_>, node: usize, program: &Path) -> Result<Duration, TrialError> {
-    trial.say("changes its release", node);
+/// Stops a node's daemon as the service manager does, and starts `program` in its place.
+fn upgrade_node(
+    trial: &mut Trial<'_>,
+    node: usize,
+    program: &Path,
+) -> Result<Duration, TrialError> {
+    trial.log_event("switches to the other release", node);
     trial.pair.cluster.stop(node, LIMIT)?;
     trial.pair.cluster.set_program(node, program);
     trial.pair.cluster.start(node)?;

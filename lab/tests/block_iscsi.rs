@@ -1,4 +1,5 @@
-//! A block volume under the initiators of others: libiscsi's conformance suite, and QEMU.
+//! Tests the iSCSI target of a block volume with third-party initiators: libiscsi's conformance
+//! suite, and QEMU.
 
 use std::{fs, process::Command, sync::Mutex, thread};
 
@@ -11,14 +12,18 @@ use tempfile::TempDir;
 
 use crate::need;
 
-/// Some suites only wait, for answers that must not come.
+/// The number of suites that run in parallel. Some suites spend most of their time idle, because
+/// they check that no reply arrives.
 const SUITES_AT_ONCE: usize = 4;
-/// Fewer would mean that a command is no longer offered, which the suite calls a success.
+/// The minimum number of tests that must pass. If the target stops supporting a SCSI command, the
+/// suite skips that command's tests and still reports success. This minimum detects such a
+/// regression.
 const PASSED_MIN: usize = 100;
-/// Tests that may fail, and why.
+/// The tests that are allowed to fail, each with the reason.
 const EXPLAINED: [(&str, &str); 1] = [(
     "iSCSI.iSCSIResiduals.Read10Invalid",
-    "it wants success for a READ that is flagged as a write, and so can bring no data",
+    "the test expects success for a READ that is flagged as a write and therefore cannot return \
+     data",
 )];
 
 struct ServedDisk {
@@ -36,38 +41,38 @@ fn serve(size: u64) -> ServedDisk {
     ServedDisk { access, _volume, folder }
 }
 
-/// Whether it succeeded, and all that it printed.
-fn run(words: &[&str]) -> (bool, String) {
-    let output = Command::new("timeout").arg("600").args(words).output().expect("it starts");
+/// Runs a command. Returns whether it succeeded, and its stdout and stderr.
+fn run(arguments: &[&str]) -> (bool, String) {
+    let output = Command::new("timeout").arg("600").args(arguments).output().expect("it starts");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     (output.status.success(), text)
 }
 
 #[track_caller]
-fn said(words: &[&str]) -> String {
-    let (succeeded, text) = run(words);
-    assert!(succeeded, "{words:?}: {text}");
+fn output_of(arguments: &[&str]) -> String {
+    let (succeeded, text) = run(arguments);
+    assert!(succeeded, "{arguments:?}: {text}");
     text
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CaseOutcome {
     Passed,
-    /// Wholly or in part.
+    /// The test was skipped entirely or in part.
     Skipped,
     Failed,
 }
 
-/// Name, outcome and output of each test. Suites disturb each other, so each has a process and a
-/// disk of its own.
+/// Runs one suite and returns the name, outcome and output of each test. Suites interfere with each
+/// other, so each gets its own process and disk.
 fn run_suite(suite: &str) -> Vec<(String, CaseOutcome, String)> {
     let disk = serve(1 << 30);
     let url = disk.access.url(0);
     let (_, text) = run(&["iscsi-test-cu", "--dataloss", "--test", suite, &url]);
     let (cases, _) = text.split_once("Run Summary").unwrap_or_else(|| panic!("{suite}: {text}"));
-    let judge = |case: &str| {
+    let parse_case = |case: &str| {
         let (name, output) = case.split_once(" ...").expect("a name");
-        // What follows the verdict belongs to the clearing up.
+        // The output after the result comes from the test's cleanup and is ignored.
         let outcome = match format!("\n{output}").split_once("\npassed") {
             None => CaseOutcome::Failed,
             Some((before, _)) if before.contains("[SKIPPED]") => CaseOutcome::Skipped,
@@ -75,20 +80,20 @@ fn run_suite(suite: &str) -> Vec<(String, CaseOutcome, String)> {
         };
         (format!("{suite}.{name}"), outcome, output.to_owned())
     };
-    cases.split("  Test: ").skip(1).map(judge).collect()
+    cases.split("  Test: ").skip(1).map(parse_case).collect()
 }
 
 #[test]
 fn the_suite_of_libiscsi_has_no_failure_that_is_not_explained() {
     need::programs(&["iscsi-test-cu"]);
-    let list = said(&["iscsi-test-cu", "--list"]);
+    let list = output_of(&["iscsi-test-cu", "--list"]);
     let is_suite = |name: &&str| matches!(name.rsplit_once('.'), Some(("SCSI" | "iSCSI", _)));
     let due = Mutex::new(list.lines().rev().filter(is_suite));
-    let next = || due.lock().expect("nobody panics with it").next();
+    let next = || due.lock().expect("no thread panics while it holds the lock").next();
     let work = || std::iter::from_fn(next).flat_map(run_suite).collect::<Vec<_>>();
     let cases = thread::scope(|scope| {
         let workers = [(); SUITES_AT_ONCE].map(|()| scope.spawn(work));
-        workers.map(|worker| worker.join().expect("each suite comes to its end")).concat()
+        workers.map(|worker| worker.join().expect("each suite finishes")).concat()
     });
     let with = |wanted| cases.iter().filter(move |(_, outcome, _)| *outcome == wanted);
     let outcomes = [CaseOutcome::Passed, CaseOutcome::Skipped, CaseOutcome::Failed];
@@ -110,9 +115,9 @@ fn libiscsi_finds_the_disk_only_with_the_secret() {
     need::programs(&["iscsi-ls"]);
     let disk = serve(64 << 20);
     let DiskAccess { portal, target, user, secret, .. } = &disk.access;
-    let found = said(&["iscsi-ls", &format!("iscsi://{user}%{secret}@{portal}")]);
+    let found = output_of(&["iscsi-ls", &format!("iscsi://{user}%{secret}@{portal}")]);
     assert!(found.contains(&format!("Target:{target} Portal:{portal},1")), "{found}");
-    let page = said(&["iscsi-inq", "--evpd=1", "--pagecode=128", &disk.access.url(0)]);
+    let page = output_of(&["iscsi-inq", "--evpd=1", "--pagecode=128", &disk.access.url(0)]);
     assert!(page.contains(&serial_of(target, 0)), "{page}");
     for login in ["", "havre%0123456789abcdef@"] {
         let (succeeded, text) = run(&["iscsi-inq", &format!("iscsi://{login}{portal}/{target}/0")]);
@@ -128,7 +133,7 @@ fn three_qemus_with_more_commands_than_buffers_are_all_served() {
     let bench = ["qemu-img", "bench", "-f", "raw", "-d", "64", "-c", "200", &url];
     thread::scope(|scope| {
         for load in [&["-s", "256k"][..], &["-s", "256k", "-w"], &["-s", "4k", "-w"]] {
-            scope.spawn(move || said(&[&bench, load].concat()));
+            scope.spawn(move || output_of(&[&bench, load].concat()));
         }
     });
 }
@@ -148,8 +153,8 @@ fn qemu_copies_an_image_with_holes_over_old_data() {
     }
     let path = disk.folder.path().join("guest.raw").display().to_string();
     fs::write(&path, &image).expect("a file");
-    said(&["qemu-img", "convert", "-n", "-W", "-f", "raw", "-O", "raw", &path, &url]);
-    said(&["qemu-img", "compare", "-f", "raw", "-F", "raw", &path, &url]);
+    output_of(&["qemu-img", "convert", "-n", "-W", "-f", "raw", "-O", "raw", &path, &url]);
+    output_of(&["qemu-img", "compare", "-f", "raw", "-F", "raw", &path, &url]);
     let mut read = vec![1; SIZE];
     own.read(0, &mut read).expect("it reads");
     assert!(read == image, "the disk differs from the image");

@@ -1,6 +1,7 @@
-//! A whole disk on two daemons, whose machines lose power with what their disks have not written.
+//! Tests a block volume (a whole replicated disk) on two real daemons. The machines suffer power
+//! cuts, which discard all data that their disks have not yet written.
 //!
-//! `HAVRE_ROUNDS=25` makes four times that many power cuts in each test.
+//! Each power-cut test runs 4 × `HAVRE_ROUNDS` rounds, so `HAVRE_ROUNDS=25` runs 100 rounds.
 
 use std::{fs, path::PathBuf, thread, time::Duration};
 
@@ -28,7 +29,7 @@ struct DiskSite {
 }
 
 impl DiskSite {
-    /// By the commands of docs/user/disks.md.
+    /// Sets up and starts the pair with the commands of docs/user/disks.md.
     fn start(contract: &str, timeout_ms: u32) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let [system, data] = ["system", "data"].map(|name| directory.path().join(name));
@@ -58,20 +59,20 @@ impl DiskSite {
         site
     }
 
-    fn try_havre(&self, node: usize, words: &str) -> Result<String, String> {
-        let words = Vec::from_iter(words.split(' ').chain(["-m", MODULE]));
-        self.cluster.havre(node, &words).map_err(|error| format!("{error:#}"))
+    fn try_havre(&self, node: usize, arguments: &str) -> Result<String, String> {
+        let arguments = Vec::from_iter(arguments.split(' ').chain(["-m", MODULE]));
+        self.cluster.havre(node, &arguments).map_err(|error| format!("{error:#}"))
     }
 
     #[track_caller]
-    fn havre(&self, node: usize, words: &str) -> String {
-        self.try_havre(node, words).expect("the command succeeds")
+    fn havre(&self, node: usize, arguments: &str) -> String {
+        self.try_havre(node, arguments).expect("the command succeeds")
     }
 
     #[track_caller]
-    fn refuses(&self, node: usize, words: &str, why: &str) {
-        let said = self.try_havre(node, words);
-        assert!(said.as_ref().is_err_and(|text| text.contains(why)), "{said:?}");
+    fn refuses(&self, node: usize, arguments: &str, why: &str) {
+        let result = self.try_havre(node, arguments);
+        assert!(result.as_ref().is_err_and(|text| text.contains(why)), "{result:?}");
     }
 
     #[track_caller]
@@ -81,7 +82,7 @@ impl DiskSite {
     }
 
     fn primary(&self) -> usize {
-        self.cluster.wait_until_whole(MODULE, LIMIT).expect("both nodes are at work")
+        self.cluster.wait_until_whole(MODULE, LIMIT).expect("the nodes reach PRIM and SECOND")
     }
 
     fn disk(&self, node: usize) -> IscsiInitiator {
@@ -105,7 +106,12 @@ impl DiskSite {
     }
 }
 
-/// In turn: the primary; both; the secondary and later the primary; the primary after a return.
+/// Cuts the power in four patterns, in rotation:
+///
+/// 1. The primary loses power.
+/// 2. Both nodes lose power.
+/// 3. The secondary loses power, and later the primary does.
+/// 4. The secondary loses power and resyncs, and then the primary loses power.
 fn survive_power_cuts(contract: &str) {
     need::root();
     let (mut site, ledger) = (DiskSite::start(contract, 1500), BlockLedger::default());
@@ -162,7 +168,7 @@ fn power_cuts_lose_no_acknowledged_block_under_async_none() {
 }
 
 #[test]
-fn a_disk_outlives_its_daemon_is_swapped_and_grows() {
+fn a_disk_survives_a_daemon_restart_a_switchover_and_growth() {
     need::root();
     let (mut site, ledger) = (DiskSite::start("second", 10_000), BlockLedger::default());
     let url = site.havre(site.primary(), "volume url");
@@ -185,7 +191,7 @@ fn a_disk_outlives_its_daemon_is_swapped_and_grows() {
 
     site.stop_and_compare();
     site.refuses(1, "volume create --size 1G", "already");
-    site.refuses(1, "volume grow --size 16M", "never cut");
+    site.refuses(1, "volume grow --size 16M", "cannot shrink");
     site.havre(1, "volume grow --size 48M");
     site.havre(0, "volume grow --size 48M");
     site.havre(0, "-H * start");

@@ -1,4 +1,5 @@
-//! Alarms, history and metrics of a pair whose primary dies, with real receivers.
+//! Tests the alarms, the history page and the metrics of a pair whose primary fails. The alarms go
+//! to real mail, webhook and SNMP receivers.
 
 mod receivers;
 
@@ -13,28 +14,31 @@ use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::machines::pair::PairSetup;
 use serde_json::Value;
 
-use self::receivers::{Receivers, SECRET, Way};
+use self::receivers::{Receivers, SECRET, Transport};
 use crate::{
     console_support::{ConsoleSite, LIMIT, Tab, add_account, comes_true},
     need,
 };
 
-const WAYS: [Way; 5] = [Way::Smtp, Way::Starttls, Way::Tls, Way::Https, Way::Trap];
-/// Longer than a verdict must last to be told, and than the pause before a second attempt.
+const TRANSPORTS: [Transport; 5] =
+    [Transport::Smtp, Transport::Starttls, Transport::Tls, Transport::Https, Transport::Trap];
+/// How long the test watches for unexpected alarms. This must be longer than two delays in the
+/// daemon: the time that a verdict must persist to raise an alarm, and the pause before a failed
+/// alarm is sent again.
 const QUIET: Duration = Duration::from_secs(9);
 
-/// Promises 23, 24.
+/// Also checks the accessibility and the phone layout of the alarm and history pages.
 #[test]
-fn a_death_is_told_once_in_every_way_and_the_history_shows_it() {
+fn a_failure_raises_one_alarm_per_receiver_and_appears_in_the_history() {
     let mut site = ConsoleSite::start_with(PairSetup::default(), |spec| {
         spec.scripts[0].1 += "printf '<img src=x> \\033[31m & more\\n'\n";
     });
     let receivers = Receivers::start(site.pair.cluster.lab());
     let page = site.open(0, "/alarms");
     mail_is_added_in_the_browser(&page, &receivers);
-    the_others_are_added_by_commands(&site, &receivers);
-    let told = |count| {
-        let all = || WAYS.map(|way| receivers.got(way, "demo"));
+    other_receivers_are_added_by_commands(&site, &receivers);
+    let assert_alarm_count = |count| {
+        let all = || TRANSPORTS.map(|transport| receivers.got(transport, "demo"));
         assert!(comes_true(|| all().iter().all(|got| got.len() >= count)), "{:#?}", all());
         std::thread::sleep(QUIET);
         assert_eq!(all().map(|got| got.len()), [count; 5], "{:#?}", all());
@@ -43,43 +47,45 @@ fn a_death_is_told_once_in_every_way_and_the_history_shows_it() {
     page.go(&site.url(0, "/history"));
     site.pair.command(0, ModuleCommand::Swap).expect("swaps");
     site.pair.wait_for(1, State::Prim, LIMIT).expect("moved");
-    page.wait_for_text("Move, ordered by root; node2 took over");
+    page.wait_for_text("Switchover, requested by root; node2 took over");
     page.wait_for_text("No acknowledged change was lost.");
     page.wait_for_text("No failure since");
     page.inspect("4-history-move");
-    told(0);
+    assert_alarm_count(0);
 
     site.pair.cluster.power_off(1).expect("dies");
-    page.wait_for_text("node2 fell silent; node1 took over");
-    page.wait_for_text("its part is missing");
+    page.wait_for_text("node2 stopped responding; node1 took over");
+    page.wait_for_text("its events are missing");
     page.inspect("4-history-one-silent");
-    told(1);
-    let mail = &receivers.got(Way::Starttls, "demo")[0];
+    assert_alarm_count(1);
+    let mail = &receivers.got(Transport::Starttls, "demo")[0];
     assert!(mail.contains("node1 took over. Users waited about"), "{mail}");
     assert!(mail.contains("No acknowledged change was lost."), "{mail}");
-    let hook: Value = serde_json::from_str(&receivers.got(Way::Https, "demo")[0]).expect("JSON");
+    let hook: Value =
+        serde_json::from_str(&receivers.got(Transport::Https, "demo")[0]).expect("JSON");
     assert_eq!(hook["protection"], "unprotected");
     assert!(hook["text"].to_string().contains("node1 hat übernommen"), "{hook}");
-    metrics_say_the_same(&site);
+    metrics_match_the_state(&site);
 
-    // Both nodes see the repair, and the first that calls one of the mail servers is turned away.
+    // Both nodes see that node2 has recovered. The mail server on port 25 rejects the first node
+    // that connects, so the other node must send that alarm.
     receivers.bans.store(true, Ordering::Relaxed);
     site.pair.cluster.revive(1).expect("returns");
     site.pair.bring_to(1, State::Second, ModuleCommand::Start).expect("follows");
     page.wait_for_text("node2 failed; node1 took over");
-    page.wait_for_text("Every server is in service.");
+    page.wait_for_text("All servers are in service.");
     assert!(!page.text().contains("node2 starts the application"));
     page.inspect("4-history-failover");
-    the_log_is_one_click_below(&site, &page);
-    told(2);
+    the_history_links_to_the_log(&site, &page);
+    assert_alarm_count(2);
 
     site.pair.cluster.havre(0, &["stopstart", "-m", "demo", "-i", "probe"]).expect("hands over");
-    told(3);
-    let mail = &receivers.got(Way::Tls, "demo")[2];
+    assert_alarm_count(3);
+    let mail = &receivers.got(Transport::Tls, "demo")[2];
     assert!(mail.contains("Subject: demo: protected again after a failure"), "{mail}");
     assert!(mail.contains("probe; node2 took over"), "{mail}");
     page.go(&site.url(0, "/alarms"));
-    page.wait_for_text("Another server has told “relay”");
+    page.wait_for_text("Another server notified “relay”");
     assert!(!page.eval("document.body.innerHTML").to_string().contains(SECRET));
     page.inspect("9-alarms-sent");
     page.click("details:has(#remove-relay) summary");
@@ -88,7 +94,7 @@ fn a_death_is_told_once_in_every_way_and_the_history_shows_it() {
 }
 
 fn mail_is_added_in_the_browser(page: &Tab, receivers: &Receivers) {
-    page.wait_for_text("Nobody is told");
+    page.wait_for_text("No one will be notified");
     page.click("#mail summary");
     let fill = |name: &str, text: &str| page.fill(&format!("#mail [name={name}]"), text);
     fill("server", &receivers.address.to_string());
@@ -97,7 +103,7 @@ fn mail_is_added_in_the_browser(page: &Tab, receivers: &Receivers) {
     fill("user", "havre");
     fill("secret", "mistyped");
     page.click("#mail [name=test]");
-    page.wait_for_text("node2 could not send the test. No trusted connection");
+    page.wait_for_text("node2 could not send the test. The TLS connection failed");
     fill("authority", &receivers.certificate);
     page.click("#mail [name=test]");
     page.wait_for_text("<b>wrong</b> password");
@@ -109,7 +115,7 @@ fn mail_is_added_in_the_browser(page: &Tab, receivers: &Receivers) {
     page.wait_for_text("node2 has sent the test");
 }
 
-fn the_others_are_added_by_commands(site: &ConsoleSite, receivers: &Receivers) {
+fn other_receivers_are_added_by_commands(site: &ConsoleSite, receivers: &Receivers) {
     let havre = |line: &str| site.pair.cluster.havre(1, &line.split(' ').collect::<Vec<_>>());
     let file = |name: &str, text: &str| {
         fs::write(site.path(name), format!("{text}\n")).expect("writes");
@@ -135,16 +141,21 @@ fn the_others_are_added_by_commands(site: &ConsoleSite, receivers: &Receivers) {
         havre(&format!("alarm test {}", line.split(' ').nth(2).expect("a name"))).expect("sends");
     }
     for node in ["node1", "node2"] {
-        assert!(comes_true(|| WAYS.map(|way| receivers.got(way, node).len()) == [1; 5]), "{node}");
+        assert!(
+            comes_true(
+                || TRANSPORTS.map(|transport| receivers.got(transport, node).len()) == [1; 5]
+            ),
+            "{node}"
+        );
     }
-    assert_eq!(receivers.got(Way::Trap, SECRET).len(), 2, "the community");
+    assert_eq!(receivers.got(Transport::Trap, SECRET).len(), 2, "the community");
     for line in ["alarm list", "alarm list --json", "cmdlog"] {
-        let said = havre(line).expect("answers");
-        assert!(said.contains("office") && !said.contains(SECRET), "{said}");
+        let output = havre(line).expect("answers");
+        assert!(output.contains("office") && !output.contains(SECRET), "{output}");
     }
 }
 
-fn the_log_is_one_click_below(site: &ConsoleSite, page: &Tab) {
+fn the_history_links_to_the_log(site: &ConsoleSite, page: &Tab) {
     let history = page.eval("fetch('/api/v1/cluster/modules/demo/history').then(a => a.json())");
     let last = &history["incidents"][0];
     assert!(last["cause"]["kind"] == "failed" && last["loss"] == "nothing", "{last}");
@@ -155,13 +166,14 @@ fn the_log_is_one_click_below(site: &ConsoleSite, page: &Tab) {
     page.go(&site.url(0, "/history/log?module=demo"));
     page.fill("[name=search]", "NEEDLE & é");
     page.click("#search");
-    page.wait_for_text("No line fits.");
+    page.wait_for_text("No matching lines.");
     site.pair.cluster.havre(1, &["printe", "-m", "demo", "a needle & é\u{1b}[2J"]).expect("prints");
     page.wait_for_text(r"node2 E a needle & é\u001b[2J");
 }
 
-/// Read as Prometheus does it: with an account, and trusting only the console's authority.
-fn metrics_say_the_same(site: &ConsoleSite) {
+/// Reads the metrics as Prometheus does: it uses an account and trusts only the console's CA. The
+/// metrics must match the cluster's state.
+fn metrics_match_the_state(site: &ConsoleSite) {
     if !need::program_for_part("curl") {
         return;
     }
@@ -189,11 +201,13 @@ fn metrics_say_the_same(site: &ConsoleSite) {
     }
     fs::write(site.path("metrics"), read.stdout).expect("writes");
     let config = "check config --syntax-only prometheus.yml";
-    for words in ["check metrics", "check rules alerts.yml", "test rules alerts.test.yml", config] {
+    for arguments in
+        ["check metrics", "check rules alerts.yml", "test rules alerts.test.yml", config]
+    {
         let mut promtool = Command::new("promtool");
         promtool.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../console/monitoring"));
-        promtool.args(words.split(' ')).stdin(File::open(site.path("metrics")).expect("opens"));
+        promtool.args(arguments.split(' ')).stdin(File::open(site.path("metrics")).expect("opens"));
         let done = promtool.output().expect("runs");
-        assert!(done.status.success(), "{words}: {done:?}");
+        assert!(done.status.success(), "{arguments}: {done:?}");
     }
 }

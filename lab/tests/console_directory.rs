@@ -1,5 +1,5 @@
-//! Company accounts, against OpenLDAP's `slapd`, which is also taught the attributes by which
-//! Active Directory names people.
+//! Tests sign-in with company accounts against OpenLDAP's `slapd`. Its schema is extended with the
+//! attributes that Active Directory uses for user names.
 
 use std::{fs, net::TcpStream, process::Command};
 
@@ -8,7 +8,8 @@ use crate::{
     need,
 };
 
-/// As Active Directory, it lets nobody search without a name, and agrees to an empty password.
+/// The configuration of `slapd`. Like Active Directory, it refuses anonymous searches and accepts a
+/// bind with an empty password.
 const CONFIGURATION: &str = "include /etc/ldap/schema/core.schema
 attributetype ( 1.2.840.113556.1.4.221 NAME 'sAMAccountName' SUP name )
 attributetype ( 1.2.840.113556.1.4.656 NAME 'userPrincipalName' SUP name )
@@ -25,7 +26,8 @@ directory HERE
 access to * by users read by anonymous auth
 ";
 
-/// Each has the password `secret`. `night` and `staff` are members of each other.
+/// The directory's entries. Each has the password `secret`. The groups `night` and `staff` are
+/// members of each other.
 const ENTRIES: [(&str, &str); 8] = [
     ("reader", "uid: reader"),
     ("Lena (night)", "uid: lena"),
@@ -37,7 +39,8 @@ const ENTRIES: [(&str, &str); 8] = [
     ("Anna", "uid: anna\nmemberOf: cn=admins,o=site"),
 ];
 
-/// Starts the directory on the second node, with which it ends; returns its certificate.
+/// Starts the directory server on the second node and returns its certificate. The server stops
+/// when that node is powered off.
 fn start_directory(site: &ConsoleSite) -> String {
     let (here, lab) = (site.path("slapd"), site.pair.cluster.lab());
     let address = lab.machine(1).v4(0);
@@ -61,15 +64,15 @@ fn start_directory(site: &ConsoleSite) -> String {
 }
 
 #[track_caller]
-fn attempt(page: &Tab, name: &str, password: &str, answer: &str) {
+fn attempt(page: &Tab, name: &str, password: &str, expected: &str) {
     page.fill("#content [name=name]", name);
     page.fill("#content [name=password]", password);
     page.press("Enter");
-    page.wait_for_text(answer);
+    page.wait_for_text(expected);
 }
 
 #[test]
-fn groups_of_a_directory_give_roles_and_own_accounts_work_without_it() {
+fn directory_groups_grant_roles_and_local_accounts_work_without_the_directory() {
     need::programs(&["slapd"]);
     let mut site = ConsoleSite::start();
     let (authority, address) = (start_directory(&site), site.pair.cluster.lab().machine(1).v4(0));
@@ -84,40 +87,40 @@ fn groups_of_a_directory_give_roles_and_own_accounts_work_without_it() {
     set("reader_password", "wrong");
     attempt(&form, "lena", "secret", "UnknownIssuer");
     set("authority", &authority);
-    attempt(&form, "lena", "secret", "of the search account is wrong");
+    attempt(&form, "lena", "secret", "of the search account is incorrect");
     set("reader_password", "secret");
     for name in ["max", "SITE\\max", "max@site.example", "m@mail.example"] {
         attempt(&form, name, "secret", &format!("{name} gets the role “admin”"));
     }
     for name in ["le*", "x)(uid=lena", "max@other.example"] {
-        attempt(&form, name, "secret", "nobody of this name");
+        attempt(&form, name, "secret", "has no user with this name");
     }
     for password in ["", "wrong"] {
-        attempt(&form, "lena", password, "Name or password is wrong");
+        attempt(&form, "lena", password, "Incorrect user name or password");
     }
-    attempt(&form, "anna, from 192.0.2.1\\lena", "secret", "Name or password is wrong");
-    attempt(&form, "reader", "secret", "in no group");
+    attempt(&form, "anna, from 192.0.2.1\\lena", "secret", "Incorrect user name or password");
+    attempt(&form, "reader", "secret", "not in any group");
     set("servers", &format!("ldaps://{address}:637 ldap://{address}"));
     attempt(&form, "lena", "secret", "lena gets the role “control”");
     form.eval("scrollTo(0, 0)");
     form.inspect("8-people-directory");
     let late = site.open(0, "/people/directory");
     form.click("[value=save]");
-    form.wait_for_text("The change is saved");
+    form.wait_for_text("The change has been saved");
     late.fill("[name=servers]", &format!("ldap://{address}"));
     late.fill("[name=base]", "o=site");
     late.fill("[name=admin_group]", "cn=it,o=site");
     late.click("[value=save]");
-    late.wait_for_text("somebody else has changed these settings");
+    late.wait_for_text("another user has changed these settings");
 
     let lena = site.browser.window(&site.url(0, "/"));
-    attempt(&lena, "anna", "secret", "Name or password is wrong");
+    attempt(&lena, "anna", "secret", "Incorrect user name or password");
     attempt(&lena, "lena", "secret", "lena (control)");
     let line =
         format!("console directory set ldaps://{address} --base o=site --admin cn=it,o=site");
     site.pair.cluster.havre(1, &Vec::from_iter(line.split(' '))).expect("sets");
     lena.click("#ended a");
     site.pair.cluster.power_off(1).expect("goes off");
-    attempt(&lena, "lena", "secret", "Company accounts cannot be checked");
+    attempt(&lena, "lena", "secret", "Company accounts cannot be verified");
     lena.sign_in("anna", &site.password);
 }

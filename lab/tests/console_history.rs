@@ -1,4 +1,5 @@
-//! What the history makes of the logs of real daemons. Its page is shown in `console_alarms`.
+//! Tests the console's history, which derives a list of incidents from the logs of real daemons.
+//! The web page that shows the history is tested in `console_alarms`.
 
 use std::time::Duration;
 
@@ -20,9 +21,10 @@ use crate::{
     support::program,
 };
 
-/// Waits until the first node tells one incident for each of these beginnings, oldest first.
+/// Waits until the first node reports exactly the expected incidents. `expected` holds the
+/// beginning of each incident's summary, oldest first.
 #[track_caller]
-fn tells(cluster: &Cluster, module: &str, expected: &[&str]) {
+fn wait_for_incidents(cluster: &Cluster, module: &str, expected: &[&str]) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("built");
     let client = AdminClient::of(&cluster.state_dir(0));
@@ -31,8 +33,9 @@ fn tells(cluster: &Cluster, module: &str, expected: &[&str]) {
     let fits = comes_true(|| {
         history = runtime.block_on(client.get(&path)).unwrap_or_default();
         let incidents = history["incidents"].as_array().into_iter().flatten().rev();
-        let told: Vec<&str> = incidents.filter_map(|one| one["summary"].as_str()).collect();
-        told.len() == expected.len() && told.iter().zip(expected).all(|(a, b)| a.starts_with(b))
+        let summaries: Vec<&str> = incidents.filter_map(|one| one["summary"].as_str()).collect();
+        summaries.len() == expected.len()
+            && summaries.iter().zip(expected).all(|(a, b)| a.starts_with(b))
     });
     assert!(fits, "{history:#}");
 }
@@ -46,14 +49,15 @@ fn a_restart_a_cut_cable_a_dead_secondary_and_a_stop_are_one_incident_each() {
     let mut pair = LaboratoryPair::build(directory.path(), program(), spec).expect("a laboratory");
     pair.start_all().expect("starts");
     let expected = [
-        "Start with the data of node1, ordered by root.",
-        "Restart on node1, ordered by root. Users waited",
+        "Start with the data on node1, requested by root.",
+        "Restart on node1, requested by root. Users waited",
         "Heartbeats between node1 and node2 were lost; node2 took over. Users waited at least",
         "node1 failed. The application kept running.",
-        "Stop on node1, node2, ordered by root. The logs show no start",
+        "Stop on node1, node2, requested by root. According to the logs, the application is still \
+         down",
     ];
     pair.command(0, ModuleCommand::Restart).expect("restarts");
-    tells(&pair.cluster, "demo", &expected[..2]);
+    wait_for_incidents(&pair.cluster, "demo", &expected[..2]);
     pair.cluster.lab().isolate(0, 0).expect("cuts");
     pair.wait_for(1, State::Alone, LIMIT).expect("takes over");
     pair.cluster.lab().repair(0, 0).expect("repairs");
@@ -66,7 +70,7 @@ fn a_restart_a_cut_cable_a_dead_secondary_and_a_stop_are_one_incident_each() {
         pair.cluster.havre(node, &["stop", "-m", "demo"]).expect("stops");
         pair.cluster.wait_for(node, "demo", &[State::Stop], LIMIT).expect("is stopped");
     }
-    tells(&pair.cluster, "demo", &expected);
+    wait_for_incidents(&pair.cluster, "demo", &expected);
 }
 
 #[test]
@@ -78,9 +82,10 @@ fn the_death_of_a_member_of_a_farm_is_one_incident() {
     let mut farm = LaboratoryFarm::build(directory.path(), program(), spec).expect("a laboratory");
     farm.start_all().expect("shares");
     farm.cluster.power_off(2).expect("dies");
-    let silent = "node3 fell silent. The application kept running elsewhere.";
-    tells(&farm.cluster, "web", &["Start on", silent]);
+    let not_responding =
+        "node3 stopped responding. The application kept running on another server.";
+    wait_for_incidents(&farm.cluster, "web", &["Start on", not_responding]);
     farm.cluster.revive(2).expect("returns");
     farm.wait_shared(&[0, 1, 2], LIMIT).expect("shares again");
-    tells(&farm.cluster, "web", &["Start on", "node3 failed."]);
+    wait_for_incidents(&farm.cluster, "web", &["Start on", "node3 failed."]);
 }

@@ -1,5 +1,5 @@
-//! The overview and the screen of an application, in a real browser against real daemons. The
-//! promises are those of docs/internals/console.md.
+//! Tests the console's overview and the page of an application, in a real browser against real
+//! daemons.
 
 use std::{
     io::{Read, Write},
@@ -20,22 +20,24 @@ use crate::{
     support::program,
 };
 
-/// Reaches a button or link with the keyboard alone, and presses it.
+/// Moves the focus to a button or link with the Tab key only, and presses Enter.
 #[track_caller]
-fn by_keyboard(page: &Tab, words: &str) {
-    page.wait_for(&format!("text={words}"));
-    let is_there = format!("document.activeElement.textContent.startsWith({})", json!(words));
+fn by_keyboard(page: &Tab, label: &str) {
+    page.wait_for(&format!("text={label}"));
+    let is_there = format!("document.activeElement.textContent.startsWith({})", json!(label));
     let reached = (0..60).any(|_| {
         page.press("Tab");
         page.eval(&is_there) == true
     });
-    assert!(reached, "the keyboard does not reach {words}");
+    assert!(reached, "the keyboard does not reach {label}");
     page.press("Enter");
 }
 
-/// Promises 1, 2, 3, 5, 6, 25.
+/// When the primary fails, every open page must update, even with nine tabs open. If a page loses
+/// the connection to its node, the page must disable its buttons and link to the other node. The
+/// first page must be at most 80 kB, including styles and scripts.
 #[test]
-fn every_open_page_follows_a_takeover_or_says_that_it_is_old() {
+fn every_open_page_follows_a_failover_or_says_that_it_is_out_of_date() {
     let mut site = ConsoleSite::start();
     let (first, second) = (site.open(0, "/"), site.open(1, "/"));
     first.wait_for_verdict("protected");
@@ -48,17 +50,17 @@ fn every_open_page_follows_a_takeover_or_says_that_it_is_old() {
     let tabs: Vec<Tab> = (0..8).map(|_| second.beside(&site.url(1, "/modules/demo"))).collect();
 
     site.pair.cluster.power_off(0).expect("it dies");
-    first.wait_for_text("This page has lost node1");
-    first.wait_for("text=Go on at node2");
+    first.wait_for_text("Connection to node1 lost");
+    first.wait_for("text=Open the console on node2");
     assert_eq!(first.eval("all('#content .btn').every(button => button.inert)"), true);
-    assert!(!first.text().contains("is protected"), "an old verdict is no verdict");
+    assert!(!first.text().contains("is protected"), "an outdated verdict must not be shown");
     first.inspect("1-overview-lost-contact");
     for page in tabs.iter().chain([&second]) {
         page.call("Page.bringToFront", json!({}));
         page.wait_for_verdict("unprotected");
     }
     drop(tabs);
-    second.wait_for("text=How to get node1 back");
+    second.wait_for("text=How to recover node1");
     second.inspect("1-overview-one-server");
 
     site.pair.cluster.revive(0).expect("it returns");
@@ -70,33 +72,36 @@ fn every_open_page_follows_a_takeover_or_says_that_it_is_old() {
     }
     second.wait_for("text=Last resort");
     second.fill("#language", "de");
-    second.wait_for_text("Letzter Ausweg");
+    second.wait_for_text("Notlösung");
     second.inspect("1-overview-waiting-german");
 }
 
-/// Promises 12, 13, 14, 23.
+/// If an action is not possible, its button must be disabled and the page must say why. If the user
+/// presses Enter on a confirmation page that has just opened, nothing must change. Each command
+/// must appear in `havre cmdlog` with the user's name and address. Actions must be reachable by
+/// keyboard.
 #[test]
-fn actions_ask_first_say_why_not_and_are_on_record() {
+fn actions_ask_for_confirmation_explain_refusals_and_are_logged() {
     let site = ConsoleSite::start();
     let record = |node| site.pair.cluster.havre(node, &["cmdlog"]).expect("it answers");
     let page = site.open(0, "/");
-    by_keyboard(&page, "Move to node2");
-    page.wait_until("document.activeElement.textContent == 'Change nothing'");
+    by_keyboard(&page, "Switch over to node2");
+    page.wait_until("document.activeElement.textContent == 'Cancel'");
     page.inspect("2-question");
     page.press("Enter");
-    page.wait_for_text("What is watched");
+    page.wait_for_text("Monitoring");
     page.inspect("2-application");
     assert!(!(record(0) + &record(1)).contains("swap"));
-    by_keyboard(&page, "Move to node2");
-    page.wait_for("text=Change nothing");
-    by_keyboard(&page, "Move to node2");
-    site.pair.wait_for(1, State::Prim, LIMIT).expect("it has moved");
+    by_keyboard(&page, "Switch over to node2");
+    page.wait_for("text=Cancel");
+    by_keyboard(&page, "Switch over to node2");
+    site.pair.wait_for(1, State::Prim, LIMIT).expect("the switchover completes");
     assert!(record(1).contains("swap -m demo | anna, from 10.77.0."), "{}", record(1));
 
-    // Somebody else moves it back while the question is open.
-    page.wait_for("text=Move to node1");
+    // Another administrator switches back while the confirmation page is open.
+    page.wait_for("text=Switch over to node1");
     page.go(&site.url(0, "/modules/demo/actions/stop?node=node1"));
-    page.wait_for_text("Users notice nothing");
+    page.wait_for_text("Users are not affected");
     site.pair.command(1, ModuleCommand::Swap).expect("accepted");
     site.pair.wait_for(0, State::Prim, LIMIT).expect("it is back");
     page.click("button.danger");
@@ -110,12 +115,12 @@ fn actions_ask_first_say_why_not_and_are_on_record() {
     };
     act("stop?node=node2");
     page.click("text=Details and actions");
-    page.wait_for_text("Possible when node2 is started and up to date");
-    assert_eq!(page.eval("one('#actions button:disabled').textContent"), "Move to node2");
+    page.wait_for_text("node2 must be started and in sync");
+    assert_eq!(page.eval("one('#actions button:disabled').textContent"), "Switch over to node2");
     page.click("text=Start on node2");
     act("stop-all");
     page.wait_for("text=Start on all servers");
-    page.wait_for_text("ordered by anna");
+    page.wait_for_text("requested by anna");
     page.inspect("1-overview-stopped");
     page.click("text=Start on all servers");
     page.wait_for_verdict("protected");
@@ -127,15 +132,15 @@ fn actions_ask_first_say_why_not_and_are_on_record() {
 }
 
 #[test]
-fn a_maintenance_ends_by_itself_and_programs_give_orders_to_all_nodes() {
+fn maintenance_ends_automatically_and_the_api_sends_commands_to_all_nodes() {
     let site = ConsoleSite::start();
     site.pair.cluster.havre(0, &["errd", "off"]).expect("accepted");
     let page = site.open(0, "/modules/demo");
-    page.wait_for_text("switched off without an end");
+    page.wait_for_text("are disabled on node1 with no end time");
     page.wait_for_verdict("protected");
     page.eval("one('[name=seconds] option').value = 8");
     page.click("[name=failover]");
-    page.click("text=Begin maintenance");
+    page.click("text=Start maintenance");
     page.wait_for_verdict("unprotected");
     page.wait_for_text("node2 is in maintenance until");
     page.wait_for_verdict("protected");
@@ -147,10 +152,10 @@ fn a_maintenance_ends_by_itself_and_programs_give_orders_to_all_nodes() {
 
     let command = |word: &str| {
         page.eval(&format!(
-            "post('/api/v1/cluster/modules/demo/orders/{word}').then(a => a.json())"
+            "post('/api/v1/cluster/modules/demo/orders/{word}').then(a => a.json())" // Stored name.
         ))
     };
-    assert_eq!(command("prim")["error"], "prim is for one node: name it with ?node=");
+    assert_eq!(command("prim")["error"], "prim applies to one node: specify the node with ?node=");
     let stopped = json!([{ "node": "node1", "error": null }, { "node": "node2", "error": null }]);
     assert_eq!(command("stop"), stopped);
     page.wait_for_verdict("not_running");
@@ -172,31 +177,32 @@ fn a_farm_shows_its_shares_and_a_server_is_emptied() {
     page.wait_for_verdict("protected");
     page.inspect("1-overview-farm");
     page.click("text=Details and actions");
-    page.click("text=Take clients off node3");
+    page.click("text=Drain node3");
     page.click("button.danger");
-    page.wait_for_text("Takes no new clients");
-    page.wait_for_text("50 % of the clients");
+    page.wait_for_text("Accepts no new clients");
+    page.wait_for_text("50 % of clients");
     page.click("text=Details and actions");
-    page.wait_for("text=Give node3 clients again");
+    page.wait_for("text=Return node3 to service");
     page.inspect("2-application-farm");
-    page.click("text=Give node3 clients again");
+    page.click("text=Return node3 to service");
     farm.wait_shared(&[0, 1, 2], LIMIT).expect("three nodes share again");
 }
 
 #[test]
-fn a_node_that_hangs_or_answers_half_is_not_believed_and_holds_no_page_up() {
-    let patient = |spec: &mut PairSpec| spec.timeout = LIMIT / 2;
+fn a_node_that_hangs_or_truncates_replies_is_not_trusted_and_blocks_no_page() {
+    let long_timeout = |spec: &mut PairSpec| spec.timeout = LIMIT / 2;
     let without_witness = PairSetup { witness: false, ..PairSetup::default() };
-    let mut site = ConsoleSite::start_with(without_witness, patient);
+    let mut site = ConsoleSite::start_with(without_witness, long_timeout);
     let page = site.open(1, "/");
     page.wait_for_verdict("protected");
     let cluster = &mut site.pair.cluster;
     cluster.freeze_daemon(0, true).expect("it runs");
     page.wait_for_verdict("unknown");
-    page.wait_for_text("node1 has just stopped answering");
+    page.wait_for_text("node1 has just stopped responding");
     page.inspect("1-overview-overdue");
 
-    // In its place and with its certificate: a server whose answers end in the middle.
+    // Replace the daemon with a fake server. It uses the daemon's certificate and sends truncated
+    // replies.
     cluster.kill_daemon(0).expect("it runs");
     let member = ClusterMembership::load(&cluster.state_dir(0)).expect("it has joined");
     let tls = member.stream_security().expect("its certificate").server();
@@ -212,7 +218,7 @@ fn a_node_that_hangs_or_answers_half_is_not_believed_and_holds_no_page_up() {
     });
     let why = "fetch('/api/v1/cluster').then(a => a.json()).then(all => all.nodes[0].silence)";
     assert!(
-        comes_true(|| page.eval(why).to_string().contains("cannot be read")),
+        comes_true(|| page.eval(why).to_string().contains("cannot be parsed")),
         "{}",
         page.eval(why)
     );

@@ -1,4 +1,5 @@
-//! The page about the servers, while one thing after the other fails and a server is replaced.
+//! Tests the console's Servers page. The witness, a port and a node fail in turn, and then the
+//! failed node is replaced by following the steps on the page.
 
 use std::{
     collections::BTreeMap,
@@ -29,11 +30,11 @@ fn each_fault_between_servers_is_named_and_the_steps_replace_a_server() {
         spec.variables.push(("LOGIN".to_owned(), SECRET.to_owned()));
     });
     let page = site.open(0, "/servers");
-    page.wait_for_text("All servers answer");
-    page.wait_for_text("node1 is heard on the network net0");
-    page.wait_until("document.body.innerText.match(/Data of demo: [1-9]/g)?.length == 2");
+    page.wait_for_text("All servers are responding");
+    page.wait_for_text("Heartbeat from node1 OK (network “net0”)");
+    page.wait_until("document.body.innerText.match(/demo data: [1-9]/g)?.length == 2");
     page.inspect("7-servers-well");
-    let support = unpacked(&page.download("text=Save everything for support"));
+    let support = unpacked(&page.download("text=Download support archive"));
     assert_eq!(Vec::from_iter(support.keys()), ["node1.zip", "node2.zip"]);
     for files in support.values().map(|bytes| unpacked(bytes)) {
         let all: String = files.values().map(|bytes| String::from_utf8_lossy(bytes)).collect();
@@ -45,23 +46,23 @@ fn each_fault_between_servers_is_named_and_the_steps_replace_a_server() {
     page.wait_for_text("systemctl start havre-witness");
     page.inspect("7-servers-witness");
     site.pair.cluster.revive(WITNESS).expect("on");
-    page.wait_for_text("All servers answer");
+    page.wait_for_text("All servers are responding");
 
     site.close_port(1, "tcp dport 9453");
-    page.wait_for_text("node2 is heard, but does not answer on port 9453");
+    page.wait_for_text("node2 sends heartbeats but is not responding on port 9453");
     page.inspect("7-servers-port");
 
     site.pair.cluster.power_off(1).expect("off");
-    page.wait_for_text("node2 is not heard on the network net0");
+    page.wait_for_text("No heartbeat from node2 (network “net0”)");
     page.click("text=Replace node2");
     page.inspect("7-servers-silent");
-    let support = unpacked(&page.download("text=Save everything for support"));
+    let support = unpacked(&page.download("text=Download support archive"));
     assert_eq!(Vec::from_iter(support.keys()), ["missing.txt", "node1.zip"]);
     replace_node2_as_the_page_says(&mut site, &page);
 }
 
 fn replace_node2_as_the_page_says(site: &mut ConsoleSite, page: &Tab) {
-    site.pair.wait_for(0, State::Alone, LIMIT).expect("it goes on");
+    site.pair.wait_for(0, State::Alone, LIMIT).expect("node1 continues standalone");
     let file = site.path("data/kept");
     site.pair.cluster.lab().machine(0).enter(|| fs::write(&file, "data")).expect("writes");
     for folder in [site.pair.cluster.state_dir(1), site.pair.disk(1)] {
@@ -77,7 +78,7 @@ fn replace_node2_as_the_page_says(site: &mut ConsoleSite, page: &Tab) {
         let line = line.replace("join ", &format!("join {folder}"));
         let done = match Vec::from_iter(line.split(' '))[..] {
             ["systemctl", "enable", "havre"] => continue,
-            // The laboratory has no systemd.
+            // These machines run no systemd, so the test restarts the daemon itself.
             ["systemctl", "restart", "havre"] => {
                 if cluster.runs(node) {
                     cluster.stop(node, LIMIT).expect("ends");
@@ -90,7 +91,7 @@ fn replace_node2_as_the_page_says(site: &mut ConsoleSite, page: &Tab) {
             ["havre", "cluster", "renew"] => {
                 cluster.havre(node, &["cluster", "renew", "--out", &folder])
             }
-            ["havre", ref words @ ..] => cluster.havre(node, words),
+            ["havre", ref arguments @ ..] => cluster.havre(node, arguments),
             _ => panic!("{line}"),
         };
         done.expect(&line);

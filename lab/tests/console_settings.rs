@@ -1,5 +1,5 @@
-//! Settings in the console: form, file, scripts, earlier versions, two people at once, a silent
-//! server, and the same for programs.
+//! Tests the console's settings pages: the form, the XML file, scripts, earlier versions, two
+//! concurrent editors, and a server that is not responding. It also tests the settings API.
 
 use std::{fs, time::Instant};
 
@@ -13,7 +13,7 @@ use crate::console_support::{ConsoleSite, LIMIT, Tab, add_account};
 const PAGE: &str = "/modules/demo/settings";
 const API: &str = "/api/v1/settings/demo";
 
-/// A file as a node runs it.
+/// Returns the text of a file in a node's active configuration.
 fn active(site: &ConsoleSite, node: usize, path: &str) -> String {
     let folder = site.pair.cluster.state_dir(node).join("active/demo");
     fs::read_to_string(folder.join(path)).unwrap_or_default()
@@ -42,7 +42,7 @@ fn apply(page: &Tab, button: &str) {
     page.wait_for("#unchanged");
 }
 
-/// Asks the interface on a node's socket.
+/// Sends a POST request to the API on a node's local socket.
 fn post(cluster: &Cluster, node: usize, path: &str, body: &Value) -> Result<Value, String> {
     let done = cluster.ask(node, async |client| client.post(path, body).await);
     done.map_err(|error| format!("{error:#}"))
@@ -52,11 +52,11 @@ fn read(site: &ConsoleSite) -> Value {
     site.pair.cluster.ask(0, async |client| client.get(API).await).expect("the settings")
 }
 
-/// Promise 22.
+/// An error in the XML must be marked at its line, and must prevent the change from being applied.
 #[test]
 fn settings_are_checked_while_typing_and_reach_all_servers_or_none() {
     let mut site = ConsoleSite::start();
-    // As an editor on Windows saves it.
+    // Store the file as a Windows editor would, in UTF-16 with CRLF line endings.
     let text = on_both(&site, CONFIGURATION).replace("><", ">\n<").replace('\n', "\r\n");
     let text = text.replace("<safe>", "<safe><!-- café </textarea> -->");
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -70,9 +70,9 @@ fn settings_are_checked_while_typing_and_reach_all_servers_or_none() {
     page.click("#modules a");
     page.click("text=XML file");
     a_typing_error_is_marked_and_corrected(&site, &page, &text);
-    the_second_of_two_people_is_refused_and_loses_nothing(&site, &page);
-    a_change_stops_the_application_and_is_taken_back(&site, &page);
-    a_draft_waits_for_a_silent_server(&mut site, &page);
+    the_second_of_two_editors_is_refused_and_keeps_the_draft(&site, &page);
+    a_change_restarts_the_application_and_is_reverted(&site, &page);
+    a_draft_waits_for_a_server_that_is_down(&mut site, &page);
     let log = site.pair.cluster.havre(0, &["cmdlog"]).expect("the log");
     for command in ["config -m demo", "restore -m demo", "config -m demo --local"] {
         assert!(log.contains(&format!("module {command} | anna, from ")), "{log}");
@@ -91,7 +91,7 @@ fn a_typing_error_is_marked_and_corrected(site: &ConsoleSite, page: &Tab, text: 
     page.eval("document.querySelector('#settings').requestSubmit()");
     page.wait_for(".answer .bad");
     assert_eq!(on_both(site, CONFIGURATION), text);
-    page.click("text=Correct it");
+    page.click("text=Fix");
     apply(page, "#apply");
     assert_eq!(on_both(site, CONFIGURATION), text.replace(" boot=", " maxloop=\"5\" boot="));
 
@@ -104,7 +104,7 @@ fn a_typing_error_is_marked_and_corrected(site: &ConsoleSite, page: &Tab, text: 
     assert_eq!((on_both(site, "bin/stop_prim"), starts(site)), (script, [1, 1]));
 }
 
-fn the_second_of_two_people_is_refused_and_loses_nothing(site: &ConsoleSite, first: &Tab) {
+fn the_second_of_two_editors_is_refused_and_keeps_the_draft(site: &ConsoleSite, first: &Tab) {
     let before = on_both(site, CONFIGURATION);
     let second = site.open(1, PAGE);
     second.fill("#service-maxloop-1", "many");
@@ -119,17 +119,17 @@ fn the_second_of_two_people_is_refused_and_loses_nothing(site: &ConsoleSite, fir
     second.wait_for(".answer .bad");
     let before = before.replace("\"auto\"", "\"on\"");
     assert_eq!(on_both(site, CONFIGURATION), before);
-    second.click("text=Go on with my changes");
+    second.click("text=Keep my changes");
     second.wait_for("#service-boot-1:has([value=on]:checked)");
     apply(&second, "#apply");
     assert_eq!(on_both(site, CONFIGURATION), before.replace("maxloop=\"5\"", "maxloop=\"7\""));
 }
 
-fn a_change_stops_the_application_and_is_taken_back(site: &ConsoleSite, page: &Tab) {
+fn a_change_restarts_the_application_and_is_reverted(site: &ConsoleSite, page: &Tab) {
     let before = on_both(site, CONFIGURATION);
     open(site, page, "view=form");
     page.fill("#heart-timeout-1", "4s");
-    page.wait_for("text=Stop, apply on node1, node2, start");
+    page.wait_for("text=Apply and restart on node1, node2");
     page.press("Enter");
     page.inspect("6-settings-stop");
     assert_eq!(on_both(site, CONFIGURATION), before, "Enter in a field stops nothing");
@@ -148,9 +148,9 @@ fn a_change_stops_the_application_and_is_taken_back(site: &ConsoleSite, page: &T
     assert_eq!(package.files[CONFIGURATION].bytes, before.as_bytes());
 }
 
-fn a_draft_waits_for_a_silent_server(site: &mut ConsoleSite, page: &Tab) {
+fn a_draft_waits_for_a_server_that_is_down(site: &mut ConsoleSite, page: &Tab) {
     site.pair.cluster.power_off(1).expect("off");
-    site.pair.wait_for(0, State::Alone, LIMIT).expect("it goes on");
+    site.pair.wait_for(0, State::Alone, LIMIT).expect("node1 continues standalone");
     page.fill("#rfs-async-1", "second");
     page.wait_for("#only-here");
     open(site, page, "view=form");
@@ -160,7 +160,7 @@ fn a_draft_waits_for_a_silent_server(site: &mut ConsoleSite, page: &Tab) {
     site.pair.wait_for(0, State::Alone, LIMIT).expect("it runs again");
     assert_ne!(active(site, 0, CONFIGURATION), active(site, 1, CONFIGURATION));
     site.pair.cluster.revive(1).expect("on");
-    page.wait_for_text("node2 has other settings than this server");
+    page.wait_for_text("node2 has different settings from this server");
     page.wait_for_text("stopped on node2 and");
     apply(page, "#apply");
     page.wait_for_verdict("protected");
@@ -168,7 +168,7 @@ fn a_draft_waits_for_a_silent_server(site: &mut ConsoleSite, page: &Tab) {
 }
 
 #[test]
-fn programs_take_turns_and_a_refused_change_leaves_the_application_running() {
+fn api_changes_are_serialised_and_a_refused_change_leaves_the_application_running() {
     let setup = PairSetup { witness: false, ..PairSetup::default() };
     let site = ConsoleSite::start_with(setup, |_| {});
     let page = site.open(0, PAGE);
@@ -198,11 +198,15 @@ fn programs_take_turns_and_a_refused_change_leaves_the_application_running() {
         "bin/confcheck": format!("#!/bin/sh\n[ $SAFEVAR != {} ]\n", state.display()),
     });
     let change = json!({ "base": now["version"], "files": files });
-    assert!(post(cluster, 0, API, &change).expect_err("no consent").contains("needs a stop"));
+    assert!(
+        post(cluster, 0, API, &change)
+            .expect_err("no consent")
+            .contains("requires stopping the application")
+    );
     let before = starts(&site);
     let refused = post(cluster, 0, &format!("{API}?stop=true"), &change).expect_err("by node2");
     assert!(refused.contains("node2: ") && !refused.contains("node1: "), "{refused}");
-    site.pair.wait_until_whole(LIMIT).expect("it was not stopped for it");
+    site.pair.wait_until_whole(LIMIT).expect("the refused change did not stop the application");
     assert_eq!((on_both(&site, CONFIGURATION), starts(&site)), (text.clone(), before));
 
     page.wait_for_verdict("protected");
@@ -219,30 +223,31 @@ fn programs_take_turns_and_a_refused_change_leaves_the_application_running() {
 }
 
 fn a_split_brain_allows_no_change(site: &ConsoleSite, page: &Tab) {
-    // A node that finds the address in use would not go on as a second primary.
+    // This test needs two primaries. A node refuses to become primary while the virtual IP address
+    // is in use, so remove the address from the configuration first.
     let (cluster, text) = (&site.pair.cluster, on_both(site, CONFIGURATION));
     let text = text.replace("<vip>", "<!--").replace("</vip>", "-->");
     let change = json!({ "base": read(site)["version"], "files": { CONFIGURATION: text } });
     post(cluster, 0, &format!("{API}?stop=true"), &change).expect("applies");
     site.pair.wait_until_whole(LIMIT).expect("it runs again");
-    page.wait_for("text=Show the new ones");
+    page.wait_for("text=Load the current version");
     site.close_port(1, "udp dport 4800");
     site.close_port(0, "udp dport 4800");
     site.pair.wait_for(1, State::Alone, LIMIT).expect("both run");
     page.wait_until("document.querySelector('#settings fieldset').disabled");
     page.inspect("6-settings-split");
-    assert!(post(cluster, 0, API, &change).expect_err("split").contains("can only be read"));
+    assert!(post(cluster, 0, API, &change).expect_err("split").contains("Settings are read-only"));
 }
 
 fn only_admins_see_settings(site: &ConsoleSite) {
     let password = add_account(&site.pair.cluster, "paul", "control");
     let page = site.browser.window(&site.url(0, PAGE));
     page.sign_in("paul", &password);
-    page.wait_for_text("Only an admin may see");
+    page.wait_for_text("Only an administrator can view");
     assert_eq!(page.eval("document.body.innerHTML.includes('DATA')"), false);
-    let asked = format!(
+    let requests = format!(
         "Promise.all([fetch('{API}'), fetch('{API}/package'), fetch('/servers/support.zip'), \
          post('{PAGE}'), post('{PAGE}/review')].map(async answer => (await answer).status))"
     );
-    assert_eq!(page.eval(&asked), json!(vec![403; 5]));
+    assert_eq!(page.eval(&requests), json!(vec![403; 5]));
 }

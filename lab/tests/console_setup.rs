@@ -1,5 +1,6 @@
-//! From fresh machines to protected applications, by browser and by terminal. All machines have one
-//! host name. Needs root, systemd, PostgreSQL and nginx.
+//! Tests the guided set-up, which leads from fresh machines to protected applications, in the
+//! browser and in a terminal. All machines have the same host name. The tests need root, systemd,
+//! PostgreSQL and nginx.
 
 use std::{fs, path::Path, time::Instant};
 
@@ -16,7 +17,8 @@ const WRONG_CODE: &str = "AAAA-BBBB-CCCC-DDDD";
 const SUBMIT: &str = "#content button.main";
 const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=lab.target\n";
 
-/// PostgreSQL runs on two machines as Debian leaves it; only the second has been used.
+/// Returns fresh machines, two of which run PostgreSQL as Debian installs it. Only the database on
+/// the second machine has user data.
 fn with_postgresql() -> OperatedCluster {
     need::browser();
     need::programs(&["openssl", "ip"]);
@@ -42,13 +44,13 @@ fn with_postgresql() -> OperatedCluster {
 }
 
 #[track_caller]
-fn submit(page: &Tab, fields: &[(&str, &str)], answer: &str) {
+fn submit(page: &Tab, fields: &[(&str, &str)], expected: &str) {
     fields.iter().for_each(|(name, text)| page.fill(&format!("[name='{name}']"), text));
     page.click(SUBMIT);
-    page.wait_for_text(answer);
+    page.wait_for_text(expected);
 }
 
-/// Presses the button of a repair, and waits until it is no longer offered.
+/// Clicks the button of a suggested fix, and waits until the page no longer offers that fix.
 #[track_caller]
 fn repair(page: &Tab, label: &str) {
     let button = format!("all('[name=offer]').find(it => it.textContent.includes('{label}'))");
@@ -56,31 +58,32 @@ fn repair(page: &Tab, label: &str) {
     page.wait_until(&format!("!!one('#next') && !{button}"));
 }
 
-/// Promises 20, 21.
+/// The whole set-up must be possible in the browser. If a setup code is wrong, no machine may join
+/// the cluster.
 #[test]
 fn two_fresh_servers_become_a_protected_postgresql_by_browser_alone() {
     let mut site = with_postgresql();
     let browser = Browser::start(&mut site.cluster);
     let begun = Instant::now();
     let page = browser.window(&site.printed(0).0);
-    connects(&site, &page);
+    connect_the_servers(&site, &page);
     let [first, second] = [0, 1].map(|node| site.node_name(node).expect("it has joined"));
     page.wait_for_text(&format!("Found on {first}, {second}"));
     page.inspect("5-setup-application");
     page.click("[value=postgresql]");
-    answers_and_repairs(&site, &page, &second);
+    answer_questions_and_apply_fixes(&site, &page, &second);
 
     page.click("#next");
     page.wait_for("[name=typed]");
     assert_eq!(page.eval("all('[name=keep]:checked').length"), 0);
-    page.wait_for_text("those of the installation: 1");
+    page.wait_for_text("User databases: 1");
     page.inspect("5-setup-data");
     page.click(&format!("[name=keep][value='{second}']"));
     submit(&page, &[("typed", &first)], "and type its name");
     assert!(site.cluster.status(0, "postgresql").is_none());
     submit(&page, &[("typed", &second)], "postgresql is ");
     page.inspect("5-setup-progress");
-    page.wait_for_text("Now try it");
+    page.wait_for_text("Test a failover");
     eprintln!("from two fresh servers to a protected PostgreSQL: {:.1?}", begun.elapsed());
     page.inspect("5-setup-protected");
     assert_eq!(site.whole("postgresql"), 1);
@@ -92,10 +95,10 @@ fn two_fresh_servers_become_a_protected_postgresql_by_browser_alone() {
     site.reaches(0, "postgresql", &[State::Prim]);
     let read = format!("psql postgres://postgres:secret@{} -c 'TABLE t'", virtual_address(0));
     assert!(site.shell(2, &read).contains("of the second"));
-    takes_a_package(&site, &page);
+    import_a_package(&site, &page);
 }
 
-fn connects(site: &OperatedCluster, page: &Tab) {
+fn connect_the_servers(site: &OperatedCluster, page: &Tab) {
     let [own, second, witness] = [0, 1, 2].map(|node| site.printed(node));
     submit(page, &[("code", &second.1)], "not the code of this server");
     assert_eq!(page.eval("post('/setup/servers', new URLSearchParams()).then(a => a.status)"), 403);
@@ -114,14 +117,15 @@ fn connects(site: &OperatedCluster, page: &Tab) {
     submit(page, &fields, "No machine has joined. That is not the code of");
     assert_eq!([0, 1, 2].map(|node| site.printed(node).1), [own.1, second.1, witness.1.clone()]);
     page.inspect("5-setup-servers");
-    // With another certificate, the exception that a person has made would end here.
+    // The certificate must not change, because that would invalidate the security exception that
+    // the user has added in the browser.
     let certificate = "openssl s_client 127.0.0.1:9452 2>&1 | openssl x509 -noout -fingerprint";
     let before = site.shell(0, certificate);
     submit(page, &[("code-witness", &witness.1)], "What do you want to protect?");
     assert_eq!(site.shell(0, certificate), before);
 }
 
-fn answers_and_repairs(site: &OperatedCluster, page: &Tab, second: &str) {
+fn answer_questions_and_apply_fixes(site: &OperatedCluster, page: &Tab, second: &str) {
     const ADDRESS: &str = "value-VIRTUAL_IP";
     submit(page, &[(ADDRESS, "\"/><b>$(id)")], "“\"/><b>$(id)” cannot be used");
     page.inspect("5-setup-settings");
@@ -129,24 +133,26 @@ fn answers_and_repairs(site: &OperatedCluster, page: &Tab, second: &str) {
     submit(page, &[(ADDRESS, &witness)], "is the address of the witness");
     let taken = virtual_address(2).to_string();
     site.shell(2, &format!("ip address add {taken}/32 dev lo"));
-    submit(page, &[(ADDRESS, &taken)], &format!("A machine has {taken} already"));
+    submit(page, &[(ADDRESS, &taken)], &format!("{taken} is already in use"));
     page.click("a[href^='/setup/settings']");
     submit(page, &[(ADDRESS, &virtual_address(0).to_string())], "is free");
     page.go(page.eval("location.href").as_str().expect("an address"));
     page.wait_for_text("<b>anna</b>");
     page.wait_until("one('#next').disabled");
     page.inspect("5-setup-check");
-    for label in ["Leave that to Havre", &format!("the file of {second}"), "Admit the local"] {
+    for label in ["Turn off automatic start", &format!("the file from {second}"), "Allow the local"]
+    {
         repair(page, label);
     }
     site.shell(1, "! systemctl is-enabled postgresql && pg_isready");
     site.shell(0, "cd /etc/postgresql/*/main && grep anna pg_hba.conf && ls *.before-havre-*");
 }
 
-fn takes_a_package(site: &OperatedCluster, page: &Tab) {
+fn import_a_package(site: &OperatedCluster, page: &Tab) {
     page.go(&console_support::url(&site.cluster, 0, "/setup"));
     let package = fs::read(site.package("mirror", &[])).expect("a package");
-    for (bytes, answer) in [(&package[..99], ".answer .bad"), (&package, "[name=value-SERVICES]")] {
+    for (bytes, expected) in [(&package[..99], ".answer .bad"), (&package, "[name=value-SERVICES]")]
+    {
         page.wait_for("[type=file]");
         page.eval(&format!(
             "{{ const chosen = new DataTransfer(); \
@@ -154,7 +160,7 @@ fn takes_a_package(site: &OperatedCluster, page: &Tab) {
              one('[type=file]').files = chosen.files; 0 }}"
         ));
         page.click("[data-upload] button");
-        page.wait_for(answer);
+        page.wait_for(expected);
     }
     let fields = [
         ("value-SERVICES", "own"),
@@ -162,13 +168,13 @@ fn takes_a_package(site: &OperatedCluster, page: &Tab) {
         ("value-DIRECTORY", "/srv/a & b"),
         ("name", "postgresql"),
     ];
-    submit(page, &fields, "has an application “postgresql” already");
+    submit(page, &fields, "already has an application named “postgresql”");
     submit(page, &[("name", "own")], "There is no folder /srv/a & b");
 }
 
-/// Promise 21.
+/// As in the browser, no machine may join the cluster if a setup code is wrong.
 #[test]
-fn a_terminal_leads_through_the_same_steps_and_a_failed_one_can_be_repeated() {
+fn the_terminal_offers_the_same_steps_and_a_failed_step_can_be_repeated() {
     need::root();
     need::programs(&["nginx"]);
     let nginx = "[Service]\nExecStart=/usr/sbin/nginx -g 'daemon off;'\n";
@@ -183,7 +189,8 @@ fn a_terminal_leads_through_the_same_steps_and_a_failed_one_can_be_repeated() {
     refused(format!("setup --server {}={WRONG_CODE}", second.0), "not the code of");
     refused(format!("setup --server {}={}", own.0, own.1), "this server itself");
 
-    // The witness cannot store its bundle, when the second server has stored its own already.
+    // Each joining machine stores a bundle with its credentials. Make this step fail on the
+    // witness, after it has succeeded on the second server.
     let obstacle = site.cluster.state_dir(2).join("setup/joining/offer");
     fs::create_dir(&obstacle).expect("a directory");
     let servers = [second.0.as_str(), &second.1, &witness.0, &witness.1, ""];
@@ -195,9 +202,9 @@ fn a_terminal_leads_through_the_same_steps_and_a_failed_one_can_be_repeated() {
     let [full, empty] = [0, 1].map(|node| site.node_name(node).expect("it has joined"));
     let [one, two, three] = [0, 1, 2].map(virtual_address);
     let answers = ["service", &one.to_string(), "app", "/etc", "/srv/a, /srv/b", ""];
-    let said = site.typing(&[&answers[..], &["y", "y", "y", &empty, &full]].concat());
+    let session = site.typing(&[&answers[..], &["y", "y", "y", &empty, &full]].concat());
     for part in ["“/etc” cannot be used", "is much smaller", "service is protected"] {
-        assert!(said.ok && said.text.contains(part), "{part}");
+        assert!(session.ok && session.text.contains(part), "{part}");
     }
     site.shell(1, "grep kept /srv/b/file");
 

@@ -1,5 +1,6 @@
-//! The packet filter in the kernel, on three machines and a client: which node answers which client
-//! when buckets move, nodes die and daemons restart. Needs root.
+//! Tests the farm's XDP packet filter in the kernel, with three machines and a client. A farm
+//! hashes its clients into buckets, and each bucket has one owner node. The tests check which node
+//! replies to which client when buckets move, nodes fail and daemons restart. They need root.
 
 use std::{
     io,
@@ -31,7 +32,8 @@ fn by_third(bucket: u8) -> (Option<u8>, u64) {
     (Some(bucket % NODES), 0)
 }
 
-/// Connects and sends from every client, and compares who answers with the map.
+/// Opens TCP connections and sends UDP datagrams from every client. Each reply must come from the
+/// node that owns the client's bucket according to `map`. Returns the number of flows checked.
 fn compare(farm: &FilterFarm, map: &BucketMap) -> usize {
     let mut flows = 0;
     for host in CLIENTS {
@@ -39,7 +41,7 @@ fn compare(farm: &FilterFarm, map: &BucketMap) -> usize {
             for port in [BY_ADDR, BY_PORT] {
                 let connection = EchoConnection::open(&farm.lab, from, vip, port);
                 let mut connection = connection.unwrap_or_else(|e| panic!("{from} {port}: {e}"));
-                let answered = connection.ask().expect("somebody answers");
+                let answered = connection.ask().expect("a node replies");
                 assert_eq!(Some(answered), map(connection.bucket()).0, "{from} to {port}");
                 flows += 1;
             }
@@ -56,11 +58,13 @@ fn compare(farm: &FilterFarm, map: &BucketMap) -> usize {
 }
 
 #[test]
-fn the_owner_and_nobody_else_answers_under_a_virtual_ethernet_address() {
+fn only_the_owner_replies_under_a_virtual_ethernet_address() {
     need::root();
     need::programs(&["ip", "bridge"]);
     let mut farm = FilterFarm::start(invisible(), &by_third);
-    // Native mode loses rewritten Ethernet addresses on virtual cables, and on these only.
+    // In native XDP mode, a veth interface loses the filter's changes to a frame's Ethernet
+    // address. Other interfaces do not have this problem. Here the filter must therefore choose
+    // generic mode.
     assert_eq!(farm.node(0).filters.modes()[0].1, Some(AttachMode::Generic));
     let flows = compare(&farm, &by_third);
     assert_eq!(flows, 700, "flows per map");
@@ -73,7 +77,7 @@ fn the_owner_and_nobody_else_answers_under_a_virtual_ethernet_address() {
 }
 
 #[test]
-fn the_owner_and_nobody_else_answers_when_one_node_forwards() {
+fn only_the_owner_replies_when_one_node_forwards() {
     need::root();
     need::programs(&["ip"]);
     let farm = FilterFarm::start(InterfaceKind::VmacDirected, &by_third);
@@ -83,7 +87,8 @@ fn the_owner_and_nobody_else_answers_when_one_node_forwards() {
     assert_eq!(neighbour(&farm.lab, vip4()), Some(leader.clone()));
     assert_eq!(neighbour(&farm.lab, vip6()), Some(leader));
 
-    // A bond or a bridge may change its Ethernet address: the filter must answer with the new one.
+    // The Ethernet address of a bond or a bridge can change. The filter must then reply with the
+    // new address.
     let ip = ["link", "set", "net0", "address", "02:00:00:00:00:77"];
     let changed = farm.lab.machine(0).in_network(|| Command::new("ip").args(ip).status());
     assert!(changed.expect("ip is installed").success());
@@ -117,7 +122,7 @@ fn a_ping_is_answered_once_by_every_node_that_receives_it() {
     }
 }
 
-/// The Ethernet address that the client has learned for an address.
+/// Returns the Ethernet address that the client's neighbour table holds for `vip`.
 fn neighbour(lab: &Lab, vip: IpAddr) -> Option<String> {
     let output =
         lab.as_client(|| Command::new("ip").args(["neigh", "show", &vip.to_string()]).output());
@@ -133,7 +138,7 @@ fn mac_of(interface: &str) -> String {
     text.split_whitespace().nth(2).expect("an Ethernet address").to_owned()
 }
 
-/// Whether the switch believes that one port leads to an Ethernet address.
+/// Returns whether the switch has learned a port for the Ethernet address `mac`.
 fn learned(lab: &Lab, mac: &str) -> bool {
     let output = lab.as_client(|| Command::new("bridge").args(["fdb", "show"]).output());
     String::from_utf8_lossy(&output.expect("bridge is installed").stdout).contains(mac)
@@ -157,9 +162,10 @@ fn connections_stay_when_their_buckets_move_and_new_ones_follow() {
         let two = |bucket: u8| (Some(bucket % 2), 0);
         let mut farm = FilterFarm::start(kind, &two);
         let mut old = connections(&farm, 120);
-        let before: Vec<u8> = old.iter_mut().map(|c| c.ask().expect("it lives")).collect();
-        // Node 2 returns: a third of the buckets moves to it; their last owners keep the open
-        // connections.
+        let before: Vec<u8> =
+            old.iter_mut().map(|c| c.ask().expect("the connection works")).collect();
+        // Node 2 rejoins and gets a third of the buckets. The previous owners of these buckets keep
+        // the connections that are already open.
         let three = |bucket: u8| match bucket % 3 {
             2 => (Some(2), 1 << (bucket % 2)),
             _ => (Some(bucket % 2), 0),
@@ -170,10 +176,10 @@ fn connections_stay_when_their_buckets_move_and_new_ones_follow() {
         }
         let mut new = connections(&farm, 60);
         for connection in &mut new {
-            let answered = connection.ask().expect("it lives");
+            let answered = connection.ask().expect("the connection works");
             assert_eq!(Some(answered), three(connection.bucket()).0, "{kind:?}");
         }
-        // Node 0 dies: its connections are reset at once, the others go on.
+        // Node 0 fails. Its connections are reset immediately, and all other connections continue.
         farm.kill(0);
         let without = move |bucket: u8| match three(bucket) {
             (Some(0), _) => (Some(1 + bucket % 2), 0),
@@ -193,7 +199,7 @@ fn connections_stay_when_their_buckets_move_and_new_ones_follow() {
         }
         assert!(begun.elapsed() < Duration::from_secs(5), "{kind:?}: {:?}", begun.elapsed());
         for connection in &mut connections(&farm, 60) {
-            let answered = connection.ask().expect("it lives");
+            let answered = connection.ask().expect("the connection works");
             assert_eq!(Some(answered), without(connection.bucket()).0, "{kind:?}");
         }
     }
@@ -225,27 +231,28 @@ fn a_table_is_switched_in_less_than_fifty_milliseconds() {
         .collect();
     times.sort();
     println!("switch: median {:?}, longest {:?}", times[20], times[39]);
-    // A wide limit, for a debug build on a busy machine; docs/performance.md has measured times.
+    // Only the fastest table change is checked, because this may be a debug build on a busy
+    // machine. docs/performance.md has the measured times.
     assert!(times[0] < Duration::from_millis(50), "{times:?}");
 }
 
 #[test]
-fn a_refused_table_leaves_the_deadline_of_the_one_in_force() {
+fn a_refused_table_keeps_the_deadline_of_the_active_table() {
     need::root();
     let farm = FilterFarm::start(invisible(), &by_third);
     let node = farm.node(0);
-    let over = FilterTable { until: Some(clock::now()), ..farm.table(0, &by_third) };
+    let expired = FilterTable { until: Some(clock::now()), ..farm.table(0, &by_third) };
     let mut refused = farm.table(0, &by_third);
     let template = refused.interfaces[0].addresses[0].clone();
     let many = (1..=20).map(|host| VirtualIp { addr: client(host), ..template.clone() });
     refused.interfaces[0].addresses = many.collect();
     let taken = farm.lab.machine(0).enter(|| {
         let set = |table| node.filters.set(MODULE, table, node.filters.ticket(MODULE));
-        set(over).map_err(io::Error::other)?;
+        set(expired).map_err(io::Error::other)?;
         set(refused).expect_err("more addresses than a filter can hold");
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
         let all = interface::interfaces(&mut netlink)?;
-        let nic = all.into_iter().find(|nic| nic.name == "net0").expect("it has one");
+        let nic = all.into_iter().find(|nic| nic.name == "net0").expect("the machine has net0");
         let place = reader::place(&bpffs::place(&node.state), nic.index);
         FilterMapReader::open(&place)?.own(clock::now())
     });
@@ -257,9 +264,9 @@ fn no_packet_is_lost_while_the_daemon_of_a_node_restarts() {
     need::root();
     need::programs(&["ip"]);
     let mut farm = FilterFarm::start(invisible(), &|_| (Some(0), 0));
-    let mut stay = connections(&farm, 20);
+    let mut open_connections = connections(&farm, 20);
     farm.restart_filters(0);
-    for connection in &mut stay {
+    for connection in &mut open_connections {
         assert_eq!(connection.ask().expect("the filter outlives its daemon"), 0);
     }
     let node = farm.lab.machine(0).in_network(|| Command::new("ip").args(["link"]).output());
@@ -267,13 +274,13 @@ fn no_packet_is_lost_while_the_daemon_of_a_node_restarts() {
     assert!(node.contains("xdp"), "still attached: {node}");
     farm.set(0, &|_| (Some(0), 0)).expect("the filter is taken over");
     assert_eq!(farm.node(0).filters.modes()[0].1, Some(AttachMode::Inherited));
-    for connection in &mut stay {
+    for connection in &mut open_connections {
         assert_eq!(connection.ask().expect("nothing was broken"), 0);
     }
 }
 
 #[test]
-fn connections_are_counted_by_the_buckets_of_others() {
+fn connections_in_the_buckets_of_other_nodes_are_reported() {
     need::root();
     let mut farm = FilterFarm::start(invisible(), &|_| (Some(0), 0));
     let held = connections(&farm, 30);
@@ -281,7 +288,7 @@ fn connections_are_counted_by_the_buckets_of_others() {
     let end = Instant::now() + Duration::from_secs(60);
     loop {
         use havre_core::filter::FilterEvent;
-        let event = farm.node(0).event.lock().expect("never poisoned").last().cloned();
+        let event = farm.node(0).events.lock().expect("never poisoned").last().cloned();
         if let Some(FilterEvent::Connections { established, foreign, .. }) = &event
             && *established == 30
         {
@@ -289,7 +296,10 @@ fn connections_are_counted_by_the_buckets_of_others() {
             wanted.sort_unstable();
             wanted.dedup();
             if foreign[1].iter().collect::<Vec<_>>() == wanted {
-                assert!(foreign[0].is_empty(), "nobody is connected by address");
+                assert!(
+                    foreign[0].is_empty(),
+                    "no client is connected to the port that is balanced by address"
+                );
                 return;
             }
         }
@@ -299,7 +309,7 @@ fn connections_are_counted_by_the_buckets_of_others() {
 }
 
 #[test]
-fn what_the_filter_refuses_is_said_with_the_reason() {
+fn a_filter_that_cannot_be_attached_reports_the_reason() {
     need::root();
     need::programs(&["ip"]);
     let mut farm = FilterFarm::start(invisible(), &by_third);
@@ -307,7 +317,7 @@ fn what_the_filter_refuses_is_said_with_the_reason() {
     let occupied = farm.lab.machine(0).enter(|| {
         let dir = bpffs::mount(other.path())?;
         let all = interface::interfaces(&mut Netlink::open(NetlinkFamily::Route)?)?;
-        let net0 = all.into_iter().find(|i| i.name == "net0").expect("it has one");
+        let net0 = all.into_iter().find(|i| i.name == "net0").expect("the machine has net0");
         let mut second =
             InterfaceFilter::open("net0", net0.index, &dir).map_err(io::Error::other)?;
         let refused = second.set(&havre_ebpf::layout::InterfaceTable::EMPTY);

@@ -1,4 +1,5 @@
-//! Whole daemons of a farm without a shared address: what load balancers are told. Needs root.
+//! Tests the health check for external load balancers. The test uses the real daemons of a farm
+//! without a shared address. Needs root.
 
 use std::time::Duration;
 
@@ -26,17 +27,18 @@ fn farm() -> (LaboratoryFarm, tempfile::TempDir) {
     (farm, directory)
 }
 
-/// The HTTP status that a load balancer gets from a node.
+/// Returns the HTTP status that a load balancer gets from a node, or `None` if the node does not
+/// reply.
 fn health(farm: &LaboratoryFarm, node: usize) -> Option<u16> {
     let address = farm.cluster.lab().machine(node).v4(0).into();
     let ask = || support::health(address, &format!("/health/{MODULE}"));
-    let answer = farm.cluster.lab().as_client(ask).ok()?;
-    eprintln!("node{}: {}", node + 1, answer.replace("\r\n", " | "));
-    http_code(&answer)
+    let reply = farm.cluster.lab().as_client(ask).ok()?;
+    eprintln!("node{}: {}", node + 1, reply.replace("\r\n", " | "));
+    http_code(&reply)
 }
 
 #[test]
-fn every_node_of_a_farm_that_is_up_is_healthy_and_no_other() {
+fn only_the_farm_nodes_that_are_up_are_healthy() {
     let (mut farm, _directory) = farm();
     farm.start_all().expect("three nodes share");
     for node in 0..3 {

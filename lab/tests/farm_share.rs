@@ -1,9 +1,10 @@
-//! Whole daemons of a farm that shares one address, with a real web server: who answers whom
-//! through the death and the return of a node. Needs root.
+//! Tests a farm of real daemons and real web servers that share one virtual IP address. The tests
+//! check which node replies to which client while a node fails and rejoins. They need root.
 //!
-//! 300 clients keep a connection and ask on it, 300 come anew each time, while nodes die and
-//! return. `HAVRE_CLIENTS=2000` asks from that many addresses instead of 600. `HAVRE_STRICT=1`
-//! demands the times that a quiet machine reaches (docs/performance.md).
+//! During the failure, 300 clients send requests on persistent connections, and 300 open a new
+//! connection for each request. `HAVRE_CLIENTS=2000` uses 2000 client addresses instead of 600.
+//! With `HAVRE_STRICT=1`, the recovery must be as fast as it is on an otherwise idle machine
+//! (docs/performance.md).
 
 use std::{
     net::IpAddr,
@@ -20,10 +21,11 @@ use havre_linux::process::open_files;
 use crate::{need, support::program};
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Time allowed beyond the membership time-out until every client is served again.
-const AIM: Duration = Duration::from_millis(100);
-/// Time left to the clients after a death before the test sends requests of its own, which compete
-/// with theirs for the processors.
+/// In strict mode, every client must be served again within the membership timeout plus this
+/// margin.
+const STRICT_MARGIN: Duration = Duration::from_millis(100);
+/// After a node has failed, the test waits this long before it sends its own requests. Earlier
+/// requests would take CPU time from the clients whose recovery is being measured.
 const CLIENTS_FIRST: Duration = Duration::from_millis(500);
 
 fn is_strict() -> bool {
@@ -37,13 +39,13 @@ fn count_of_clients() -> usize {
 fn farm(interface: Option<&'static str>) -> (LaboratoryFarm, tempfile::TempDir) {
     need::root();
     need::programs(&["ip", "ping"]);
-    // Clients that try again have thousands of connections.
+    // Clients that retry can have thousands of connections open.
     open_files::raise();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let server = WebServer::choose(program());
     let mut spec = FarmSpec::of(3, interface, &server).noting(&server);
     if !is_strict() {
-        // On a busy machine a node may be late without being lost.
+        // Use longer timeouts, because on a busy machine a live node's heartbeats can be late.
         spec.lost_counts = (20, 40);
     }
     let farm =
@@ -55,13 +57,13 @@ fn number_of(node: &str) -> usize {
     node.trim_start_matches("node").parse::<usize>().expect("nodes are numbered") - 1
 }
 
-/// The node that a daemon names as owner of each client.
+/// Asks the daemon on the node `asked` which node owns each client, and returns the owners.
 fn owners(farm: &LaboratoryFarm, asked: usize, clients: &[IpAddr]) -> Vec<usize> {
     let owner = |client: &IpAddr| farm.owner(asked, (*client, 0).into()).expect("an owner");
     clients.iter().map(owner).collect()
 }
 
-/// Every client is answered once, and by its owner.
+/// Sends a request from each client, and checks that only the client's owner replies, exactly once.
 #[track_caller]
 fn compare(farm: &LaboratoryFarm, clients: &[IpAddr], owners: &[usize], when: &str) {
     let answers = farm.ask_each(clients).expect("descriptors");
@@ -71,18 +73,20 @@ fn compare(farm: &LaboratoryFarm, clients: &[IpAddr], owners: &[usize], when: &s
             (number_of(&node), request)
         })
         .collect();
-    let ledger = noted(farm, &answers.iter().map(|(_, request)| *request).collect::<Vec<_>>());
+    let ledger =
+        wait_for_ledger(farm, &answers.iter().map(|(_, request)| *request).collect::<Vec<_>>());
     for ((client, (node, request)), owner) in clients.iter().zip(answers).zip(owners) {
         assert_eq!(node, *owner, "{when}: {client}");
         assert_eq!(ledger.count(request), 1, "{when}: {client}: answers of request {request}");
     }
 }
 
-/// The servers' notes when these requests are in them: a server may answer before it notes.
-fn noted(farm: &LaboratoryFarm, requests: &[u64]) -> RequestLedger {
+/// Waits up to 5 s until the web servers have logged `requests`, and returns their request log. The
+/// wait is needed because a server may reply before it logs the request.
+fn wait_for_ledger(farm: &LaboratoryFarm, requests: &[u64]) -> RequestLedger {
     let begun = Instant::now();
     loop {
-        let ledger = farm.ledger().expect("the servers' notes");
+        let ledger = farm.ledger().expect("the servers' request log");
         let all = requests.iter().all(|request| ledger.count(*request) > 0);
         if all || begun.elapsed() > Duration::from_secs(5) {
             return ledger;
@@ -96,18 +100,20 @@ fn add_clients(farm: &LaboratoryFarm) -> Vec<IpAddr> {
     all.into_iter().map(IpAddr::from).collect()
 }
 
-/// The first `standing` clients keep a connection.
+/// Returns a client specification in which the first `standing` clients keep a persistent
+/// connection.
 fn behaviour(clients: &[IpAddr], standing: usize) -> CrowdSpec {
     let mut spec = CrowdSpec::of(clients, standing);
     if !is_strict() {
-        // Answers take longer on a busy machine, and each further attempt makes it busier.
+        // Retry less often, because replies take longer on a busy machine and each retry adds to
+        // the load.
         spec.standing_retry = Duration::from_millis(250);
         spec.passing_retry = Duration::from_secs(1);
     }
     spec
 }
 
-/// Starts the clients and waits until each has been answered.
+/// Starts the clients and waits until each has received a reply.
 fn crowd(farm: &LaboratoryFarm, spec: CrowdSpec) -> Crowd {
     let (standing, all) = (spec.standing.len(), spec.standing.len() + spec.passing.len());
     let crowd = farm.crowd(spec).expect("a crowd");
@@ -119,37 +125,38 @@ fn crowd(farm: &LaboratoryFarm, spec: CrowdSpec) -> Crowd {
     crowd
 }
 
-/// Checks that every request which a client saw answered was answered once.
+/// Checks that each answered request was served exactly once.
 #[track_caller]
-fn judge_once(farm: &LaboratoryFarm, seen: &CrowdRecord) {
+fn assert_served_once(farm: &LaboratoryFarm, seen: &CrowdRecord) {
     let requests: Vec<u64> = seen.visits.iter().map(|visit| visit.request).collect();
-    let ledger = noted(farm, &requests);
+    let ledger = wait_for_ledger(farm, &requests);
     assert_eq!(ledger.repeated(), 0, "requests that were answered more than once");
-    let unnoted = seen.visits.iter().filter(|visit| ledger.count(visit.request) != 1).count();
-    // A server that is killed between its answer and its note has not noted it.
-    assert!(unnoted <= 3, "{unnoted} of {} answers are not noted", seen.visits.len());
+    let unlogged = seen.visits.iter().filter(|visit| ledger.count(visit.request) != 1).count();
+    // A few entries may be missing, because a server can be killed after it has replied but before
+    // it has logged the request.
+    assert!(unlogged <= 3, "{unlogged} of {} replies are not logged", seen.visits.len());
 }
 
 #[track_caller]
-fn judge_time(served: Duration, timeout: Duration, what: &str) {
+fn assert_recovery_time(served: Duration, timeout: Duration, what: &str) {
     eprintln!("{what}: {} ms (time-out {} ms)", served.as_millis(), timeout.as_millis());
-    let room = if is_strict() { AIM } else { Duration::from_secs(10) };
-    assert!(served <= timeout + room, "{what}: {served:?}");
+    let margin = if is_strict() { STRICT_MARGIN } else { Duration::from_secs(10) };
+    assert!(served <= timeout + margin, "{what}: {served:?}");
 }
 
-/// Runs `job` in the network of the clients' machine.
+/// Runs `job` in the network namespace of the clients' machine.
 fn as_client<T: Send>(farm: &LaboratoryFarm, job: impl FnOnce() -> T + Send) -> T {
     farm.cluster.lab().machine(farm.client()).in_network(job)
 }
 
-/// The standard output of a program.
-fn said(program: &str, arguments: &[&str]) -> String {
+/// Runs a program and returns its standard output.
+fn output_of(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output();
     let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Checks that `wanted` nodes answer a ping of the shared address.
+/// Checks that exactly `wanted` nodes reply to a ping of the virtual IP.
 #[track_caller]
 fn assert_echoes(farm: &LaboratoryFarm, wanted: usize) {
     let vip = farm.address().ip();
@@ -157,33 +164,35 @@ fn assert_echoes(farm: &LaboratoryFarm, wanted: usize) {
     assert_eq!(answers, wanted, "answers to a ping");
 }
 
-/// The Ethernet address that the client has for the shared address.
+/// Returns the Ethernet address that the client's neighbour table holds for the virtual IP.
 fn neighbour(farm: &LaboratoryFarm) -> Option<String> {
     let vip = farm.address().ip().to_string();
-    let text = as_client(farm, || said("ip", &["neigh", "show", &vip]));
+    let text = as_client(farm, || output_of("ip", &["neigh", "show", &vip]));
     let mut words = text.split_whitespace();
     words.find(|word| *word == "lladdr")?;
     words.next().map(str::to_owned)
 }
 
-/// The Ethernet address of a node's own interface.
+/// Returns the Ethernet address of a node's own network interface.
 fn ether_of(farm: &LaboratoryFarm, node: usize) -> String {
     let machine = farm.cluster.lab().machine(node);
-    let text = machine.in_network(|| said("ip", &["-br", "link", "show", "net0"]));
+    let text = machine.in_network(|| output_of("ip", &["-br", "link", "show", "net0"]));
     text.split_whitespace().nth(2).expect("an Ethernet address").to_owned()
 }
 
-/// What `ip link` says of the program on a node's interface.
+/// Returns the output of `ip link` for a node's interface, which includes the mode of the XDP
+/// program.
 fn xdp_of(farm: &LaboratoryFarm, node: usize) -> String {
     let machine = farm.cluster.lab().machine(node);
-    machine.in_network(|| said("ip", &["link", "show", "net0"]))
+    machine.in_network(|| output_of("ip", &["link", "show", "net0"]))
 }
 
 #[test]
 fn each_client_is_answered_by_the_node_that_explain_names_through_death_and_return() {
     let (mut farm, _directory) = farm(Some("vmac_invisible"));
     farm.start_all().expect("three nodes share");
-    // Virtual cables lose rewritten Ethernet addresses in native mode.
+    // The filter must use generic XDP mode. In native mode, a veth interface loses the filter's
+    // changes to a frame's Ethernet address.
     assert!(xdp_of(&farm, 0).contains(" xdpgeneric "), "{}", xdp_of(&farm, 0));
     let clients = add_clients(&farm);
     let before = owners(&farm, 0, &clients);
@@ -197,8 +206,8 @@ fn each_client_is_answered_by_the_node_that_explain_names_through_death_and_retu
     let standing = spec.standing.clone();
     let crowd = crowd(&farm, spec);
 
-    // A node that is no leader dies.
-    let leader = farm.leader(0).expect("somebody leads");
+    // Power off a node that is not the leader.
+    let leader = farm.leader(0).expect("the farm has a leader");
     let dead = (0..3).rev().find(|node| *node != leader).expect("three nodes");
     let dead_name = format!("node{}", dead + 1);
     let fault = Instant::now();
@@ -214,21 +223,25 @@ fn each_client_is_answered_by_the_node_that_explain_names_through_death_and_retu
     assert_echoes(&farm, 2);
     wait_standing(&crowd, standing.len());
     let owner_of = |client: IpAddr| before[clients.iter().position(|c| *c == client).expect("one")];
-    // Connections to the dead node end when another one has its buckets: each client notices when
-    // it asks.
+    // When another node takes over the failed node's buckets (groups of clients), it resets their
+    // connections. Each client notices the reset at its next request.
     let of_the_dead = standing.iter().filter(|client| owner_of(**client) == dead).count();
     assert!(of_the_dead > 30, "{of_the_dead} connections are the dead node's");
     wait_broken(&crowd, &dead_name, of_the_dead);
     let seen = crowd.seen();
-    // Only clients with a connection count: they retry soonest, so that their own pauses hardly add
-    // to the measured time.
+    // Measure only the clients with a persistent connection. They retry soonest, so their own
+    // pauses add little to the measured time.
     let concerned = |client| owner_of(client) == dead && standing.contains(&client);
     let served = seen.served_again(fault, &dead_name, concerned);
     let timeout = farm.spec().pulse * farm.spec().lost_counts.0;
-    judge_time(served.expect("some noticed"), timeout, "clients of a dead node served again");
+    assert_recovery_time(
+        served.expect("some noticed"),
+        timeout,
+        "clients of a dead node served again",
+    );
     assert_eq!(seen.broken_elsewhere(&dead_name).count(), 0, "connections of living nodes");
 
-    // Its buckets go back to it, but connections stay where they are.
+    // When the node rejoins it gets its buckets back, but open connections do not move.
     let back = Instant::now();
     farm.cluster.revive(dead).expect("it comes back");
     farm.wait_shared(&[0, 1, 2], LIMIT).expect("three nodes share again");
@@ -236,15 +249,15 @@ fn each_client_is_answered_by_the_node_that_explain_names_through_death_and_retu
     compare(&farm, &clients, &before, "three nodes again");
     let seen = crowd.stop();
     let broken = seen.broken.iter().filter(|broken| broken.at > back).count();
-    assert_eq!(broken, 0, "connections broken by the return");
-    let lent = seen.visits.iter().filter(|v| {
+    assert_eq!(broken, 0, "connections that broke when the node rejoined");
+    let kept_elsewhere = seen.visits.iter().filter(|v| {
         v.standing && v.asked > back && owner_of(v.client) == dead && v.node != dead_name
     });
-    assert!(lent.count() > 30, "connections of moved clients are where they were");
-    judge_once(&farm, &seen);
+    assert!(kept_elsewhere.count() > 30, "open connections must not follow their buckets");
+    assert_served_once(&farm, &seen);
 }
 
-/// Waits until so many connections to a node were seen to break.
+/// Waits until the clients have seen `count` connections to `node` break.
 #[track_caller]
 fn wait_broken(crowd: &Crowd, node: &str, count: usize) {
     let begun = Instant::now();
@@ -267,7 +280,7 @@ fn wait_standing(crowd: &Crowd, count: usize) {
 }
 
 #[test]
-fn a_directed_address_is_at_one_node_and_at_another_after_its_death() {
+fn a_directed_address_resolves_to_the_leader_and_moves_when_the_leader_fails() {
     let (mut farm, _directory) = farm(Some("vmac_directed"));
     farm.start_all().expect("three nodes share");
     for node in 0..3 {
@@ -277,11 +290,11 @@ fn a_directed_address_is_at_one_node_and_at_another_after_its_death() {
     let clients = add_clients(&farm);
     let before = owners(&farm, 0, &clients);
     compare(&farm, &clients, &before, "three nodes");
-    let first = farm.leader(0).expect("somebody leads");
+    let first = farm.leader(0).expect("the farm has a leader");
     assert_eq!(neighbour(&farm), Some(ether_of(&farm, first)), "at the leader");
     assert_echoes(&farm, 1);
-    // Without the leader no client reaches any node: a smaller crowd makes fewer retries, which
-    // take the processors from the nodes.
+    // Use fewer clients. While the leader is down no client reaches any node, and the retries of
+    // many clients would take CPU time from the nodes.
     let spec = behaviour(&clients[..clients.len().min(400)], 100);
     let standing = spec.standing.clone();
     let crowd = crowd(&farm, spec);
@@ -294,13 +307,17 @@ fn a_directed_address_is_at_one_node_and_at_another_after_its_death() {
     std::thread::sleep(CLIENTS_FIRST);
     let after = owners(&farm, live[0], &clients);
     compare(&farm, &clients, &after, "two nodes");
-    let second = farm.leader(live[0]).expect("somebody leads");
+    let second = farm.leader(live[0]).expect("the farm has a leader");
     assert_eq!(neighbour(&farm), Some(ether_of(&farm, second)), "at the new leader");
     wait_standing(&crowd, standing.len());
     let seen = crowd.stop();
     let served = seen.served_again(fault, &dead_name, |client| standing.contains(&client));
     let served = served.expect("all noticed");
-    judge_time(served, farm.spec().timeout(), "all clients served again without the leader");
+    assert_recovery_time(
+        served,
+        farm.spec().timeout(),
+        "all clients served again without the leader",
+    );
     assert_eq!(seen.broken_elsewhere(&dead_name).count(), 0, "connections of living nodes");
-    judge_once(&farm, &seen);
+    assert_served_once(&farm, &seen);
 }

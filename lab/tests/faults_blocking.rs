@@ -1,5 +1,6 @@
-//! Things beside the application that block: a frozen disk, a log reader that hangs, a virus
-//! scanner, and a program that wants the iSCSI port. None may stop a healthy application.
+//! Tests that a healthy application keeps running when something else on its node blocks. The
+//! faults are a frozen state disk, a hung log reader, a virus scanner, and another program's
+//! attempt to bind the iSCSI port.
 
 use std::{
     ffi::CString,
@@ -45,17 +46,19 @@ use crate::{
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// The heartbeat time-out, and how long a fault lasts.
+/// The heartbeat timeout. Each fault lasts for `FAULT`, which is longer.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const FAULT: Duration = Duration::from_secs(6);
 
-/// A pair that is not started yet. Its `stop_prim` creates `stopped` in `directory`.
+/// Builds a pair without starting it. Its `stop_prim` script creates the file `stopped` in
+/// `directory`.
 fn pair_in(directory: &Path, disks: Disks) -> LaboratoryPair {
     let touch = format!("touch {}/stopped", directory.display());
     pair_with(directory, disks, "stop_prim", &touch)
 }
 
-/// A pair that is not started yet, and one of whose scripts begins with `command`.
+/// Builds a pair without starting it, and inserts `command` at the start of the script named
+/// `script`.
 pub(crate) fn pair_with(
     directory: &Path,
     disks: Disks,
@@ -73,9 +76,10 @@ pub(crate) fn pair_with(
     LaboratoryPair::build_on(setup, directory, program(), spec).expect("root may build it")
 }
 
-/// Asserts for the length of a fault that the first node answers, serves and keeps its address.
+/// Watches the pair for as long as a fault lasts. The first node must respond, run the application
+/// and keep the virtual IP address. The second node must stay in the state `other_node`.
 #[track_caller]
-fn assert_serves_on(pair: &LaboratoryPair, other_node: State) {
+fn assert_keeps_serving(pair: &LaboratoryPair, other_node: State) {
     let (begun, address) = (Instant::now(), pair.holder_probe(0).expect("the machine exists"));
     while begun.elapsed() < FAULT {
         let states = [0, 1].map(|node| pair.status(node).map(|status| status.state));
@@ -86,7 +90,8 @@ fn assert_serves_on(pair: &LaboratoryPair, other_node: State) {
     }
 }
 
-/// A disk of a laboratory machine, frozen as for a snapshot until this is dropped.
+/// A disk of a laboratory machine that is frozen, as it would be for a snapshot. It is thawed on
+/// drop.
 struct FrozenDisk(PathBuf);
 
 impl FrozenDisk {
@@ -121,9 +126,9 @@ fn a_frozen_state_disk_causes_no_failover_and_commands_still_work() {
     let _ = fs::remove_file(&stopped);
 
     let frozen = FrozenDisk::new(&pair, &disk);
-    assert_serves_on(&pair, State::Second);
-    let said = pair.cluster.havre(0, &["state"]).expect("it answers");
-    assert!(said.contains("PRIM") && said.contains("verdict"), "{said}");
+    assert_keeps_serving(&pair, State::Second);
+    let output = pair.cluster.havre(0, &["state"]).expect("it answers");
+    assert!(output.contains("PRIM") && output.contains("verdict"), "{output}");
     assert!(!stopped.exists());
     pair.cluster.havre(0, &["swap", "-m", MODULE]).expect("it is accepted");
     wait_for("the start of stop_prim", || stopped.exists());
@@ -143,7 +148,8 @@ fn a_log_reader_that_hangs_stops_no_application() {
     let mut options = File::options();
     let opened = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&path);
     let mut pipe = opened.expect("it opens");
-    // Only the open pipe is left, so that a report of a failure does not try to read it.
+    // If the test fails, its report reads the trace file, and reading a pipe would block. The
+    // pipe's name is therefore removed as soon as the daemon has opened it.
     pair.cluster.start(0).expect("it starts");
     fs::remove_file(&path).expect("it is there");
     [1, 2].into_iter().try_for_each(|machine| pair.cluster.start(machine)).expect("they start");
@@ -154,17 +160,18 @@ fn a_log_reader_that_hangs_stops_no_application() {
 
     pair.command(1, ModuleCommand::Stop).expect("it is accepted");
     pair.wait_for(1, State::Stop, LIMIT).expect("it stops");
-    assert_serves_on(&pair, State::Stop);
-    pair.cluster.stop(0, LIMIT).expect("the daemon can end although nobody reads");
+    assert_keeps_serving(&pair, State::Stop);
+    pair.cluster.stop(0, LIMIT).expect("the daemon can exit although its log is not read");
 }
 
-/// Holds every `open` of a file in `directory` until it has read the file again by its name, as
-/// some on-access scanners do. Opens of this process pass. It ends after `files` files.
+/// Imitates an on-access virus scanner. Every `open` in `directory` blocks until the scanner has
+/// opened the same file by name and read it. An `open` by this process is allowed without a scan.
+/// The scanner stops after `files` events.
 fn scan_by_name(directory: &Path, files: usize) {
     let path = CString::new(directory.as_os_str().as_bytes()).expect("a path");
     let (events, flags) = (libc::FAN_OPEN_PERM | libc::FAN_EVENT_ON_CHILD, libc::FAN_MARK_ADD);
-    // SAFETY: the first call takes numbers and returns a new descriptor, which is checked. The
-    // second only reads the path, which ends with zero.
+    // SAFETY: `fanotify_init` takes only integers and returns a new descriptor, which is checked
+    // before use. `fanotify_mark` only reads the path, which is NUL-terminated.
     let group = unsafe {
         let group = libc::fanotify_init(libc::FAN_CLASS_CONTENT | libc::FAN_CLOEXEC, 0);
         assert!(group >= 0, "the kernel has no permission events of fanotify");
@@ -172,12 +179,14 @@ fn scan_by_name(directory: &Path, files: usize) {
         Arc::new(File::from_raw_fd(group))
     };
     thread::spawn(move || {
-        // `struct fanotify_event_metadata`, which ends with the descriptor and the process.
+        // The buffer holds a `struct fanotify_event_metadata`, whose last two fields are the
+        // descriptor and the PID.
         let mut event = [0; 24];
         for _ in 0..files {
             (&*group).read_exact(&mut event).expect("an event");
             let number = |at: usize| i32::from_ne_bytes(event[at..at + 4].try_into().expect("4"));
-            // SAFETY: the kernel has just opened this descriptor for the reader of the event.
+            // SAFETY: the kernel has just opened this descriptor for the reader of the event, so
+            // nothing else owns it.
             let (file, pid) = (unsafe { File::from_raw_fd(number(16)) }, number(20));
             let group = Arc::clone(&group);
             thread::spawn(move || {
@@ -206,7 +215,7 @@ fn a_scanner_that_opens_files_again_by_name_does_not_deadlock_the_directory() {
 }
 
 #[test]
-fn the_iscsi_port_stays_taken_on_the_secondary_and_while_the_primarys_daemon_is_away() {
+fn the_iscsi_port_stays_bound_on_the_secondary_and_while_the_primarys_daemon_is_down() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let data = directory.path().join("data");
@@ -249,7 +258,7 @@ fn the_iscsi_port_stays_taken_on_the_secondary_and_while_the_primarys_daemon_is_
 }
 
 #[test]
-fn a_file_system_without_free_inodes_is_told_from_a_full_one() {
+fn a_file_system_without_free_inodes_is_distinguished_from_a_full_one() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let place = directory.path();

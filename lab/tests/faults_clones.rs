@@ -1,5 +1,6 @@
-//! Real daemons beside a clone of one of their machines, after a restore, and with host names that
-//! have two address families. Needs root.
+//! Tests how real daemons identify each other in three difficult cases: a clone of a node is
+//! running, a node was restored from a snapshot, or the host names resolve to both IPv4 and IPv6.
+//! Needs root.
 
 use std::{
     fs,
@@ -39,7 +40,8 @@ fn run(pair: &LaboratoryPair, machine: usize, command: &mut Command) {
     assert!(child.wait().expect("it ends").success(), "{command:?}");
 }
 
-/// Replaces the nodes' addresses in `cluster.xml` by their names.
+/// Replaces the nodes' addresses in the cluster configuration with host names, and installs `hosts`
+/// as `/etc/hosts` on both nodes.
 fn use_names(pair: &LaboratoryPair, hosts: &str) {
     for number in [0, 1] {
         let file = pair.cluster.state_dir(number).join("cluster/membership.json");
@@ -63,14 +65,15 @@ fn ipv4_hosts() -> String {
     format!("{} node1\n{} node2\n", Lab::machine_v4(0, 0), Lab::machine_v4(0, 1))
 }
 
-/// Copies a node's state directory to a new machine and starts a daemon there. The daemon ends
-/// with its machine.
+/// Copies a node's state directory to a new machine and starts a daemon there. The daemon is killed
+/// when its machine is shut down.
 fn boot_clone(pair: &mut LaboratoryPair, original: usize) -> (usize, Child) {
     let name = format!("clone{original}");
     let clone = pair.cluster.lab_mut().add_machine(&name, &[]).expect("one more machine");
     set_hosts(pair, clone, &ipv4_hosts());
     let (from, to) = (pair.cluster.state_dir(original), pair.cluster.state_dir(clone));
-    // Files of the running daemon may vanish meanwhile, so the exit status says nothing.
+    // The exit status is ignored, because files of the running daemon may disappear during the
+    // copy.
     Command::new("cp").arg("-aT").arg(from).arg(&to).status().expect("cp is installed");
     let mut daemon = Command::new(program());
     daemon.arg("--state-dir").arg(to).arg("daemon").stdout(Stdio::null()).stderr(Stdio::null());
@@ -133,7 +136,7 @@ fn a_clone_of_the_secondary_is_reported_with_numeric_addresses_too() {
 }
 
 #[test]
-fn a_node_whose_run_number_went_back_is_let_in_again() {
+fn a_node_whose_incarnation_went_back_is_accepted_again() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut pair = build(directory.path());
@@ -150,7 +153,7 @@ fn a_node_whose_run_number_went_back_is_let_in_again() {
 }
 
 #[test]
-fn nodes_use_ipv4_if_the_ipv6_address_of_one_of_them_is_silent() {
+fn nodes_use_ipv4_if_the_ipv6_address_of_one_of_them_is_unreachable() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut pair = build(directory.path());

@@ -1,4 +1,5 @@
-//! Disks that break at the worst moment, and a state directory that takes no record.
+//! Tests two disk faults: the new primary's disk fails during a switchover, and the secondary
+//! cannot write records to its state directory.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -40,6 +41,6 @@ fn an_idle_secondary_whose_records_cannot_be_written_leaves_the_pair_until_they_
     chattr("+i");
     let left = pair.wait_for(0, State::Alone, LIMIT);
     chattr("-i");
-    left.expect("the primary does not count on that secondary");
+    left.expect("the primary continues without that secondary");
     pair.wait_until_whole(LIMIT).expect("it returns");
 }

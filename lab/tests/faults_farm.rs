@@ -1,6 +1,8 @@
-//! Faults of a farm, as an operator meets them: a node that cannot filter, or that must not share,
-//! says why and takes no traffic; it goes on by itself once the cause is gone. Needs root.
-//! `--nocapture` shows every command and its answer.
+//! Tests the faults of a farm as an operator sees them. If a node cannot filter packets or must not
+//! share the load, it reports the reason and takes no traffic. When the cause is removed, the node
+//! resumes automatically.
+//!
+//! The tests need root. `--nocapture` shows every command and its output.
 
 use std::{
     process::{Command, Stdio},
@@ -29,7 +31,8 @@ use crate::{
     support::program,
 };
 
-/// A farm `web` that shares the laboratory's virtual address. `hosts`: inside of `<group>`.
+/// Returns a farm module `web` that shares the laboratory's virtual IP address. `hosts` is XML that
+/// is inserted into the `<group>` element.
 fn web(hosts: &str) -> ModuleSpec {
     let address = Lab::virtual_v4(0);
     let userconfig = format!(
@@ -56,21 +59,23 @@ fn site() -> OperatedCluster {
     })
 }
 
-/// Whether a node takes traffic for the virtual address: it has it, and says that it is healthy.
-fn takes(site: &OperatedCluster, node: usize) -> bool {
+/// Returns whether a node takes traffic for the virtual IP. Also asserts that the node holds the
+/// address if and only if its health check succeeds.
+fn takes_traffic(site: &OperatedCluster, node: usize) -> bool {
     let read = || interface::addresses(&mut Netlink::open(NetlinkFamily::Route)?);
     let all = site.cluster.lab().machine(node).enter(read).expect("addresses can be read");
     let held = all.iter().any(|address| address.addr == Lab::virtual_v4(0));
     let address = site.cluster.lab().machine(node).v4(0);
     let url = format!("http://{address}:9010/health/web");
-    let said = site.run(node, Command::new("curl").args(["-s", "-o", "/dev/null", "-f", &url]));
-    assert_eq!(held, said.ok, "address and health agree");
+    let output = site.run(node, Command::new("curl").args(["-s", "-o", "/dev/null", "-f", &url]));
+    assert_eq!(held, output.ok, "address and health agree");
     held
 }
 
-/// Waits until a node serves this much of the farm.
+/// Waits until a node is UP and `havre state` shows that the node owns the given `share` of the
+/// buckets (groups of clients).
 #[track_caller]
-fn serves(site: &OperatedCluster, node: usize, share: &str) {
+fn wait_for_share(site: &OperatedCluster, node: usize, share: &str) {
     site.reaches(node, "web", &[State::Up]);
     site.says(node, "state", &["UP Ready", &format!("share          web {share}")]);
 }
@@ -80,12 +85,13 @@ fn a_node_that_cannot_filter_says_why_and_takes_nothing() {
     let mut site = site();
     site.start(0);
 
-    // Another XDP program is attached.
-    let place = site.directory.path().join("stranger");
+    // Attach another XDP program to the node's interface.
+    let place = site.directory.path().join("foreign");
     std::fs::create_dir(&place).expect("a new directory");
     let foreign = site.cluster.lab().machine(0).enter(|| {
         let all = interface::interfaces(&mut Netlink::open(NetlinkFamily::Route)?)?;
-        let nic = all.iter().find(|interface| interface.name == "net0").expect("its card");
+        let nic =
+            all.iter().find(|interface| interface.name == "net0").expect("the machine has net0");
         let mount = bpffs::mount(&place)?;
         let mut filter =
             InterfaceFilter::open("net0", nic.index, &mount).map_err(std::io::Error::other)?;
@@ -94,17 +100,17 @@ fn a_node_that_cannot_filter_says_why_and_takes_nothing() {
     });
     let foreign = foreign.expect("root may attach a program");
     site.havre(0, "start -m web");
-    let words = ["WAIT NotReady", "net0 already has another XDP program", "xdp off"];
-    site.says(0, "state", &words);
-    site.says(0, "log -m web", &words[1..]);
-    assert!(!takes(&site, 0));
+    let expected = ["WAIT NotReady", "net0 already has another XDP program", "xdp off"];
+    site.says(0, "state", &expected);
+    site.says(0, "log -m web", &expected[1..]);
+    assert!(!takes_traffic(&site, 0));
     let detached = site.cluster.lab().machine(0).enter(|| {
         foreign.detach()?;
         bpffs::unmount(&place)
     });
     detached.expect("it can be taken away");
-    serves(&site, 0, "256/256 100%");
-    assert!(takes(&site, 0));
+    wait_for_share(&site, 0, "256/256 100%");
+    assert!(takes_traffic(&site, 0));
     site.havre(0, "stop -m web");
     site.reaches(0, "web", &[State::Stop]);
 
@@ -112,11 +118,11 @@ fn a_node_that_cannot_filter_says_why_and_takes_nothing() {
     the_daemon_may_not_load_filters(&site);
     the_interface_can_run_no_filter(&mut site);
 
-    // With everything in order again the module starts. This filter runs in generic mode, and the
-    // trace says so.
+    // Once all faults are removed, the module starts. Its filter runs in generic mode, and the
+    // daemon's trace must report that.
     site.start(0);
     site.commands(0, "start -m web");
-    serves(&site, 0, "256/256 100%");
+    wait_for_share(&site, 0, "256/256 100%");
     assert!(site.trace(0).contains("packet filter in generic mode"), "{}", site.trace(0));
 }
 
@@ -124,7 +130,8 @@ fn a_node_that_cannot_filter_says_why_and_takes_nothing() {
 fn a_node_that_must_not_share_says_why_and_takes_nothing() {
     let mut site = site();
 
-    // Names and powers are wrong: nothing is applied.
+    // `havre config check` refuses an unknown node name. It also refuses a group if every node has
+    // `power="0"`.
     let conf = |hosts: &str| web(hosts).userconfig;
     let folder = site.cluster.lab().machine(0).directory().join("changed");
     std::fs::create_dir_all(folder.join("conf")).expect("a new directory");
@@ -132,24 +139,24 @@ fn a_node_that_must_not_share_says_why_and_takes_nothing() {
     let hosts = "<cluster><host name=\"node1\" power=\"0\"/><host name=\"node9\"/></cluster>";
     std::fs::write(&file, conf(hosts)).expect("written");
     let check = format!("config check {}", file.display());
-    let said = site.havre(0, &check);
-    let words = "node9 is not a node of the cluster (did you mean \"node1\"?)";
-    assert!(!said.ok && said.text.contains(words), "{said:?}");
+    let output = site.havre(0, &check);
+    let expected = "node9 is not a node of the cluster (did you mean \"node1\"?)";
+    assert!(!output.ok && output.text.contains(expected), "{output:?}");
     let hosts = hosts.replace("node9\"", "node2\" power=\"0\"");
     std::fs::write(&file, conf(&hosts)).expect("written");
-    let said = site.havre(0, &check);
-    let words = "every node of the group has power 0: nobody would answer";
-    assert!(!said.ok && said.text.contains(words), "{said:?}");
-    assert!(said.text.contains("give at least one node a power of 1 or more"), "{said:?}");
+    let output = site.havre(0, &check);
+    let expected = "every node of the group has power 0, so no node would serve clients";
+    assert!(!output.ok && output.text.contains(expected), "{output:?}");
+    assert!(output.text.contains("give at least one node a power of 1 or more"), "{output:?}");
 
-    // Another configuration on one node.
+    // One node has a different configuration.
     let active = site.cluster.state_dir(1).join("active/web/conf/userconfig.xml");
     let text = std::fs::read_to_string(&active).expect("the configuration");
     std::fs::write(&active, text.replace("port=\"80\"", "port=\"81\"")).expect("written");
     site.start(0);
     site.start(1);
     site.commands(0, "start -m web");
-    serves(&site, 0, "256/256 100%");
+    wait_for_share(&site, 0, "256/256 100%");
     site.commands(1, "start -m web");
     let signature = |node| site.cluster.status(node, "web").expect("it answers").signature;
     let (here, there) = (signature(1), signature(0));
@@ -157,11 +164,12 @@ fn a_node_that_must_not_share_says_why_and_takes_nothing() {
     let both = format!("{here:016x} here, {there:016x} on the other node");
     site.says(1, "state", &["WAIT NotReady", &both, "install the same one on both"]);
     site.says(0, "state", &["UP Ready", "node2 other configuration", "256/256"]);
-    assert_eq!((takes(&site, 0), takes(&site, 1)), (true, false));
+    assert_eq!((takes_traffic(&site, 0), takes_traffic(&site, 1)), (true, false));
     site.stop(1);
     std::fs::write(&active, text).expect("written");
 
-    // Another key: neither can read the other, and still only one serves.
+    // One node has a different cluster key, so neither node can read the other's heartbeats. Even
+    // then, only one node may serve.
     let present = ClusterMembership::load(&site.cluster.state_dir(1)).expect("a member");
     let key = Redacted::new([7; 32]);
     let outsider =
@@ -169,44 +177,44 @@ fn a_node_that_must_not_share_says_why_and_takes_nothing() {
     outsider.install(&site.cluster.state_dir(1), true).expect("installed");
     site.start(1);
     site.commands(1, "start -m web");
-    let words = ["node1", "another key", "havre cluster join"];
-    site.says(1, "state", &words);
+    let expected = ["node1", "another key", "havre cluster join"];
+    site.says(1, "state", &expected);
     site.says(1, "state", &["WAIT NotReady", "sealed with a wrong key"]);
     site.says(0, "state", &["UP Ready", "problem", "sealed with a wrong key", "256/256"]);
-    assert_eq!((takes(&site, 0), takes(&site, 1)), (true, false));
+    assert_eq!((takes_traffic(&site, 0), takes_traffic(&site, 1)), (true, false));
     site.stop(1);
     present.install(&site.cluster.state_dir(1), true).expect("installed");
     site.start(1);
     site.commands(1, "start -m web");
-    serves(&site, 0, "128/256 50%");
-    serves(&site, 1, "128/256 50%");
+    wait_for_share(&site, 0, "128/256 50%");
+    wait_for_share(&site, 1, "128/256 50%");
 }
 
 fn another_host_uses_the_address(site: &mut OperatedCluster) {
     let address = Lab::virtual_v4(0);
     let client = |verb: &str| {
-        let words = ["addr", verb, &format!("{address}/24"), "dev", "switch0"];
-        let done = site.cluster.lab().as_client(|| Command::new("ip").args(words).status());
+        let arguments = ["addr", verb, &format!("{address}/24"), "dev", "switch0"];
+        let done = site.cluster.lab().as_client(|| Command::new("ip").args(arguments).status());
         assert!(done.expect("the program ip (package iproute2)").success(), "{verb}");
     };
     client("add");
     site.havre(0, "start -m web");
-    let words = ["WAIT NotReady", "another host uses it", &address.to_string()];
-    site.says(0, "state", &words);
-    site.says(0, "log -m web", &words[1..]);
-    assert!(!takes(site, 0));
+    let expected = ["WAIT NotReady", "another host uses it", &address.to_string()];
+    site.says(0, "state", &expected);
+    site.says(0, "log -m web", &expected[1..]);
+    assert!(!takes_traffic(site, 0));
     client("del");
-    serves(site, 0, "256/256 100%");
+    wait_for_share(site, 0, "256/256 100%");
     site.stop(0);
 }
 
 fn the_daemon_may_not_load_filters(site: &OperatedCluster) {
-    let powers = [
+    let capabilities = [
         ("cap_bpf,cap_sys_admin", "needs CAP_BPF: "),
         ("cap_bpf,cap_perfmon,cap_sys_admin", "needs CAP_BPF and CAP_PERFMON: "),
         ("cap_net_admin,cap_sys_admin", "CAP_NET_ADMIN"),
     ];
-    for (lacks, named) in powers.into_iter().filter(|_| need::program_for_part("capsh")) {
+    for (lacks, named) in capabilities.into_iter().filter(|_| need::program_for_part("capsh")) {
         let daemon = format!(
             "exec {} --state-dir {} daemon",
             program().display(),
@@ -224,7 +232,7 @@ fn the_daemon_may_not_load_filters(site: &OperatedCluster) {
         }
         site.havre(0, "start -m web");
         site.says(0, "state", &["WAIT NotReady", "net0", named, "AmbientCapabilities="]);
-        assert!(!takes(site, 0), "without {lacks}");
+        assert!(!takes_traffic(site, 0), "without {lacks}");
         child.kill().expect("it runs");
         child.wait().expect("it ends");
     }
@@ -238,12 +246,13 @@ fn the_interface_can_run_no_filter(site: &mut OperatedCluster) {
     let there = text.replace(&Lab::virtual_v4(0).to_string(), "10.99.0.100");
     let there = there.replace("<interface ", "<interface name=\"tun9\" ");
     std::fs::write(&active, there).expect("written");
-    // What ran when the daemon was killed goes on by itself.
+    // The module was in the started state when the previous daemon was killed. The new daemon
+    // therefore starts the module automatically.
     site.start(0);
-    site.says(0, "state", &["WAIT NotReady", "tun9 is no Ethernet card: give the virtual address"]);
+    site.says(0, "state", &["WAIT NotReady", "tun9 is not an Ethernet interface"]);
     let addresses = site.shell(0, "ip addr show dev tun9");
     assert!(!addresses.contains("10.99.0.100"), "{addresses}");
-    assert!(!takes(site, 0));
+    assert!(!takes_traffic(site, 0));
     site.stop(0);
     std::fs::write(&active, text).expect("written");
 }

@@ -1,13 +1,15 @@
-//! Faults of a mirror, as an operator meets them: what the terminal, `havre state` and `havre log`
-//! say, that it goes on by itself once the cause is gone, and that nothing is lost. Needs root.
-//! `--nocapture` shows every command and its answer.
+//! Tests the faults of a mirror as an operator sees them. For each fault, the tests check the
+//! output of the failing command, of `havre state` and of `havre log`. When the cause is removed,
+//! the module must resume automatically and without losing data.
+//!
+//! The tests need root. `--nocapture` shows every command and its output.
 
 use std::{net::TcpListener, os::unix::fs::PermissionsExt as _, thread, time::Duration};
 
 use havre_core::status::State;
 use havre_lab::machines::cluster::ModuleSpec;
 use havre_runtime::network::cluster::{
-    self, ClusterMembership, authority::Authority, bundle::Bundle,
+    self, ClusterMembership, authority::ClusterCa, bundle::Bundle,
 };
 
 use crate::{
@@ -16,10 +18,11 @@ use crate::{
     site::OperatedCluster,
 };
 
-/// Data port of the first module.
+/// The replication port of the first module.
 const DATA_PORT: u16 = 5600;
 
-/// Two nodes with the module `db`, which replicates `data/db` on a small file system of each.
+/// Builds two nodes with the module `db`, which replicates `data/db`. On each node, `data` is a
+/// small tmpfs. Also returns the path of `data`.
 fn site() -> (OperatedCluster, String) {
     need::root();
     let site = OperatedCluster::build(|place| {
@@ -33,16 +36,16 @@ fn site() -> (OperatedCluster, String) {
     (site, own)
 }
 
-/// The names and checksums of a copy, read beneath the mount: the application's own view may still
-/// show data whose loss it was told of.
+/// Returns the file names and checksums of a node's copy. They are read from the backing directory
+/// under the FUSE mount. The mount itself may still show cached data whose write has failed.
 fn contents(site: &OperatedCluster, node: usize, own: &str) -> String {
-    let beneath = format!("{own}-beneath");
+    let backing = format!("{own}-beneath");
     let find = "find . -path ./.havre -prune -o -type f -print0 | sort -z | xargs -0 -r sha256sum";
     site.shell(
         node,
         &format!(
-            "sync -f {own}/db 2>/dev/null; mkdir -p {beneath} && mount --bind {own} {beneath} && \
-             (cd {beneath}/db && {find}); umount {beneath}"
+            "sync -f {own}/db 2>/dev/null; mkdir -p {backing} && mount --bind {own} {backing} && \
+             (cd {backing}/db && {find}); umount {backing}"
         ),
     )
 }
@@ -55,66 +58,66 @@ fn assert_equal(site: &OperatedCluster, own: &str) {
 }
 
 #[test]
-fn a_directory_that_cannot_be_used_is_explained_and_taken_up_when_it_can() {
+fn an_unusable_directory_is_explained_and_used_as_soon_as_it_works() {
     let (mut site, own) = site();
     let db = format!("{own}/db");
     site.start(0);
     site.start(1);
 
-    // Missing on the node that is to be primary.
+    // The directory is missing on the node that is to become primary.
     site.havre(0, "prim -m db");
-    site.says(0, "state", &["WAIT NotReady", &db, "does not exist on this node: make it"]);
+    site.says(0, "state", &["WAIT NotReady", &db, "does not exist on this node: create it"]);
     thread::sleep(Duration::from_secs(3));
-    assert_eq!(site.count(0, "log -m db", "does not exist"), 3, "told once: C, W and the state");
+    assert_eq!(site.count(0, "log -m db", "does not exist"), 3, "once each: level C, W, state");
     site.shell(0, &format!("mkdir {db}"));
     site.reaches(0, "db", &[State::Alone]);
     site.shell(0, &format!("echo one >{db}/one; echo two >{db}/two; sync -f {db}"));
 
-    // Missing, then read-only on the secondary.
+    // On the secondary, the directory is first missing and then read-only.
     site.commands(1, "second -m db");
-    site.says(1, "state", &["WAIT NotReady", &db, "does not exist on this node: make it"]);
+    site.says(1, "state", &["WAIT NotReady", &db, "does not exist on this node: create it"]);
     site.shell(1, &format!("mkdir {db}; mount -o remount,ro {own}"));
     site.says(1, "state", &["WAIT NotReady", "read-only file system: remount it"]);
     site.shell(1, &format!("mount -o remount,rw {own}"));
     assert_equal(&site, &own);
 
-    // The application's disk is full: it is told, and the replica stays equal.
+    // The primary's disk is full. The application gets the error, and the copies stay identical.
     site.shell(0, &format!("cd {db}; echo x >image; truncate -s 1M image; sync image"));
     for how in ["big bs=64k count=200", "image bs=256k count=1 oflag=direct conv=notrunc"] {
-        let said = site.shell(0, &format!("dd if=/dev/zero of={db}/{how} 2>&1 || true"));
-        assert!(said.contains("No space left on device"), "{said}");
+        let output = site.shell(0, &format!("dd if=/dev/zero of={db}/{how} 2>&1 || true"));
+        assert!(output.contains("No space left on device"), "{output}");
     }
     assert_equal(&site, &own);
-    // Room is there when the kernel has forgotten the removed file, a moment later.
+    // The space becomes free only a moment later, when the kernel has released the deleted file.
     let room = format!("until [ $(stat -f -c %a {own}) -gt 500 ]; do sleep 0.05; done");
     site.shell(0, &format!("cd {db}; rm big image; {room}; echo three >three; sync three"));
     assert_equal(&site, &own);
 
-    // The replica's disk is full: the application goes on, and the replica recovers by itself.
+    // The secondary's disk is full. The application continues, and the secondary recovers later.
     site.shell(1, &format!("dd if=/dev/zero of={own}/filler bs=1M count=6 status=none"));
     site.shell(0, &format!("dd if=/dev/urandom of={db}/f bs=1M count=3 conv=fsync status=none"));
     site.says(1, "state", &["SECOND Transient", "data not up to date", "no room for this copy"]);
     site.reaches(0, "db", &[State::Alone]);
-    let words = "the other node says: no room for this copy";
-    site.says(0, "state", &["ALONE Ready", "problem", words]);
-    site.says(0, "log -m db", &["to the other node stopped", words]);
+    let expected = "the other node says: no room for this copy";
+    site.says(0, "state", &["ALONE Ready", "problem", expected]);
+    site.says(0, "log -m db", &["to the other node stopped", expected]);
     thread::sleep(Duration::from_secs(3));
-    assert!(site.count(1, "log -m db", "no room for this copy") <= 4, "told once");
+    assert!(site.count(1, "log -m db", "no room for this copy") <= 4, "retries are not logged");
     site.shell(0, &format!("echo four >{db}/four; sync -f {db}"));
     site.shell(1, &format!("rm {own}/filler"));
     assert_equal(&site, &own);
     let state = site.havre(1, "state").text;
     assert!(!state.contains("problem"), "{state}");
 
-    // Something else is mounted over it.
+    // Another file system is mounted over the replicated directory.
     site.havre(1, "stop -m db");
     site.reaches(1, "db", &[State::Stop]);
     site.shell(0, &format!("mount -t tmpfs elsewhere {db}"));
     site.havre(0, "stop -m db");
     site.reaches(0, "db", &[State::Stop]);
     site.havre(0, "prim -m db");
-    let words = format!("was mounted over {db} while that was replicated");
-    site.says(0, "state", &["WAIT NotReady", "elsewhere (tmpfs)", &words, "umount"]);
+    let expected = format!("was mounted over {db} while the directory was replicated");
+    site.says(0, "state", &["WAIT NotReady", "elsewhere (tmpfs)", &expected, "umount"]);
     site.shell(0, &format!("umount {db}"));
     site.reaches(0, "db", &[State::Alone]);
     site.commands(1, "second -m db");
@@ -124,7 +127,7 @@ fn a_directory_that_cannot_be_used_is_explained_and_taken_up_when_it_can() {
 }
 
 #[test]
-fn ports_in_use_and_two_primaries_ordered_are_explained() {
+fn ports_in_use_and_prim_on_both_nodes_are_explained() {
     let (mut site, own) = site();
     for node in [0, 1] {
         site.shell(node, &format!("mkdir {own}/db"));
@@ -133,24 +136,26 @@ fn ports_in_use_and_two_primaries_ordered_are_explained() {
         let address = (site.cluster.lab().machine(0).v4(0), port);
         site.cluster.lab().machine(0).enter(|| TcpListener::bind(address)).expect("a free port")
     };
-    let said = site.havre(0, "state");
-    assert!(!said.ok && said.text.contains("systemctl start havre"), "{said:?}");
+    let output = site.havre(0, "state");
+    assert!(!output.ok && output.text.contains("systemctl start havre"), "{output:?}");
 
-    // Heartbeats', load balancers' and other nodes' ports: the daemon runs and says so.
+    // The heartbeat, health check and admin ports are in use. The daemon still runs, and reports
+    // each port.
     let address = (site.cluster.lab().machine(0).v4(0), 4800);
     let heartbeats = site.cluster.lab().machine(0).enter(|| std::net::UdpSocket::bind(address));
     let held = [machine(&site, 9010), machine(&site, 9453)];
     site.start(0);
     site.start(1);
-    for words in ["health check not served", "--health-port", "--admin-port"] {
-        assert!(site.trace(0).contains(words), "{words:?} is missing in {}", site.trace(0));
+    for expected in ["health check not served", "--health-port", "--admin-port"] {
+        assert!(site.trace(0).contains(expected), "{expected:?} is missing in {}", site.trace(0));
     }
-    let words = ["problem", "UDP port 4800 is in use on 10.77.0.1", "choose another port in"];
-    site.says(0, "state", &words);
+    let expected = ["problem", "UDP port 4800 is in use on 10.77.0.1", "choose another port in"];
+    site.says(0, "state", &expected);
     drop(heartbeats.expect("a free port"));
     drop(held);
 
-    // The data port: the application runs, the secondary waits, and both say why.
+    // The replication port is in use. The application runs, the secondary waits, and both nodes
+    // report the reason.
     let held = machine(&site, DATA_PORT);
     site.havre(0, "prim -m db");
     site.reaches(0, "db", &[State::Alone]);
@@ -161,19 +166,22 @@ fn ports_in_use_and_two_primaries_ordered_are_explained() {
     drop(held);
     assert_equal(&site, &own);
 
-    // Both nodes told `prim`: one after the other, then in the same moment.
-    let said = site.havre(1, "prim -m db");
-    assert!(!said.ok && said.text.contains("SECOND Ready already: stop it first"), "{said:?}");
+    // Run `prim` on both nodes, first one after the other and then simultaneously.
+    let output = site.havre(1, "prim -m db");
+    assert!(
+        !output.ok && output.text.contains("SECOND Ready already: stop it first"),
+        "{output:?}"
+    );
     site.havre(1, "stop -m db");
     site.reaches(1, "db", &[State::Stop]);
-    let said = site.havre(1, "prim -m db");
-    assert!(!said.ok && said.text.contains("already primary on node1"), "{said:?}");
-    assert!(said.text.contains("use `swap`"), "{said:?}");
+    let output = site.havre(1, "prim -m db");
+    assert!(!output.ok && output.text.contains("already primary on node1"), "{output:?}");
+    assert!(output.text.contains("use `swap`"), "{output:?}");
     site.havre(0, "stop -m db");
     site.reaches(0, "db", &[State::Stop]);
     let commands = [site.spawn(0, "prim -m db"), site.spawn(1, "prim -m db")];
     for (node, command) in commands.into_iter().enumerate() {
-        // Refused if it comes when the other node is primary already.
+        // The command is refused if the other node has already become primary.
         if !site.ended(command).ok {
             site.commands(node, "second -m db");
         }
@@ -185,7 +193,7 @@ fn ports_in_use_and_two_primaries_ordered_are_explained() {
     assert_ne!(states[0], states[1], "one primary: {states:?}");
 }
 
-/// Installs what `cluster join` would.
+/// Installs a cluster membership on a node, as `havre cluster join` does.
 fn join(site: &OperatedCluster, node: usize, member: &ClusterMembership) {
     member.install(&site.cluster.state_dir(node), true).expect("a state directory");
 }
@@ -206,12 +214,12 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
     };
     let old = [membership(&site, 0), membership(&site, 1)];
 
-    // Certificates that have ended, on both nodes: heartbeats go on, replication does not.
-    let authority = Authority::create(old[0].cluster(), 1990).expect("randomness");
+    // The certificates of both nodes have expired. Heartbeats still work, but replication does not.
+    let ca = ClusterCa::create(old[0].cluster(), 1990).expect("randomness");
     for (node, member) in old.iter().enumerate() {
-        let issued = authority.issue(member.name()).expect("randomness");
+        let issued = ca.issue(member.name()).expect("randomness");
         let bundle = Bundle {
-            authority: authority.certificate().to_owned(),
+            authority: ca.certificate().to_owned(),
             certificate: issued.pem,
             private_key: issued.key_pem,
             ..member.bundle().clone()
@@ -220,8 +228,8 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
     }
     site.start(0);
     site.start(1);
-    site.says(0, "log --node", &["the certificate of this node has ended", "cluster renew"]);
-    site.says(0, "cluster state", &["certificate valid until", "has ended"]);
+    site.says(0, "log --node", &["the certificate of this node has expired", "cluster renew"]);
+    site.says(0, "cluster state", &["certificate valid until", "has expired"]);
     site.havre(0, "prim -m db");
     site.reaches(0, "db", &[State::Alone]);
     site.shell(0, &format!("echo kept >{own}/db/file; sync -f {own}/db"));
@@ -229,10 +237,11 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
     let ended = ["problem", "is not valid now (valid until", "havre cluster renew"];
     site.says(1, "state", &ended);
     site.says(1, "log -m db", &ended[1..]);
-    let said = site.havre(0, "-H node2 state");
-    assert!(!said.ok && said.text.contains("is not valid now"), "{said:?}");
+    let output = site.havre(0, "-H node2 state");
+    assert!(!output.ok && output.text.contains("is not valid now"), "{output:?}");
 
-    // New ones on one node only: what is left of `cluster renew` when a bundle was forgotten.
+    // Only one node has new certificates. This happens after `cluster renew` if the administrator
+    // forgets to install a bundle.
     site.stop(1);
     site.stop(0);
     let made = cluster::renew(&old[0], now_ms()).expect("certificates");
@@ -259,7 +268,8 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
     another_configuration_is_named(&mut site, &own);
 }
 
-/// Node 2 comes back as a member of another cluster, at the same address.
+/// Starts node2 at its usual address, but as a member of another cluster. Both nodes must report
+/// the mismatch.
 fn a_node_of_another_cluster_is_named(site: &mut OperatedCluster, now_ms: u64) {
     let text = std::fs::read_to_string(site.directory.path().join("cluster.xml"));
     let xml = text.unwrap_or_else(|_| membership(site, 0).bundle().cluster_xml.clone());
@@ -268,8 +278,8 @@ fn a_node_of_another_cluster_is_named(site: &mut OperatedCluster, now_ms: u64) {
     let present = membership(site, 1);
     join(site, 1, &other.own);
     site.start(1);
-    let words = ["problem", "10.77.0.2:4800", "from another cluster"];
-    site.says(0, "state", &words);
+    let expected = ["problem", "10.77.0.2:4800", "from another cluster"];
+    site.says(0, "state", &expected);
     site.says(1, "state", &["from another cluster"]);
     site.says(0, "log --node", &["datagrams refused", "from another cluster"]);
     site.stop(1);
@@ -293,10 +303,14 @@ fn another_configuration_is_named(site: &mut OperatedCluster, own: &str) {
     site.start(1);
     site.havre(1, "start -m db");
     assert_equal(site, own);
-    assert!(contents(site, 1, own).contains("file"), "what was written alone is there");
+    assert!(
+        contents(site, 1, own).contains("file"),
+        "the file that node1 wrote while standalone is replicated"
+    );
 }
 
-/// A mirror without replication whose scripts are limited to a second each.
+/// Returns a mirror module without replication. Its stop scripts time out after one second each.
+/// `service` holds extra attributes of `<service>`.
 fn application(service: &str) -> ModuleSpec {
     let userconfig = format!(
         "<!DOCTYPE safe>\n<safe><service mode=\"mirror\" boot=\"off\" quorum=\"none\" {service}>\
@@ -307,7 +321,7 @@ fn application(service: &str) -> ModuleSpec {
 }
 
 #[test]
-fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
+fn scripts_that_are_missing_hang_or_fail_are_named_and_never_prevent_a_stop() {
     need::root();
     need::programs(&["pgrep"]);
     let mut site = OperatedCluster::build(|place| {
@@ -326,27 +340,30 @@ fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
     };
     site.start(0);
 
-    // Missing: there is nothing to start, and the log says so.
+    // The start script is missing. The module starts without running anything, and the log reports
+    // that.
     site.commands(0, "prim -m app");
     site.reaches(0, "app", &[State::Alone]);
     site.says(0, "log -A -m app", &["Script start_prim absent"]);
     site.havre(0, "stop -m app");
     site.reaches(0, "app", &[State::Stop]);
 
-    // Failing, not executable, without its interpreter: the module stops and tells.
-    for (text, mode, words) in [
+    // The start script fails, is not executable, or names an interpreter that does not exist. The
+    // module stops and logs the reason.
+    for (text, mode, expected) in [
         ("#!/bin/sh\nexit 3\n", 0o755, "start_prim exit status 3"),
         ("#!/bin/sh\nexit 0\n", 0o644, "is not executable: run `chmod +x"),
         ("#!/bin/sh\r\nexit 0\n", 0o755, "dos2unix"),
     ] {
         script("start_prim", Some(text), mode);
         site.commands(0, "prim -m app");
-        site.says(0, "log -m app", &[words]);
+        site.says(0, "log -m app", &[expected]);
         site.reaches(0, "app", &[State::Stop]);
         site.says(0, "log -m app", &["Action stop called by start_prim: start_prim failed"]);
     }
 
-    // Hanging at the stop: killed at its limit, again by force, and then the module is stopped.
+    // The stop script hangs and is killed at its timeout. The forced stop that follows is killed
+    // too, and then the module is stopped.
     script("start_prim", None, 0);
     script("stop_prim", Some("#!/bin/sh\nsleep 600\n"), 0o755);
     site.commands(0, "prim -m app");
@@ -355,7 +372,7 @@ fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
     site.reaches(0, "app", &[State::Stop]);
     site.says(0, "log -m app", &["stop_prim took too long and was killed"]);
 
-    // Hanging at the start: shown as such, and `forcestop` ends it.
+    // The start script hangs. The state stays Transient until `forcestop` kills the script.
     script("start_prim", Some("#!/bin/sh\nsleep 600\n"), 0o755);
     site.commands(0, "prim -m app");
     site.says(0, "state", &["ALONE Transient"]);
@@ -363,5 +380,5 @@ fn scripts_that_are_missing_hang_or_fail_are_named_and_never_stop_a_stop() {
     assert!(forced.ok, "{forced:?}");
     site.reaches(0, "app", &[State::Stop]);
     let left = site.shell(0, "pgrep -fx 'sleep 600' || true");
-    assert_eq!(left, "", "what a script began is left");
+    assert_eq!(left, "", "a process that a script started is still running");
 }

@@ -1,4 +1,5 @@
-//! Real daemons never destroy files that they did not replicate, and report them until somebody
+//! Tests that real daemons never destroy files that have not been replicated. A resync moves such
+//! files to a quarantine folder. The daemons then report the files until an administrator
 //! acknowledges them. Needs root.
 
 use std::{fs, path::Path, time::Duration};
@@ -18,18 +19,18 @@ use crate::{
 const LIMIT: Duration = Duration::from_secs(60);
 const PHOTOS: usize = 30;
 
-/// A pair that never ran, with 30 MiB of photos on its second node only.
+/// Builds a pair that has never run. Only its second node has data: 30 MiB of photos.
 fn pair_with_photos(directory: &Path) -> LaboratoryPair {
     let spec = demo::spec(directory, program()).expect("a module");
     let pair = LaboratoryPair::build(directory, program(), spec).expect("a laboratory");
     for number in 0..PHOTOS {
         let photo = fs::File::create(pair.disk(1).join(format!("photo{number}")));
-        photo.and_then(|file| file.set_len(1 << 20)).expect("room");
+        photo.and_then(|file| file.set_len(1 << 20)).expect("the file can be written");
     }
     pair
 }
 
-/// Makes the node without the photos the primary.
+/// Starts the pair the wrong way round: the node without the photos becomes primary.
 fn start_the_wrong_way(pair: &mut LaboratoryPair) {
     for node in [WITNESS, 0, 1] {
         pair.cluster.start(node).expect("the daemon starts");
@@ -43,9 +44,13 @@ fn start_the_wrong_way(pair: &mut LaboratoryPair) {
 }
 
 #[track_caller]
-fn until_said(pair: &LaboratoryPair, node: usize, command: &[&str], words: &str) {
-    let said = || pair.cluster.havre(node, command).unwrap_or_default();
-    assert!(comes_true(|| said().contains(words)), "{words:?} is missing in:\n{}", said());
+fn wait_for_output(pair: &LaboratoryPair, node: usize, command: &[&str], expected: &str) {
+    let output = || pair.cluster.havre(node, command).unwrap_or_default();
+    assert!(
+        comes_true(|| output().contains(expected)),
+        "{expected:?} is missing in:\n{}",
+        output()
+    );
 }
 
 #[test]
@@ -55,27 +60,30 @@ fn an_initial_sync_onto_a_full_directory_asks_quarantines_and_is_reported() {
     let mut pair = pair_with_photos(directory.path());
     start_the_wrong_way(&mut pair);
     for node in [0, 1] {
-        until_said(&pair, node, &["state"], "holds 30 files (30.0 MiB) on the secondary");
+        wait_for_output(&pair, node, &["state"], "holds 30 files (30.0 MiB) on the secondary");
     }
     assert!(pair.disk(1).join("photo0").exists());
-    assert!(pair.cluster.havre(0, &["quarantine", "confirm"]).is_err(), "the primary asks nothing");
+    assert!(
+        pair.cluster.havre(0, &["quarantine", "confirm"]).is_err(),
+        "the primary has nothing to confirm"
+    );
     pair.cluster.havre(0, &["-H", "node2", "quarantine", "confirm"]).expect("it is accepted");
     pair.wait_until_whole(LIMIT).expect("both serve");
 
-    until_said(&pair, 0, &["state"], "30 file(s) of node2 are quarantined");
-    until_said(&pair, 0, &["state", "--json"], "\"protection\": \"protected\"");
-    until_said(&pair, 1, &["log", "-m", "demo"], "Quarantined 30 file(s)");
-    until_said(&pair, 1, &["quarantine", "list"], "1.0 MiB  photo29");
+    wait_for_output(&pair, 0, &["state"], "30 file(s) on node2 are quarantined");
+    wait_for_output(&pair, 0, &["state", "--json"], "\"protection\": \"protected\"");
+    wait_for_output(&pair, 1, &["log", "-m", "demo"], "Quarantined 30 file(s)");
+    wait_for_output(&pair, 1, &["quarantine", "list"], "1.0 MiB  photo29");
     let log = pair.cluster.havre(1, &["log", "-m", "demo"]).expect("a log");
     assert!(!log.contains("Split brain"), "{log}");
 
-    // The files can be listed on a primary too, whose directory is behind a mount.
+    // The files can also be listed on a primary, where the FUSE mount hides the quarantine folder.
     pair.command(0, ModuleCommand::Swap).expect("a switchover");
     pair.wait_for(1, State::Prim, LIMIT).expect("it takes over");
-    until_said(&pair, 1, &["quarantine", "list"], "photo29");
-    until_said(&pair, 1, &["quarantine", "acknowledge"], "");
-    until_said(&pair, 0, &["state"], "Your application is protected. ");
-    until_said(&pair, 1, &["quarantine", "list"], "30 files, acknowledged");
+    wait_for_output(&pair, 1, &["quarantine", "list"], "photo29");
+    wait_for_output(&pair, 1, &["quarantine", "acknowledge"], "");
+    wait_for_output(&pair, 0, &["state"], "Your application is protected. ");
+    wait_for_output(&pair, 1, &["quarantine", "list"], "30 files, acknowledged");
 }
 
 #[test]

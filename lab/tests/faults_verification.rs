@@ -1,5 +1,6 @@
-//! `havre verify` on real daemons: it names what differs, changes the verdict until a repair, and
-//! raises no false alarm while the application writes. Needs root.
+//! Tests `havre verify` on real daemons. The command compares the two copies and must list each
+//! difference. The module must then count as unprotected until the difference is repaired. Writes
+//! by the application during a comparison must cause no false differences. Needs root.
 
 use std::{
     fs,
@@ -21,31 +22,37 @@ use crate::{
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A pair that never ran, with files on its first node.
+/// Builds a pair that has never run, with files on its first node.
 fn pair_with_files(directory: &Path) -> LaboratoryPair {
     let spec = demo::spec(directory, program()).expect("a module");
     let pair = LaboratoryPair::build(directory, program(), spec).expect("a laboratory");
     let at = |name: &str| pair.disk(0).join(name);
-    fs::create_dir(at("many")).expect("room");
-    (0..600).for_each(|n| fs::write(at(&format!("many/{n}")), n.to_string()).expect("room"));
-    fs::write(at("db"), vec![7; 20 << 20]).expect("room");
-    fs::hard_link(at("many/1"), at("link")).expect("room");
+    fs::create_dir(at("many")).expect("the file can be written");
+    (0..600).for_each(|n| {
+        fs::write(at(&format!("many/{n}")), n.to_string()).expect("the file can be written")
+    });
+    fs::write(at("db"), vec![7; 20 << 20]).expect("the file can be written");
+    fs::hard_link(at("many/1"), at("link")).expect("the file can be written");
     pair
 }
 
-fn rot(file: &Path, offset: u64) {
+fn corrupt_byte(file: &Path, offset: u64) {
     let file = fs::File::options().write(true).open(file).expect("it exists");
-    file.write_all_at(b"?", offset).expect("room");
+    file.write_all_at(b"?", offset).expect("the file can be written");
 }
 
-fn is_whole(db: &Path) -> bool {
+fn is_intact(db: &Path) -> bool {
     fs::read(db).is_ok_and(|bytes| bytes == vec![7; 20 << 20])
 }
 
 #[track_caller]
-fn until_said(pair: &LaboratoryPair, node: usize, command: &[&str], words: &str) {
-    let said = || pair.cluster.havre(node, command).unwrap_or_else(|error| error.to_string());
-    assert!(comes_true(|| said().contains(words)), "{words:?} is missing in:\n{}", said());
+fn wait_for_output(pair: &LaboratoryPair, node: usize, command: &[&str], expected: &str) {
+    let output = || pair.cluster.havre(node, command).unwrap_or_else(|error| error.to_string());
+    assert!(
+        comes_true(|| output().contains(expected)),
+        "{expected:?} is missing in:\n{}",
+        output()
+    );
 }
 
 #[test]
@@ -56,14 +63,16 @@ fn every_kind_of_difference_is_named_changes_the_verdict_and_is_repaired() {
     pair.start_all().expect("both serve");
     assert!(pair.cluster.havre(1, &["rfsverify"]).expect("equal").contains("are equal"));
     let at = |name: &str| pair.disk(1).join(name);
-    rot(&at("db"), 17 << 20);
-    rot(&at("many/599"), 0);
+    corrupt_byte(&at("db"), 17 << 20);
+    corrupt_byte(&at("many/599"), 0);
     fs::remove_file(at("many/300")).expect("it exists");
-    fs::write(at("many/extra"), "precious").expect("room");
+    fs::write(at("many/extra"), "precious").expect("the file can be written");
     fs::set_permissions(at("many/7"), fs::Permissions::from_mode(0o600)).expect("it exists");
-    fs::remove_file(at("link")).and_then(|()| fs::copy(at("many/1"), at("link"))).expect("room");
-    let said = pair.cluster.havre(0, &["verify"]).expect_err("they differ").to_string();
-    for words in [
+    fs::remove_file(at("link"))
+        .and_then(|()| fs::copy(at("many/1"), at("link")))
+        .expect("the file can be written");
+    let output = pair.cluster.havre(0, &["verify"]).expect_err("they differ").to_string();
+    for expected in [
         "exit status: 1",
         "/db: the content differs (block at byte 17825792)",
         "/many/599: the content differs",
@@ -73,16 +82,16 @@ fn every_kind_of_difference_is_named_changes_the_verdict_and_is_repaired() {
         "the hard links differ",
         "differ in 6 place(s)",
     ] {
-        assert!(said.contains(words), "{words:?} is missing in:\n{said}");
+        assert!(output.contains(expected), "{expected:?} is missing in:\n{output}");
     }
-    until_said(&pair, 1, &["state", "--json"], "\"protection\": \"unprotected\"");
-    until_said(&pair, 1, &["state", "--json"], "copies_differ");
+    wait_for_output(&pair, 1, &["state", "--json"], "\"protection\": \"unprotected\"");
+    wait_for_output(&pair, 1, &["state", "--json"], "copies_differ");
 
-    let said = pair.cluster.havre(1, &["verify", "--repair"]).expect("it is repaired");
-    assert!(said.contains("are equal"), "{said}");
-    assert!(is_whole(&at("db")));
-    until_said(&pair, 1, &["quarantine", "list"], "many/extra");
-    until_said(&pair, 0, &["state", "--json"], "\"protection\": \"protected\"");
+    let output = pair.cluster.havre(1, &["verify", "--repair"]).expect("it is repaired");
+    assert!(output.contains("are equal"), "{output}");
+    assert!(is_intact(&at("db")));
+    wait_for_output(&pair, 1, &["quarantine", "list"], "many/extra");
+    wait_for_output(&pair, 0, &["state", "--json"], "\"protection\": \"protected\"");
 }
 
 #[test]
@@ -91,7 +100,7 @@ fn a_resync_from_the_damaged_copy_keeps_the_good_version() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut pair = pair_with_files(directory.path());
     pair.start_all().expect("both serve");
-    rot(&pair.disk(1).join("db"), 17 << 20);
+    corrupt_byte(&pair.disk(1).join("db"), 17 << 20);
     pair.cluster.havre(0, &["verify"]).expect_err("they differ");
     pair.command(0, ModuleCommand::Swap).expect("a switchover");
     pair.wait_for(1, State::Prim, LIMIT).expect("it takes over");
@@ -99,15 +108,15 @@ fn a_resync_from_the_damaged_copy_keeps_the_good_version() {
     let rename = || fs::rename(data.join("db"), data.join("renamed"));
     pair.wait_until_whole(LIMIT).expect("both serve");
     pair.cluster.lab().machine(1).enter(rename).expect("it exists");
-    for words in [&["stop"][..], &["waitstop"], &["second", "--fullsync"]] {
-        pair.cluster.havre(0, words).expect("it is accepted");
+    for arguments in [&["stop"][..], &["waitstop"], &["second", "--fullsync"]] {
+        pair.cluster.havre(0, arguments).expect("it is accepted");
     }
     pair.wait_until_whole(LIMIT).expect("both serve");
-    assert!(!is_whole(&pair.disk(0).join("renamed")));
+    assert!(!is_intact(&pair.disk(0).join("renamed")));
     let folders = fs::read_dir(pair.disk(0).join(".havre/diverged")).expect("a quarantine");
-    let holds = |folder: &Path| ["db", "renamed"].iter().any(|name| is_whole(&folder.join(name)));
+    let holds = |folder: &Path| ["db", "renamed"].iter().any(|name| is_intact(&folder.join(name)));
     assert!(folders.flatten().any(|folder| holds(&folder.path())));
-    until_said(&pair, 0, &["state"], "file(s) of node1 are quarantined");
+    wait_for_output(&pair, 0, &["state"], "file(s) on node1 are quarantined");
 }
 
 #[test]
@@ -116,11 +125,12 @@ fn a_repair_quarantines_the_files_beyond_the_limit_of_a_run_too() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut pair = pair_with_files(directory.path());
     let many = |node: usize, pair: &LaboratoryPair, n| pair.disk(node).join(format!("many/{n}"));
-    (600..1_200).for_each(|n| fs::write(many(0, &pair, n), "good").expect("room"));
+    (600..1_200)
+        .for_each(|n| fs::write(many(0, &pair, n), "good").expect("the file can be written"));
     pair.start_all().expect("both serve");
-    (2..1_200).for_each(|n| rot(&many(1, &pair, n), 0));
-    let said = pair.cluster.havre(0, &["verify"]).expect_err("they differ").to_string();
-    assert!(said.contains("differ in 1000 place(s), and the run has ended at that limit"));
+    (2..1_200).for_each(|n| corrupt_byte(&many(1, &pair, n), 0));
+    let output = pair.cluster.havre(0, &["verify"]).expect_err("they differ").to_string();
+    assert!(output.contains("differ in 1000 place(s), and the comparison stopped at that limit"));
     pair.cluster.havre(0, &["verify", "--repair"]).expect("it is repaired");
     let folders = fs::read_dir(pair.disk(1).join(".havre/diverged")).expect("a quarantine");
     let files = folders.flatten().filter_map(|it| fs::read_dir(it.path().join("many")).ok());
@@ -155,7 +165,7 @@ fn writes_renames_and_links_during_a_run_cause_no_false_alarm() {
         (runs, writer.join().expect("no panic").expect("every call works"))
     });
     assert!(rounds > 10, "the application has made only {rounds} rounds");
-    runs.into_iter().for_each(|said| drop(said.expect("the copies are equal")));
+    runs.into_iter().for_each(|output| drop(output.expect("the copies are equal")));
 }
 
 #[test]
@@ -165,17 +175,17 @@ fn the_console_verifies_lists_the_difference_and_repairs_it() {
     let mut pair = pair_with_files(directory.path());
     let browser = Browser::start(&mut pair.cluster);
     pair.start_all().expect("both serve");
-    rot(&pair.disk(1).join("db"), 5);
+    corrupt_byte(&pair.disk(1).join("db"), 5);
     let password = add_account(&pair.cluster, "carl", "control");
     let page = browser.window(&url(&pair.cluster, 1, "/modules/demo"));
     page.sign_in("carl", &password);
     let link = "a[href='/modules/demo/verification']";
     page.wait_for(link);
     page.click(link);
-    page.wait_for_text("never been compared");
+    page.wait_for_text("No full verification has been completed yet");
     page.click("#verification button.main");
     page.wait_for_text("The content differs.");
     page.inspect("verification-differences");
     page.click("#verification button.danger");
-    page.wait_for_text("The copies were equal");
+    page.wait_for_text("The copies were identical");
 }

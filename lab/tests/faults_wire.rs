@@ -1,5 +1,6 @@
-//! A node of another release beside a real daemon: this test plays that node, with its keys and
-//! from its address, and speaks other versions of datagrams and of the data stream. Needs root.
+//! Tests how a real daemon deals with a peer of another release. The test impersonates node2 with
+//! that node's keys and address. It claims to support other versions of the datagram protocol and
+//! of the data stream. Needs root.
 
 use std::{
     io::{Read, Write},
@@ -32,11 +33,13 @@ use crate::{
 };
 
 const PEER: NodeId = NodeId(0);
-/// Shortest time for which node 2 is played: enough to see whether heartbeats come back.
-const PLAYED: Duration = Duration::from_secs(1);
+/// The minimum time for which the test impersonates node2. It is long enough to see whether the
+/// daemon sends heartbeats back.
+const IMPERSONATION_MIN: Duration = Duration::from_secs(1);
 
-/// Status of the module in the played node's heartbeats: a secondary that waits to be admitted.
-fn beat(signature: u64) -> MirrorSummary {
+/// Returns the module summary that the impersonated node sends in its heartbeats. The summary
+/// describes a secondary that is waiting to connect to the primary.
+fn summary(signature: u64) -> MirrorSummary {
     MirrorSummary {
         module: ModuleId(1),
         signature,
@@ -58,9 +61,9 @@ fn beat(signature: u64) -> MirrorSummary {
     }
 }
 
-/// Sends heartbeats as node 2 while `job` runs, in the versions given. Returns the versions of the
-/// datagrams that came back and could be read.
-fn play(
+/// Sends heartbeats as node2 while `job` runs, and claims to support the protocol versions in
+/// `versions`. Returns the version of each reply that could be decoded.
+fn impersonate(
     site: &OperatedCluster,
     versions: VersionRange,
     run: u64,
@@ -77,14 +80,15 @@ fn play(
     let begun = Instant::now();
     let mut heard = Vec::new();
     std::thread::scope(|scope| {
-        let playing = scope.spawn(|| {
+        let sender = scope.spawn(|| {
             let mut sealer = Sealer::speaking(versions, member.identity(), run);
             let mut bytes = [0; 9_000];
-            // Heartbeats count only if they name the last one that was heard from their receiver.
+            // The daemon counts a heartbeat only if it echoes the daemon's own latest heartbeat, so
+            // remember the latest one received.
             let mut last = None;
             for number in 1.. {
                 let incarnation = Incarnation(run);
-                let modules = vec![beat(signature)];
+                let modules = vec![summary(signature)];
                 let heartbeat = Heartbeat { incarnation, number, heard: last, modules };
                 let message = Message::Heartbeat(heartbeat);
                 let datagram = sealer.seal(PEER, &message).expect("small");
@@ -97,15 +101,15 @@ fn play(
                         last = Some((theirs.incarnation, theirs.number));
                     }
                 }
-                if done.load(Ordering::Relaxed) && begun.elapsed() > PLAYED {
+                if done.load(Ordering::Relaxed) && begun.elapsed() > IMPERSONATION_MIN {
                     break;
                 }
             }
         });
-        // If `job` panics, the playing thread must be ended all the same.
+        // The sending thread must be stopped even if `job` panics.
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
         done.store(true, Ordering::Relaxed);
-        playing.join().expect("no panic");
+        sender.join().expect("no panic");
         if let Err(panic) = result {
             std::panic::resume_unwind(panic);
         }
@@ -113,7 +117,7 @@ fn play(
     heard
 }
 
-/// Connects to the primary's data port as node 2, sends a hello, and returns the answer.
+/// Connects to the primary's replication port as node2, sends a hello, and returns the reply.
 fn greet(site: &OperatedCluster, protocol: u16) -> ToTarget {
     let member = ClusterMembership::load(&site.cluster.state_dir(1)).expect("node 2 is a member");
     let security = member.stream_security().expect("fresh certificates");
@@ -131,7 +135,7 @@ fn greet(site: &OperatedCluster, protocol: u16) -> ToTarget {
     let begun = Instant::now();
     loop {
         let connected = site.cluster.lab().machine(1).enter(|| TcpStream::connect(address));
-        let answer = connected.and_then(|stream| {
+        let reply = connected.and_then(|stream| {
             stream.set_read_timeout(Some(Duration::from_secs(2)))?;
             let name = security.name_of(PEER).expect("node 1 has a name");
             let tls = rustls::ClientConnection::new(Arc::clone(&security.client()), name);
@@ -149,10 +153,11 @@ fn greet(site: &OperatedCluster, protocol: u16) -> ToTarget {
                 }
             }
         });
-        match answer {
+        match reply {
             Ok(ToTarget::Refused { reason }) if reason.contains("does not expect") => {}
-            Ok(answer) => return answer,
-            // It listens once it has heard that this node wants to follow.
+            Ok(reply) => return reply,
+            // The primary listens only after a heartbeat has shown that this node wants to be its
+            // secondary.
             Err(error) => assert!(begun.elapsed() < LIMIT, "{error}"),
         }
         std::thread::sleep(Duration::from_millis(50));
@@ -160,7 +165,7 @@ fn greet(site: &OperatedCluster, protocol: u16) -> ToTarget {
 }
 
 #[test]
-fn a_neighbouring_release_is_spoken_to_and_a_distant_one_is_told_what_to_upgrade() {
+fn an_adjacent_release_is_accepted_and_a_distant_one_is_refused_with_upgrade_advice() {
     need::root();
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
@@ -170,27 +175,29 @@ fn a_neighbouring_release_is_spoken_to_and_a_distant_one_is_told_what_to_upgrade
     site.commands(0, "prim -m db");
     site.reaches(0, "db", &[State::Alone]);
 
-    // The next release, for which this one is the one before: version 2 is spoken.
-    let heard = play(&site, VersionRange { oldest: 2, newest: 3 }, 10, || {
+    // The peer runs the next release and supports versions 2 and 3. The daemon also supports
+    // version 2, so both use that version.
+    let heard = impersonate(&site, VersionRange { oldest: 2, newest: 3 }, 10, || {
         site.says(0, "state", &["ALONE Ready", "peer           node2 SECOND Transient"]);
-        let answer = greet(&site, STREAM_PROTOCOL + 1);
-        let newest = matches!(answer, ToTarget::Accept { protocol: STREAM_PROTOCOL, .. });
-        assert!(newest, "{answer:?}");
-        // The release before the first one.
-        let answer = greet(&site, 0);
-        let ToTarget::Refused { reason } = &answer else { panic!("{answer:?}") };
+        let reply = greet(&site, STREAM_PROTOCOL + 1);
+        let newest = matches!(reply, ToTarget::Accept { protocol: STREAM_PROTOCOL, .. });
+        assert!(newest, "{reply:?}");
+        // The peer's stream version is older than any that the daemon supports.
+        let reply = greet(&site, 0);
+        let ToTarget::Refused { reason } = &reply else { panic!("{reply:?}") };
         assert!(reason.contains("upgrade this node, one release at a time"), "{reason}");
         site.says(0, "log -m db", &["no common version of the data stream", "upgrade the other"]);
     });
     assert!(heard.last() == Some(&2), "{heard:?}");
 
-    // A release two ahead: neither is believed, and the operator reads which one is too old.
-    let heard = play(&site, VersionRange { oldest: 3, newest: 4 }, 11, || {
-        let words = ["problem", "10.77.0.2:4800", "this node speaks 1 to 2, the other 3 to 4"];
-        site.says(0, "state", &words);
-        site.says(0, "state", &["upgrade the local one", "peer           node2 not heard"]);
+    // The peer is two releases ahead. Neither node accepts the other's datagrams, and the operator
+    // can see which node is too old.
+    let heard = impersonate(&site, VersionRange { oldest: 3, newest: 4 }, 11, || {
+        let expected = ["problem", "10.77.0.2:4800", "this node speaks 1 to 2, the other 3 to 4"];
+        site.says(0, "state", &expected);
+        site.says(0, "state", &["upgrade the local node", "peer           node2 not responding"]);
         site.says(0, "log --node", &["datagrams refused", "no common protocol version"]);
     });
-    assert!(heard.is_empty(), "datagrams of older versions are not for it");
+    assert!(heard.is_empty(), "the newer peer cannot decode the daemon's datagrams");
     assert_eq!(site.cluster.status(0, "db").map(|s| s.state), Some(State::Alone));
 }

@@ -1,7 +1,9 @@
-//! The program in the kernel against the pure verdict, frame by frame: the same action, bytes,
-//! counters and memory, for well-formed and broken frames, under random tables. Needs root.
+//! Compares the farm's XDP program in the kernel with a model. The model is the same verdict
+//! function, run in user space. For every frame, both must give the same action, the same output
+//! bytes, the same counters and the same remembered state. The frames are well-formed or damaged,
+//! and the tables are random. Needs root.
 //!
-//! `PROPTEST_CASES=2000` runs more than the 150 sequences of 40 frames.
+//! By default the test runs 150 sequences of 40 frames. `PROPTEST_CASES=2000` runs 2000 sequences.
 
 use std::{
     cell::RefCell,
@@ -46,17 +48,18 @@ const MEMBERS: [PackedEthernetAddress; 3] = [0x0200_0000_0002, 0x0200_0000_0003,
 const CLIENT: PackedEthernetAddress = 0x0200_0000_0099;
 const VIRTUAL: PackedEthernetAddress = 0x5afe_0a00_0064;
 const NODES: u8 = 5;
-/// Virtual addresses: first half IPv4.
+/// The virtual IP addresses. The first half is IPv4 and the second half IPv6.
 const VIPS: [&str; 6] =
     ["10.0.0.100", "10.0.0.101", "10.0.0.102", "fd00::100", "fd00::101", "fd00::102"];
 const PORTS: [u16; 4] = [80, 443, 53, 22];
 const GROUPS: u8 = 2;
-/// Number of the module whose deadline has passed. That of the next one has not, others have none.
+/// The number of the module whose deadline has passed. Module `EXPIRED + 1` has a deadline in the
+/// future, and the other modules have no deadline.
 const EXPIRED: u8 = 1;
-/// What the kernel says about a frame (Linux `enum xdp_action`).
-const SAYS: [(FrameDisposition, u32); 3] =
+/// The kernel's return value (`enum xdp_action`) for each disposition of a frame.
+const XDP_ACTIONS: [(FrameDisposition, u32); 3] =
     [(FrameDisposition::Drop, 1), (FrameDisposition::Pass, 2), (FrameDisposition::Transmit, 3)];
-/// The kernel refuses to try frames without a whole Ethernet header.
+/// The minimum frame length. `BPF_PROG_TEST_RUN` refuses frames without a complete Ethernet header.
 const SHORTEST: usize = 14;
 
 fn ip(text: &str) -> IpAddr {
@@ -67,14 +70,14 @@ fn client(number: u8, v4: bool) -> IpAddr {
     if v4 { ip(&format!("10.0.0.{number}")) } else { ip(&format!("fd00::{number}")) }
 }
 
-/// Numbers of the clients that have a connection to each virtual address.
+/// The numbers of the clients that have an open connection to each virtual IP.
 const CONNECTED: std::ops::Range<u8> = 1..5;
-/// Numbers of all clients.
+/// The numbers of all clients.
 const CLIENTS: std::ops::Range<u8> = 1..20;
 const CLIENT_PORT: u16 = 40_000;
 
-/// The filter in the kernel and the pure verdict, with the same table and memory: they must never
-/// differ.
+/// The filter in the kernel and its model in user space. They have the same table and the same
+/// state, and their results must never differ.
 struct FilterWithModel {
     filter: InterfaceFilter,
     memory: MemoryKernel,
@@ -84,7 +87,7 @@ struct FilterWithModel {
 }
 
 impl FilterWithModel {
-    /// In the calling thread's network namespace.
+    /// Loads the filter and opens the connections in the calling thread's network namespace.
     fn new(bpffs: &Path) -> Self {
         let mut filter = InterfaceFilter::open("lo", 1, bpffs).expect("the filter loads");
         filter.set_deadline(EXPIRED, Some(1)).expect("written");
@@ -106,7 +109,7 @@ impl FilterWithModel {
     fn try_frame(&mut self, bytes: &[u8]) -> TestCaseResult {
         let verdict = judge(bytes, &self.table, &self.memory);
         let mut wanted = bytes.to_vec();
-        let fate = apply(wanted.as_mut_slice(), &self.table, verdict.action);
+        let model_disposition = apply(wanted.as_mut_slice(), &self.table, verdict.action);
         if let Some(counted) = verdict.counted {
             *self.counted.entry(counted).or_insert(0) += 1;
         }
@@ -118,8 +121,15 @@ impl FilterWithModel {
         };
         let done = self.filter.program().test_run(options).expect("the kernel tries any frame");
         after.truncate(usize::try_from(done.data_size_out).expect("a frame is short"));
-        let said = SAYS.iter().find(|(_, number)| *number == done.return_value).map(|s| s.0);
-        prop_assert_eq!(said, Some(fate), "{:?} {:02x?}", verdict, bytes);
+        let kernel_disposition =
+            XDP_ACTIONS.iter().find(|(_, number)| *number == done.return_value).map(|s| s.0);
+        prop_assert_eq!(
+            kernel_disposition,
+            Some(model_disposition),
+            "{:?} {:02x?}",
+            verdict,
+            bytes
+        );
         prop_assert_eq!(after, wanted, "{:?}", verdict);
         Ok(())
     }
@@ -135,7 +145,8 @@ impl FilterWithModel {
     }
 }
 
-/// Real connections, known to the kernel and to the pure verdict alike.
+/// Opens real connections, so that the kernel knows them, and adds the same connections to the
+/// model.
 fn connections(memory: &mut MemoryKernel) -> Vec<(TcpListener, Vec<TcpStream>)> {
     let mut netlink = Netlink::open(NetlinkFamily::Route).expect("netlink opens");
     let mut set = |addr: IpAddr| {
@@ -175,7 +186,7 @@ fn connect(from: SocketAddr, to: SocketAddr) -> TcpStream {
     let socket = rustix::net::socket(family, SocketType::STREAM, None).expect("a socket");
     rustix::net::sockopt::set_socket_reuseaddr(&socket, true).expect("an option");
     rustix::net::bind(&socket, &from).expect("a free port");
-    // The route to an IPv6 address is there a moment after the address.
+    // Retry, because the route to a new IPv6 address appears a moment after the address.
     let end = Instant::now() + Duration::from_secs(5);
     while let Err(error) = rustix::net::connect(&socket, &to) {
         assert!(error == Errno::NETUNREACH && Instant::now() < end, "{to}: {error}");
@@ -185,7 +196,8 @@ fn connect(from: SocketAddr, to: SocketAddr) -> TcpStream {
 }
 
 prop_compose! {
-    /// Any table over five nodes, of which three are known and one is this one.
+    /// Generates a table for five nodes: this node, three nodes with known Ethernet addresses, and
+    /// one node whose address is unknown.
     fn tables()(
         own in 0..NODES,
         kinds in prop::collection::vec((0u8..8, 0u8..4, any::<bool>()), VIPS.len()),
@@ -280,7 +292,7 @@ prop_compose! {
     }
 }
 
-fn questions() -> impl Strategy<Value = Vec<u8>> {
+fn neighbour_requests() -> impl Strategy<Value = Vec<u8>> {
     let from = prop::sample::select(vec![CLIENT, MEMBERS[0], OWN]);
     (from, CLIENTS, 0..4usize, any::<bool>(), any::<bool>()).prop_map(
         |(from, host, place, v4, unspecified)| {
@@ -289,27 +301,27 @@ fn questions() -> impl Strategy<Value = Vec<u8>> {
             match (client(host, v4), ip(vips.get(place).unwrap_or(&other))) {
                 (IpAddr::V4(sender), IpAddr::V4(target)) => arp_request(from, sender, target),
                 (IpAddr::V6(sender), IpAddr::V6(target)) => {
-                    let nobody = std::net::Ipv6Addr::UNSPECIFIED;
-                    solicitation(from, if unspecified { nobody } else { sender }, target)
+                    let no_address = std::net::Ipv6Addr::UNSPECIFIED;
+                    solicitation(from, if unspecified { no_address } else { sender }, target)
                 }
-                _ => unreachable!("both are of one family"),
+                _ => unreachable!("both addresses are of the same family"),
             }
         },
     )
 }
 
-/// What happens to a frame on its way.
+/// The damage that is done to a frame before the filter sees it.
 #[derive(Debug, Clone)]
 enum Damage {
     None,
-    /// It ends after this share of its bytes, in 256ths.
+    /// The frame is truncated to this fraction of its length, in 256ths.
     Cut(u8),
-    /// The bytes at these places are combined with these values by exclusive or.
+    /// For each pair of offset and value, the byte at the offset is XORed with the value.
     Flip(Vec<(u8, u8)>),
 }
 
 fn frames() -> impl Strategy<Value = Vec<u8>> {
-    let whole = prop_oneof![6 => packets(true), 6 => packets(false), 1 => questions()];
+    let whole = prop_oneof![6 => packets(true), 6 => packets(false), 1 => neighbour_requests()];
     let damage = prop_oneof![
         4 => Just(Damage::None),
         2 => any::<u8>().prop_map(Damage::Cut),
@@ -344,23 +356,24 @@ fn the_kernel_judges_every_frame_as_the_pure_function_does() {
     let lab = Lab::new(directory.path(), program, 0).expect("root may build a laboratory");
     let outcome = lab.as_client(|| {
         let bpffs = bpffs::mount(directory.path()).expect("root may mount");
-        let twins = RefCell::new(FilterWithModel::new(&bpffs));
+        let filters = RefCell::new(FilterWithModel::new(&bpffs));
         let cases = std::env::var_os("PROPTEST_CASES").is_none().then_some(150);
         let mut config = ProptestConfig::default();
         config.cases = cases.unwrap_or(config.cases);
-        // Little shrinking: both sides remember earlier frames, so that a shortened sequence does
-        // not meet the same state again.
+        // Proptest's shrinking of a failed sequence is limited, because it is unreliable here. The
+        // filter and the model remember earlier frames, so a shortened sequence does not start from
+        // the same state.
         (config.failure_persistence, config.max_shrink_iters) = (None, 200);
         let frames = prop::collection::vec(frames(), 40);
         let outcome = TestRunner::new(config).run(&(tables(), frames), |(table, frames)| {
-            let mut twins = twins.borrow_mut();
-            twins.switch(table);
+            let mut filters = filters.borrow_mut();
+            filters.switch(table);
             for frame in &frames {
-                twins.try_frame(frame)?;
+                filters.try_frame(frame)?;
             }
-            twins.compare_counters()
+            filters.compare_counters()
         });
-        let counted = twins.into_inner().counted;
+        let counted = filters.into_inner().counted;
         bpffs::unmount(directory.path()).expect("unmounts");
         outcome.map(|()| counted)
     });

@@ -1,5 +1,6 @@
-//! Every operation that applications can do to files, on the mount and on a plain directory:
-//! the same results, the same errors, the same tree.
+//! Tests that the replicating FUSE file system behaves like the file system under it. Every kind of
+//! file operation runs once on the mount and once on a plain directory. Both must give the same
+//! results, the same errors and the same tree.
 
 use std::{
     fs,
@@ -21,7 +22,7 @@ use crate::{
     need,
 };
 
-/// What a case saw, step by step.
+/// The observations of a test case, one line per step.
 type CaseResults = Vec<String>;
 type Case = (&'static str, fn(&Path, &mut CaseResults));
 
@@ -35,7 +36,8 @@ fn open(path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
     rustix::fs::open(path, flags, Mode::empty())
 }
 
-/// Notes a result, of which only success or the error counts.
+/// Records whether an operation succeeded or which error it returned. The returned value is not
+/// recorded.
 fn note<T>(seen: &mut CaseResults, what: &str, result: Result<T, Errno>) -> Option<T> {
     match result {
         Ok(value) => {
@@ -63,12 +65,12 @@ fn content(seen: &mut CaseResults, what: &str, fd: impl AsFd) {
     seen.push(format!("{what}: {len} bytes {}", blake3::hash(&data[..len]).to_hex()));
 }
 
-/// Runs `act` as an ordinary user.
+/// Runs `act` in a thread that accesses files as the unprivileged user `uid`.
 fn as_user<T: Send>(uid: u32, act: impl FnOnce() -> T + Send) -> T {
     thread::scope(|scope| {
         let user = scope.spawn(move || {
-            // SAFETY: setfsuid and setfsgid change the calling thread only and take no pointers;
-            // the thread ends with this closure.
+            // SAFETY: `setfsuid` and `setfsgid` take no pointers and change only the calling
+            // thread, which exits when this closure returns.
             unsafe {
                 libc::setfsgid(uid);
                 libc::setfsuid(uid);
@@ -138,12 +140,12 @@ fn holes(top: &Path, seen: &mut CaseResults) {
     let file = new(&top.join("f"), 0o644).expect("create");
     rustix::io::pwrite(&file, &[5; 100], 0).expect("write");
     rustix::fs::fsync(&file).expect("fsync");
-    // Where holes are is the file system's choice, but data must never be reported as a hole.
+    // The file system may choose where holes are, but it must never report data as a hole.
     note(seen, "data", rustix::fs::seek(&file, SeekFrom::Data(0)));
     let hole = rustix::fs::seek(&file, SeekFrom::Hole(0)).expect("every file ends in a hole");
     seen.push(format!("{}", hole >= 100));
     note(seen, "beyond the end", rustix::fs::seek(&file, SeekFrom::Data(100_000)));
-    // Data that has not reached the file beneath must not look like a hole.
+    // Cached data that has not reached the backing file must not be reported as a hole.
     rustix::io::pwrite(&file, &[6; 100], 1 << 20).expect("write");
     let data = rustix::fs::seek(&file, SeekFrom::Data(1 << 20)).expect("data was written there");
     seen.push(format!("{data}"));
@@ -155,8 +157,8 @@ fn shared_memory(top: &Path, seen: &mut CaseResults) {
     let file = new(&top.join("f"), 0o644).expect("create");
     rustix::fs::ftruncate(&file, 8192).expect("truncate");
     let protection = ProtFlags::READ | ProtFlags::WRITE;
-    // SAFETY: a fresh mapping of 8192 bytes of a file of that size, used below only, and unmapped
-    // before the file shrinks.
+    // SAFETY: the mapping is new and covers 8192 bytes of a file of that size. It is used only
+    // inside this block and is unmapped before the file can shrink.
     unsafe {
         let at =
             rustix::mm::mmap(std::ptr::null_mut(), 8192, protection, MapFlags::SHARED, &file, 0)
@@ -187,7 +189,7 @@ fn names(top: &Path, seen: &mut CaseResults) {
     note(seen, "dangling", rustix::fs::symlink("nothing", at("t")));
     note(seen, "open dangling", open(&at("t"), OFlags::RDONLY));
     note(seen, "open nofollow", open(&at("s"), OFlags::RDONLY | OFlags::NOFOLLOW));
-    note(seen, "rmdir of a full one", rustix::fs::rmdir(at("d")));
+    note(seen, "rmdir of a non-empty directory", rustix::fs::rmdir(at("d")));
     note(seen, "rmdir of a file", rustix::fs::rmdir(at("g")));
     note(seen, "unlink of a directory", rustix::fs::unlink(at("d")));
     note(seen, "unlink", rustix::fs::unlink(at("d/f")));
@@ -211,7 +213,7 @@ fn renames(top: &Path, seen: &mut CaseResults) {
     note(seen, "into itself", rustix::fs::rename(at("a"), at("a/b/a")));
     note(seen, "onto a full directory", rustix::fs::rename(at("c"), at("a/b")));
     note(seen, "file onto directory", rustix::fs::rename(at("c/f"), at("a")));
-    note(seen, "what is not there", rustix::fs::rename(at("no"), at("yes")));
+    note(seen, "missing source", rustix::fs::rename(at("no"), at("yes")));
     let with =
         |from: &str, to: &str, flags| rustix::fs::renameat_with(CWD, at(from), CWD, at(to), flags);
     note(seen, "noreplace taken", with("c/f", "a/b/f", RenameFlags::NOREPLACE));
@@ -219,7 +221,7 @@ fn renames(top: &Path, seen: &mut CaseResults) {
     note(seen, "exchange", with("c/g", "a/b", RenameFlags::EXCHANGE));
     note(seen, "exchange with nothing", with("c/g", "no", RenameFlags::EXCHANGE));
     fs::write(at("c/g/f"), "after the exchange").expect("write below a moved directory");
-    // A whiteout: what union file systems leave in place of a removed file.
+    // A whiteout is the marker that a union file system leaves in place of a removed file.
     fs::write(at("upper"), "moved").expect("write");
     note(seen, "whiteout", with("upper", "moved", RenameFlags::WHITEOUT));
     let left = rustix::fs::lstat(at("upper")).map(|about| (about.st_mode, about.st_rdev));
@@ -317,7 +319,8 @@ fn extended_attributes(top: &Path, seen: &mut CaseResults) {
     note(seen, "trusted attribute of a link", link);
 }
 
-/// Programs that unpack archives set a file's capabilities while its data is still in the cache.
+/// Sets a file's capabilities while its data is still in the page cache. Programs that unpack
+/// archives do the same.
 fn capabilities(top: &Path, seen: &mut CaseResults) {
     // `cap_net_raw=ep` in the layout of the kernel's `vfs_cap_data`, version 2.
     let mut value = [0u8; 20];
@@ -330,7 +333,7 @@ fn capabilities(top: &Path, seen: &mut CaseResults) {
     rustix::io::write(&file, &[7; 100_000]).expect("write");
     note(seen, "set", rustix::fs::fsetxattr(&file, name, &value, XattrFlags::empty()));
     rustix::fs::fsync(&file).expect("fsync");
-    seen.push(format!("after what was written before: {:?}", has()));
+    seen.push(format!("after flushing an earlier write: {:?}", has()));
     rustix::io::pwrite(&file, b"other", 0).expect("write");
     rustix::fs::fsync(&file).expect("fsync");
     seen.push(format!("after a write: {:?}", has()));
@@ -340,19 +343,20 @@ fn capabilities(top: &Path, seen: &mut CaseResults) {
     note(seen, "set", rustix::fs::fsetxattr(&file, name, &value, XattrFlags::empty()));
 }
 
-/// A tree deeper than the longest path (`PATH_MAX`), as `rm -r` and backup programs may meet it.
+/// Works in a tree so deep that its paths are longer than `PATH_MAX`. `rm -r` and backup programs
+/// must handle such trees.
 fn deeper_than_a_path(top: &Path, seen: &mut CaseResults) {
     let name = "n".repeat(200);
     let down = |from: &OwnedFd| {
         rustix::fs::openat(from, &name, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())
     };
-    let mut way = vec![open(top, OFlags::RDONLY).expect("open")];
+    let mut descriptors = vec![open(top, OFlags::RDONLY).expect("open")];
     for _ in 0..45 {
-        let above = way.last().expect("the top");
+        let above = descriptors.last().expect("the top");
         rustix::fs::mkdirat(above, &name, Mode::RWXU).expect("mkdir");
-        way.push(down(above).expect("open"));
+        descriptors.push(down(above).expect("open"));
     }
-    let bottom = way.last().expect("the bottom");
+    let bottom = descriptors.last().expect("the bottom");
     let file = rustix::fs::openat(bottom, "f", NEW, Mode::RUSR).expect("create");
     rustix::io::write(&file, b"deep").expect("write");
     rustix::fs::fsync(&file).expect("fsync");
@@ -360,20 +364,21 @@ fn deeper_than_a_path(top: &Path, seen: &mut CaseResults) {
     note(seen, "chmod", rustix::fs::fchmod(bottom, Mode::RWXU | Mode::RGRP));
     note(seen, "rename", rustix::fs::renameat(bottom, "g", bottom, "h"));
     content(seen, "content", &file);
-    // A tree that gets deeper by moving.
-    let second = rustix::fs::renameat(&way[1], &name, &way[0], "moved");
+    // Move a subtree up and later down again, so that a rename also changes the depth of the tree.
+    let second = rustix::fs::renameat(&descriptors[1], &name, &descriptors[0], "moved");
     note(seen, "up", second);
     note(seen, "unlink", rustix::fs::unlinkat(bottom, "f", AtFlags::empty()));
     note(seen, "unlink", rustix::fs::unlinkat(bottom, "h", AtFlags::empty()));
-    note(seen, "down", rustix::fs::renameat(&way[0], "moved", &way[1], &name));
-    while way.len() > 1 {
-        way.pop();
-        let above = way.last().expect("the top");
+    note(seen, "down", rustix::fs::renameat(&descriptors[0], "moved", &descriptors[1], &name));
+    while descriptors.len() > 1 {
+        descriptors.pop();
+        let above = descriptors.last().expect("the top");
         rustix::fs::unlinkat(above, &name, AtFlags::REMOVEDIR).expect("it is empty");
     }
 }
 
-/// An access control list in the kernel's format, from entries of tag, permissions and id.
+/// Encodes an access control list in the kernel's format. Each entry consists of a tag, permissions
+/// and an ID.
 fn acl(entries: &[(u16, u16, u32)]) -> Vec<u8> {
     let mut value = 2u32.to_le_bytes().to_vec();
     for (tag, permissions, id) in entries {
@@ -423,7 +428,7 @@ fn other_users(top: &Path, seen: &mut CaseResults) {
     let give = || rustix::fs::chownat(CWD, &path, owner, None, AtFlags::empty());
     note(seen, "chown by the owner", as_user(1000, give));
     let closed = top.join("closed");
-    note(seen, "no right to itself", as_user(1000, || new(&closed, 0).map(drop)));
+    note(seen, "create with mode 0", as_user(1000, || new(&closed, 0).map(drop)));
     note(seen, "mkdir", as_user(1000, || fs::create_dir(top.join("dir")).map_err(|_| Errno::IO)));
     rustix::fs::chmod(top, Mode::from_raw_mode(0o1777)).expect("chmod");
     note(seen, "sticky unlink", as_user(1001, || rustix::fs::unlink(&path)));
@@ -442,33 +447,33 @@ fn other_users(top: &Path, seen: &mut CaseResults) {
 
 fn set_id_bits(top: &Path, seen: &mut CaseResults) {
     let path = top.join("f");
-    // Asks for the mode alone, as the kernel does when it starts a program.
+    // Request only the mode, as the kernel does when it executes a program.
     let mode = || {
         let about = rustix::fs::statx(CWD, &path, AtFlags::empty(), StatxFlags::MODE);
         format!("{:o}", about.expect("it is there").stx_mode)
     };
     let file = new(&path, 0o777).expect("create");
     rustix::fs::fchmod(&file, Mode::from_raw_mode(0o777)).expect("chmod");
-    let arm = || {
+    let set_id_bits_again = || {
         rustix::fs::fchmod(&file, Mode::from_raw_mode(0o6777)).expect("chmod");
     };
-    arm();
+    set_id_bits_again();
     rustix::io::pwrite(&file, b"root may", 0).expect("write");
     stat(seen, "write by root", &file);
-    arm();
+    set_id_bits_again();
     as_user(1000, || {
         let file = open(&path, OFlags::RDWR).expect("open");
         rustix::io::pwrite(&file, b"user", 0).expect("write");
     });
     seen.push(mode());
     stat(seen, "write by a user", &file);
-    arm();
+    set_id_bits_again();
     as_user(1000, || {
         let file = open(&path, OFlags::RDWR).expect("open");
         rustix::fs::ftruncate(&file, 2).expect("truncate");
     });
     stat(seen, "truncate by a user", &file);
-    arm();
+    set_id_bits_again();
     as_user(1000, || {
         let file = open(&path, OFlags::RDWR).expect("open");
         rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, 9000).expect("fallocate");
@@ -601,7 +606,7 @@ fn compare(mode: &str) {
         assert_same_trees(&mounted.join(name), &plain.join(name));
     }
     drop(served);
-    // Without the mount: the directory beneath holds what the application saw.
+    // After the unmount, the backing directory must hold what the application saw.
     assert_same_trees(&mounted, &plain);
     if mode.starts_with("mirror") {
         assert_same_trees(&replica, &plain);
@@ -644,7 +649,7 @@ fn evict(mounted: &Path) {
     fs::write("/proc/sys/vm/drop_caches", "2").expect("root may");
 }
 
-/// `struct file_handle` of name_to_handle_at(2), by which an NFS server names a file.
+/// The `struct file_handle` of name_to_handle_at(2), which an NFS server uses to identify a file.
 #[repr(C)]
 struct FileHandle {
     bytes: u32,
@@ -657,7 +662,8 @@ fn handle_of(path: &Path) -> FileHandle {
     let path = std::ffi::CString::new(path.as_os_str().as_bytes()).expect("no zeros");
     let mut handle = FileHandle { bytes: 128, kind: 0, number: [0; 128] };
     let mut mount = 0;
-    // SAFETY: the path ends with a zero; the handle has room for as many bytes as it says.
+    // SAFETY: the path is NUL-terminated, and the handle's buffer is as large as its `bytes` field
+    // says.
     let made = unsafe {
         let handle = (&raw mut handle).cast();
         libc::name_to_handle_at(libc::AT_FDCWD, path.as_ptr(), handle, &raw mut mount, 0)
@@ -668,19 +674,19 @@ fn handle_of(path: &Path) -> FileHandle {
 
 fn open_by_handle(mount: &OwnedFd, handle: &mut FileHandle) -> std::io::Result<fs::File> {
     use std::os::fd::{AsRawFd as _, FromRawFd as _};
-    // SAFETY: the handle is one that the kernel has made.
+    // SAFETY: the kernel filled in the handle in `handle_of`.
     let file = unsafe {
         libc::open_by_handle_at(mount.as_raw_fd(), (&raw mut *handle).cast(), libc::O_RDWR)
     };
     if file < 0 {
         return Err(std::io::Error::last_os_error());
     }
-    // SAFETY: the kernel has just made the descriptor.
+    // SAFETY: the kernel has just returned this new descriptor.
     Ok(unsafe { fs::File::from_raw_fd(file) })
 }
 
 #[test]
-fn a_file_keeps_its_times_and_its_number_when_the_kernel_forgets_it() {
+fn a_file_keeps_its_times_and_its_handle_when_the_kernel_evicts_it() {
     use std::{io::Write as _, os::unix::fs::MetadataExt as _};
     need::root();
     let top = temporary();
@@ -700,7 +706,8 @@ fn a_file_keeps_its_times_and_its_number_when_the_kernel_forgets_it() {
             (path, times(path), handle_of(path))
         })
         .collect();
-    // First while the daemon still has these times to set, then when it has set them.
+    // The first pass runs before the daemon has written the files' timestamps to the backing files.
+    // The second pass runs afterwards.
     for pause in [0, 1500] {
         thread::sleep(std::time::Duration::from_millis(pause));
         evict(&mounted);
@@ -721,7 +728,7 @@ fn a_file_keeps_its_times_and_its_number_when_the_kernel_forgets_it() {
     drop((mount, served));
 }
 
-/// A small file system of its own; `None` where no loop device can be had.
+/// A small ext4 file system on a loop device. It is unmounted on drop.
 struct SmallDisk {
     mount: std::path::PathBuf,
     _image: tempfile::TempDir,

@@ -1,5 +1,6 @@
-//! Random sequences of operations: the mount against a plain directory, and one file against a
-//! vector of bytes.
+//! Property tests of the replicating FUSE file system with random sequences of operations. One
+//! group of tests compares a tree on the mount with a plain directory. The other compares one file
+//! on the mount with a vector of bytes.
 
 use std::{
     cell::Cell,
@@ -23,8 +24,9 @@ use crate::{
     need,
 };
 
-/// A place in a tree so small that operations often meet: number of a directory, number of a name,
-/// and whether the name lies in that directory or at the top.
+/// A path in the test tree. The tree is small, so that operations often hit the same path. The
+/// fields are a directory number, a name number and a flag. If the flag is set, the name is inside
+/// that directory. Otherwise the name is at the top of the tree.
 type TreePlace = (u8, u8, bool);
 
 #[derive(Debug, Clone)]
@@ -46,35 +48,35 @@ enum TreeOperation {
     Sync,
 }
 
-fn spot() -> impl Strategy<Value = TreePlace> {
+fn place() -> impl Strategy<Value = TreePlace> {
     (0u8..3, 0u8..3, any::<bool>())
 }
 
 fn step() -> impl Strategy<Value = TreeOperation> {
     prop_oneof![
-        4 => (spot(), 0u16..20_000, 1u16..9000)
+        4 => (place(), 0u16..20_000, 1u16..9000)
             .prop_map(|(s, at, len)| TreeOperation::Write(s, at, len)),
-        1 => (spot(), any::<u8>()).prop_map(|(s, len)| TreeOperation::Append(s, len)),
-        1 => (spot(), 0u16..20_000).prop_map(|(s, size)| TreeOperation::Truncate(s, size)),
-        1 => (spot(), 0u8..4, 0u16..20_000, 1u16..9000)
+        1 => (place(), any::<u8>()).prop_map(|(s, len)| TreeOperation::Append(s, len)),
+        1 => (place(), 0u16..20_000).prop_map(|(s, size)| TreeOperation::Truncate(s, size)),
+        1 => (place(), 0u8..4, 0u16..20_000, 1u16..9000)
             .prop_map(|(s, mode, at, len)| TreeOperation::Allocate(s, mode, at, len)),
-        3 => spot().prop_map(TreeOperation::MakeDirectory),
-        2 => spot().prop_map(TreeOperation::Unlink),
-        1 => spot().prop_map(TreeOperation::RemoveDirectory),
-        4 => (spot(), spot(), 0u8..3)
+        3 => place().prop_map(TreeOperation::MakeDirectory),
+        2 => place().prop_map(TreeOperation::Unlink),
+        1 => place().prop_map(TreeOperation::RemoveDirectory),
+        4 => (place(), place(), 0u8..3)
             .prop_map(|(from, to, mode)| TreeOperation::Rename(from, to, mode)),
-        2 => (spot(), spot()).prop_map(|(from, to)| TreeOperation::Link(from, to)),
-        1 => (spot(), spot()).prop_map(|(from, to)| TreeOperation::Symlink(from, to)),
-        1 => (spot(), 0u16..0o10000).prop_map(|(s, mode)| TreeOperation::SetMode(s, mode)),
-        1 => (spot(), any::<u8>()).prop_map(|(s, value)| TreeOperation::SetXattr(s, value)),
-        2 => spot().prop_map(TreeOperation::Keep),
+        2 => (place(), place()).prop_map(|(from, to)| TreeOperation::Link(from, to)),
+        1 => (place(), place()).prop_map(|(from, to)| TreeOperation::Symlink(from, to)),
+        1 => (place(), 0u16..0o10000).prop_map(|(s, mode)| TreeOperation::SetMode(s, mode)),
+        1 => (place(), any::<u8>()).prop_map(|(s, value)| TreeOperation::SetXattr(s, value)),
+        2 => place().prop_map(TreeOperation::Keep),
         2 => (0u16..20_000, any::<u8>())
             .prop_map(|(at, value)| TreeOperation::WriteKept(at, value)),
         1 => Just(TreeOperation::Sync),
     ]
 }
 
-/// One of the two directories, and the file that is kept open in it.
+/// One of the two compared directories, with the file that the test keeps open in it.
 struct ComparedTree {
     top: PathBuf,
     kept: Option<OwnedFd>,
@@ -86,26 +88,26 @@ impl ComparedTree {
         if deep { self.top.join(format!("n{directory}")).join(name) } else { self.top.join(name) }
     }
 
-    fn open(&self, spot: TreePlace, flags: OFlags) -> Result<OwnedFd, Errno> {
+    fn open(&self, place: TreePlace, flags: OFlags) -> Result<OwnedFd, Errno> {
         let flags = flags | OFlags::NOFOLLOW;
-        rustix::fs::open(self.at(spot), flags, Mode::from_raw_mode(0o644))
+        rustix::fs::open(self.at(place), flags, Mode::from_raw_mode(0o644))
     }
 
     fn run(&mut self, step: &TreeOperation) -> Result<(), Errno> {
         match step {
-            TreeOperation::Write(spot, at, len) => {
-                let file = self.open(*spot, OFlags::RDWR | OFlags::CREATE)?;
+            TreeOperation::Write(place, at, len) => {
+                let file = self.open(*place, OFlags::RDWR | OFlags::CREATE)?;
                 let data = vec![(*at % 255) as u8 + 1; usize::from(*len)];
                 rustix::io::pwrite(&file, &data, u64::from(*at)).map(drop)
             }
-            TreeOperation::Append(spot, len) => {
-                let file = self.open(*spot, OFlags::WRONLY | OFlags::APPEND)?;
+            TreeOperation::Append(place, len) => {
+                let file = self.open(*place, OFlags::WRONLY | OFlags::APPEND)?;
                 rustix::io::write(&file, &vec![*len; usize::from(*len)]).map(drop)
             }
-            TreeOperation::Truncate(spot, size) => {
-                rustix::fs::ftruncate(self.open(*spot, OFlags::RDWR)?, u64::from(*size))
+            TreeOperation::Truncate(place, size) => {
+                rustix::fs::ftruncate(self.open(*place, OFlags::RDWR)?, u64::from(*size))
             }
-            TreeOperation::Allocate(spot, mode, at, len) => {
+            TreeOperation::Allocate(place, mode, at, len) => {
                 let keep = FallocateFlags::KEEP_SIZE;
                 let modes = [
                     FallocateFlags::empty(),
@@ -113,15 +115,15 @@ impl ComparedTree {
                     FallocateFlags::PUNCH_HOLE | keep,
                     FallocateFlags::ZERO_RANGE,
                 ];
-                let file = self.open(*spot, OFlags::RDWR)?;
+                let file = self.open(*place, OFlags::RDWR)?;
                 let mode = modes[usize::from(*mode)];
                 rustix::fs::fallocate(&file, mode, u64::from(*at), u64::from(*len))
             }
-            TreeOperation::MakeDirectory(spot) => {
-                rustix::fs::mkdir(self.at(*spot), Mode::from_raw_mode(0o755))
+            TreeOperation::MakeDirectory(place) => {
+                rustix::fs::mkdir(self.at(*place), Mode::from_raw_mode(0o755))
             }
-            TreeOperation::Unlink(spot) => rustix::fs::unlink(self.at(*spot)),
-            TreeOperation::RemoveDirectory(spot) => rustix::fs::rmdir(self.at(*spot)),
+            TreeOperation::Unlink(place) => rustix::fs::unlink(self.at(*place)),
+            TreeOperation::RemoveDirectory(place) => rustix::fs::rmdir(self.at(*place)),
             TreeOperation::Rename(from, to, mode) => {
                 let modes = [RenameFlags::empty(), RenameFlags::NOREPLACE, RenameFlags::EXCHANGE];
                 let (from, to) = (self.at(*from), self.at(*to));
@@ -131,16 +133,16 @@ impl ComparedTree {
             TreeOperation::Symlink(from, to) => {
                 rustix::fs::symlink(format!("n{}", from.1), self.at(*to))
             }
-            TreeOperation::SetMode(spot, mode) => {
-                let file = self.open(*spot, OFlags::RDONLY)?;
+            TreeOperation::SetMode(place, mode) => {
+                let file = self.open(*place, OFlags::RDONLY)?;
                 rustix::fs::fchmod(&file, Mode::from_raw_mode(u32::from(*mode)))
             }
-            TreeOperation::SetXattr(spot, value) => {
-                let file = self.open(*spot, OFlags::RDONLY)?;
+            TreeOperation::SetXattr(place, value) => {
+                let file = self.open(*place, OFlags::RDONLY)?;
                 rustix::fs::fsetxattr(&file, "user.x", &[*value], XattrFlags::empty())
             }
-            TreeOperation::Keep(spot) => {
-                self.kept = Some(self.open(*spot, OFlags::RDWR)?);
+            TreeOperation::Keep(place) => {
+                self.kept = Some(self.open(*place, OFlags::RDWR)?);
                 Ok(())
             }
             TreeOperation::WriteKept(at, value) => {
@@ -233,7 +235,7 @@ enum FileOperation {
     Reopen,
 }
 
-fn touch() -> impl Strategy<Value = FileOperation> {
+fn file_operation() -> impl Strategy<Value = FileOperation> {
     let at = || 0u32..250_000;
     let len = || 1u32..40_000;
     prop_oneof![
@@ -263,12 +265,13 @@ fn open_file(path: &Path, flags: OFlags) -> fs::File {
         .expect("it exists")
 }
 
-/// Bytes `from` to `to` of the file by memory mapping; `value`: written there.
+/// Maps the file into memory and returns the bytes in the range `from..to`. If `value` is given,
+/// the range is first filled with that value.
 fn map(file: &fs::File, from: usize, to: usize, value: Option<u8>) -> Vec<u8> {
     let start = from / 4096 * 4096;
     let len = to - start;
-    // SAFETY: a fresh mapping within the file's present size, used here only and unmapped before
-    // anything else touches the file.
+    // SAFETY: the mapping is new and lies within the file's current size. It is used only in this
+    // block, and is unmapped before anything else accesses the file.
     unsafe {
         let protection = ProtFlags::READ | ProtFlags::WRITE;
         let at = rustix::mm::mmap(
@@ -307,19 +310,20 @@ impl FileModel {
         self.bytes[at..at + len].fill(value);
     }
 
-    /// The part of a range that lies within the file.
+    /// Clips a range to the size of the file, and returns its start and end. Returns `None` if the
+    /// range lies outside the file.
     fn within(&self, at: u32, len: u32) -> Option<(usize, usize)> {
         let (from, size) = (at as usize, self.bytes.len());
         (from < size).then(|| (from, size.min(from + len as usize)))
     }
 
-    fn run(&mut self, touch: &FileOperation) {
-        match *touch {
+    fn run(&mut self, file_operation: &FileOperation) {
+        match *file_operation {
             FileOperation::Read(at, len) => {
                 let mut data = vec![0; len as usize];
                 let got = self.file.read_at(&mut data, u64::from(at)).expect("read");
                 let expected = self.within(at, len).map_or(&[][..], |(a, b)| &self.bytes[a..b]);
-                assert!(data[..got] == *expected, "{touch:?}");
+                assert!(data[..got] == *expected, "{file_operation:?}");
             }
             FileOperation::Write(at, len, value) => {
                 let data = vec![value; len as usize];
@@ -342,7 +346,10 @@ impl FileModel {
             }
             FileOperation::MapRead(at, len) => {
                 if let Some((from, to)) = self.within(at, len) {
-                    assert!(map(&self.file, from, to, None) == self.bytes[from..to], "{touch:?}");
+                    assert!(
+                        map(&self.file, from, to, None) == self.bytes[from..to],
+                        "{file_operation:?}"
+                    );
                 }
             }
             FileOperation::Truncate(size) => {
@@ -368,7 +375,7 @@ impl FileModel {
             FileOperation::Reopen => self.file = open_file(&self.path, OFlags::empty()),
         }
         let len = self.file.metadata().expect("stat").len();
-        assert_eq!(len, self.bytes.len() as u64, "size after {touch:?}");
+        assert_eq!(len, self.bytes.len() as u64, "size after {file_operation:?}");
     }
 
     fn copy(&mut self, from: u32, to: u32, len: u32) {
@@ -383,7 +390,7 @@ impl FileModel {
             let (from, to) = (Some(&mut source), Some(&mut target));
             let copied =
                 rustix::fs::copy_file_range(&self.file, from, &self.file, to, left).expect("copy");
-            assert!(copied > 0, "a copy within the file goes on");
+            assert!(copied > 0, "a copy within the file makes progress");
         }
         let data = self.bytes[start..end].to_vec();
         self.fill(to, data.len(), 0);
@@ -392,7 +399,7 @@ impl FileModel {
 }
 
 #[track_caller]
-fn torment_one_file(mode: &str) {
+fn compare_one_file_with_its_model(mode: &str) {
     need::root();
     let top = temporary();
     let served = ServedDirectory::start(top.path(), mode);
@@ -403,7 +410,7 @@ fn torment_one_file(mode: &str) {
         ..ProptestConfig::default()
     });
     let count = Cell::new(0u32);
-    let steps = proptest::collection::vec(touch(), 1..120);
+    let steps = proptest::collection::vec(file_operation(), 1..120);
     let outcome = runner.run(&steps, |steps| {
         let number = count.get() + 1;
         count.set(number);
@@ -418,12 +425,13 @@ fn torment_one_file(mode: &str) {
         assert!(fs::read(&path).expect("read") == model.bytes, "the whole file");
         let bytes = model.bytes.clone();
         drop(model);
-        // Once more after the kernel has dropped its cached pages: these bytes come from beneath.
+        // Read again after the kernel has dropped its cached pages, so that the bytes come from the
+        // backing file.
         rustix::fs::fsync(open_file(&path, OFlags::empty())).expect("fsync");
         let file = open_file(&path, OFlags::empty());
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).expect("fadvise");
         drop(file);
-        assert!(fs::read(&path).expect("read") == bytes, "the file beneath");
+        assert!(fs::read(&path).expect("read") == bytes, "the backing file");
         Ok(())
     });
     drop(served);
@@ -432,20 +440,20 @@ fn torment_one_file(mode: &str) {
 
 #[test]
 fn one_file_stays_equal_to_its_model_with_write_back() {
-    torment_one_file("back");
+    compare_one_file_with_its_model("back");
 }
 
 #[test]
 fn one_file_stays_equal_to_its_model_with_write_through() {
-    torment_one_file("through");
+    compare_one_file_with_its_model("through");
 }
 
 #[test]
 fn one_file_stays_equal_to_its_model_with_copies_in_one_change() {
-    torment_one_file("copy");
+    compare_one_file_with_its_model("copy");
 }
 
 #[test]
 fn one_file_stays_equal_to_its_model_with_parallel_direct_writes() {
-    torment_one_file("parallel-back");
+    compare_one_file_with_its_model("parallel-back");
 }

@@ -1,4 +1,6 @@
-//! The mount outlives its daemon: applications see a pause, no error and no lost data.
+//! Tests that a FUSE mount survives a crash of the daemon that serves it. A separate process, the
+//! descriptor store, keeps the mount open until a new daemon resumes it. Applications must see only
+//! a pause, with no error and no lost data.
 
 use std::{
     fs,
@@ -18,10 +20,11 @@ use crate::{
 };
 
 const CRASHES: u32 = 5;
-/// Steps that each application completes at least between two crashes.
+/// The minimum number of steps that each application completes between two crashes.
 const STEPS: u64 = 3;
 
-/// Writes numbered blocks, each made safe and read back.
+/// Appends numbered blocks to a file. After each block it syncs the file and reads an earlier block
+/// back. Returns the number of blocks.
 fn write_blocks(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
     let mut file = fs::OpenOptions::new()
         .create_new(true)
@@ -45,8 +48,8 @@ fn write_blocks(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
     count
 }
 
-/// Creates, links, renames and removes names. A step that a restart repeats or loses gives an error
-/// here.
+/// Creates, links, renames and removes names. If a restart repeats or loses an operation, a later
+/// step fails. Returns the number of rounds.
 fn change_names(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
     let mut round = 0;
     let directory = top.join("names");
@@ -82,8 +85,8 @@ fn change_names(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
     round
 }
 
-/// Writes to files whose last name has been removed, and reads them back.
-fn use_nameless(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
+/// Writes to open files that have been unlinked, and reads the data back.
+fn use_unlinked_files(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
     let mut round = 0u64;
     while !stop.load(Ordering::Relaxed) {
         let path = top.join(format!("gone-{round}"));
@@ -110,18 +113,19 @@ fn use_nameless(top: &Path, stop: &AtomicBool, done: &AtomicU64) -> u64 {
     round
 }
 
-/// Sends signals without effect to every thread of this process, also while a thread waits for a
-/// request that a killed daemon had taken.
-fn disturb(stop: &AtomicBool) {
+/// Keeps sending a harmless signal to every thread of this process. Some of the signals interrupt a
+/// thread whose FUSE request is unanswered, because the daemon read the request and was then
+/// killed.
+fn send_signals(stop: &AtomicBool) {
     extern "C" fn nothing(_: libc::c_int) {}
     let nothing: extern "C" fn(libc::c_int) = nothing;
-    // SAFETY: the handler does nothing, which is safe at any time.
+    // SAFETY: the handler does nothing, so it is async-signal-safe.
     unsafe { libc::signal(libc::SIGUSR1, nothing as libc::sighandler_t) };
     while !stop.load(Ordering::Relaxed) {
         for thread in fs::read_dir("/proc/self/task").expect("the list of threads") {
             let name = thread.expect("an entry").file_name();
             let number: i32 = name.to_string_lossy().parse().expect("a number");
-            // SAFETY: no memory is involved; a thread that has ended gets nothing.
+            // SAFETY: `tgkill` takes no pointers. If the thread has exited, the call only fails.
             unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), number, libc::SIGUSR1) };
         }
         thread::sleep(Duration::from_millis(5));
@@ -140,9 +144,9 @@ fn survive(mode: &str) {
     let (blocks, rounds) = thread::scope(|scope| {
         let blocks = scope.spawn(|| write_blocks(&mounted, &stop, &done[0]));
         let names = scope.spawn(|| change_names(&mounted, &stop, &done[1]));
-        let nameless = scope.spawn(|| use_nameless(&mounted, &stop, &done[2]));
-        scope.spawn(|| disturb(&stop));
-        let go_on = || {
+        let nameless = scope.spawn(|| use_unlinked_files(&mounted, &stop, &done[2]));
+        scope.spawn(|| send_signals(&stop));
+        let wait_for_progress = || {
             let before = done.each_ref().map(|count| count.load(Ordering::Relaxed));
             let failed = || [&blocks, &names, &nameless].iter().any(|each| each.is_finished());
             wait_for("every application's progress", || {
@@ -151,22 +155,26 @@ fn survive(mode: &str) {
             });
         };
         for _ in 0..CRASHES {
-            go_on();
+            wait_for_progress();
             served.crash();
         }
-        go_on();
+        wait_for_progress();
         stop.store(true, Ordering::Relaxed);
         let joined = (blocks.join(), names.join(), nameless.join());
         let ok = "no application saw an error";
         joined.2.expect(ok);
         (joined.0.expect(ok), joined.1.expect(ok))
     });
-    let client = DescriptorStoreClient::connect(&socket).expect("the holder runs");
+    let client = DescriptorStoreClient::connect(&socket).expect("the descriptor store runs");
     let kept = client.fetch(&mounted).expect("fetch").expect("the mount is held");
-    assert!(kept.orphans.len() <= 2, "files that are gone are let go: {}", kept.orphans.len());
+    assert!(
+        kept.orphans.len() <= 2,
+        "the descriptors of closed, unlinked files must be released: {}",
+        kept.orphans.len()
+    );
     drop(kept);
     drop(served);
-    // The expected tree, made in the plain directory.
+    // Build the expected tree in the plain directory.
     let data: Vec<u8> = (0..blocks).flat_map(|block| [(block % 251) as u8; 4096]).collect();
     fs::write(plain.join("blocks"), data).expect("write");
     fs::create_dir(plain.join("names")).expect("mkdir");
@@ -210,7 +218,8 @@ fn a_daemon_that_is_killed_while_it_collects_the_cache_makes_way_for_the_next() 
     assert_eq!(fs::read(mounted.join("open")).expect("read"), b"cached");
 }
 
-/// Uses every request about names. Returns open files that have lost two names each.
+/// Issues every kind of request that changes file names. Returns two files that are still open.
+/// Each of them had two names and has lost both.
 fn lose_names(directory: &Path) -> std::io::Result<Vec<fs::File>> {
     let at = |name: &str| directory.join(name);
     fs::create_dir(directory)?;
@@ -242,7 +251,8 @@ fn the_daemon_may_be_killed_before_each_write_to_its_table_and_each_reply() {
             let mut open = Ok(Vec::new());
             let work = || open = lose_names(&mounted.join(format!("{call} {nth}")));
             let crashed = served.crash_before(call, *nth, work);
-            // Descriptors that this server has open would hide what its table lacks.
+            // Crash the server once more. A running server has the files open, so it would not
+            // notice that an entry is missing from the table that its successor reads.
             served.crash();
             let used = open.and_then(|open| open.iter().try_for_each(|file| file.set_len(1)));
             errors.extend(used.err().map(|error| format!("{call} {nth}: {error}")));

@@ -1,4 +1,4 @@
-//! The simulator's file system answers random operations as ext4 does.
+//! Tests that the simulator's file system gives the same results as ext4 for random operations.
 
 use std::{io, path::Path, process::Command};
 
@@ -17,7 +17,8 @@ use crate::need;
 
 const PATHS: [&str; 8] = ["a", "b", "c", "a/a", "a/b", "b/a", "b/b", "a/a/a"];
 
-/// Performs the operation that these numbers stand for, and returns what it has read.
+/// Performs the operation that the random `numbers` encode. Returns the bytes that the operation
+/// has read, if any.
 fn perform(places: &mut ReplicatedDirectories, numbers: [u64; 4]) -> io::Result<Vec<u8>> {
     let [kind, first, second, value] = numbers;
     let [from, to] = [first, second].map(|at| Location::new(0, PATHS[at as usize % PATHS.len()]));
@@ -64,7 +65,8 @@ fn perform(places: &mut ReplicatedDirectories, numbers: [u64; 4]) -> io::Result<
     .map(|()| Vec::new())
 }
 
-/// The first difference between the two file systems, if there is one.
+/// Runs 300 random operations on ext4 and on the simulated file system. Returns the first
+/// difference, or `None` if there is none.
 fn compare(seed: u64, directory: &Path) -> Option<String> {
     let real = root_handle(directory).expect("it opens");
     real.set_mode(ITSELF, 0o700).expect("it is root's");
@@ -74,9 +76,10 @@ fn compare(seed: u64, directory: &Path) -> Option<String> {
     let mut rng = Rng::new(seed);
     (0..300).find_map(|_| {
         let numbers = [(); 4].map(|()| rng.next_u64() >> 8);
-        let ends = both.each_mut().map(|places| {
+        let results = both.each_mut().map(|places| {
             perform(places, numbers).map_err(|error| {
-                // Callers tell these apart nowhere.
+                // Several errors mean "absent". No caller distinguishes between them, so the
+                // comparison treats them as equal.
                 if havre_replication::fs::is_absent(&error) {
                     io::ErrorKind::NotFound
                 } else {
@@ -86,9 +89,9 @@ fn compare(seed: u64, directory: &Path) -> Option<String> {
         });
         let [real, simulated] =
             both.each_ref().map(|it| ComparedTree::read(it).expect("reads").timeless());
-        let answers = (ends[0] != ends[1]).then(|| format!("{ends:?}"));
-        let difference = answers.or_else(|| real.difference(&simulated))?;
-        Some(format!("seed {seed}, operation {}: {difference}", numbers[0] % 17))
+        let different_results = (results[0] != results[1]).then(|| format!("{results:?}"));
+        let difference = different_results.or_else(|| real.difference(&simulated))?;
+        Some(format!("seed {seed}, operation {}: {difference}", numbers[0] % 18))
     })
 }
 

@@ -1,5 +1,6 @@
-//! The health check of real daemons, asked by a client as a load balancer does, through start,
-//! failover, swap and stop of a mirror. Needs root. `--nocapture` shows every answer.
+//! Tests the HTTP health check of real daemons. A client queries it as a load balancer would,
+//! during the start, switchover, failover and stop of a mirror. Needs root. `--nocapture` shows
+//! every reply.
 
 use std::{
     net::IpAddr,
@@ -21,8 +22,8 @@ fn start() -> (LaboratoryPair, tempfile::TempDir) {
     let program = program();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let spec = PairSpec {
-        // So long that a busy machine causes no takeover: the test relies on the roles that it
-        // orders.
+        // The timeout is long, so that a busy machine causes no failover. The test needs the nodes
+        // to keep the roles that it gives them.
         timeout: Duration::from_secs(3),
         pulse: Duration::from_millis(100),
         excluded: None,
@@ -35,7 +36,8 @@ fn start() -> (LaboratoryPair, tempfile::TempDir) {
     (pair, directory)
 }
 
-/// Asks a node at both paths over IPv4 and IPv6; all answers must say the same.
+/// Queries both health check paths of a node over IPv4 and IPv6, and asserts that all four status
+/// codes agree. Returns that code, or `None` if the node does not reply.
 #[track_caller]
 fn code(pair: &LaboratoryPair, node: usize) -> Option<u16> {
     let machine = pair.cluster.lab().machine(node);
@@ -44,9 +46,9 @@ fn code(pair: &LaboratoryPair, node: usize) -> Option<u16> {
     let mut codes = Vec::new();
     for address in addresses {
         for path in &paths {
-            let answer = pair.cluster.lab().as_client(|| health(address, path));
-            eprintln!("node{} GET {path} of {address}:\n{answer:?}", node + 1);
-            let code = answer.ok().and_then(|answer| http_code(&answer));
+            let reply = pair.cluster.lab().as_client(|| health(address, path));
+            eprintln!("node{} GET {path} of {address}:\n{reply:?}", node + 1);
+            let code = reply.ok().and_then(|reply| http_code(&reply));
             codes.push(code);
         }
     }
@@ -54,24 +56,24 @@ fn code(pair: &LaboratoryPair, node: usize) -> Option<u16> {
     codes[0]
 }
 
-/// Waits until a node answers with a code at its first path.
+/// Waits until a node replies with the status `code` at `/health/MODULE`.
 #[track_caller]
-fn becomes(pair: &LaboratoryPair, node: usize, code: u16) {
+fn wait_for_code(pair: &LaboratoryPair, node: usize, code: u16) {
     let begun = Instant::now();
     let address = pair.cluster.lab().machine(node).v4(0).into();
     let path = format!("/health/{MODULE}");
     loop {
-        let answer = pair.cluster.lab().as_client(|| health(address, &path));
-        if matches!(&answer, Ok(a) if a.starts_with(&format!("HTTP/1.1 {code} "))) {
+        let reply = pair.cluster.lab().as_client(|| health(address, &path));
+        if matches!(&reply, Ok(a) if a.starts_with(&format!("HTTP/1.1 {code} "))) {
             return;
         }
-        assert!(begun.elapsed() < LIMIT, "node{} is not {code}: {answer:?}", node + 1);
+        assert!(begun.elapsed() < LIMIT, "node{} is not {code}: {reply:?}", node + 1);
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 #[test]
-fn a_load_balancer_follows_the_primary_through_start_swap_failover_and_stop() {
+fn a_load_balancer_follows_the_primary_through_start_switchover_failover_and_stop() {
     let (mut pair, _directory) = start();
     assert_eq!(code(&pair, 0), None, "no daemon, no answer");
     for number in [2, 0, 1] {
@@ -83,7 +85,7 @@ fn a_load_balancer_follows_the_primary_through_start_swap_failover_and_stop() {
     }
     pair.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })
         .expect("it starts");
-    becomes(&pair, 0, 200);
+    wait_for_code(&pair, 0, 200);
     pair.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false })
         .expect("it starts");
     pair.wait_for(0, State::Prim, LIMIT).expect("it starts");
@@ -92,12 +94,12 @@ fn a_load_balancer_follows_the_primary_through_start_swap_failover_and_stop() {
     pair.command(0, ModuleCommand::Swap).expect("accepted");
     pair.wait_for(1, State::Prim, LIMIT).expect("it swaps");
     pair.wait_for(0, State::Second, LIMIT).expect("it swaps");
-    becomes(&pair, 1, 200);
+    wait_for_code(&pair, 1, 200);
     assert_eq!(code(&pair, 0), Some(404), "SECOND");
 
     let fault = Instant::now();
     pair.cluster.power_off(1).expect("it dies");
-    becomes(&pair, 0, 200);
+    wait_for_code(&pair, 0, 200);
     eprintln!("the other node answers 200 after {} ms", fault.elapsed().as_millis());
     assert_eq!((code(&pair, 0), code(&pair, 1)), (Some(200), None), "one is dead");
 
@@ -110,10 +112,10 @@ fn a_load_balancer_follows_the_primary_through_start_swap_failover_and_stop() {
         if let Some(primary) = pair.primary() {
             break primary;
         }
-        assert!(begun.elapsed() < LIMIT, "nobody serves");
+        assert!(begun.elapsed() < LIMIT, "no node is primary");
         std::thread::sleep(Duration::from_millis(20));
     };
-    becomes(&pair, primary, 200);
+    wait_for_code(&pair, primary, 200);
     pair.command(primary, ModuleCommand::Stop).expect("accepted");
     pair.wait_for(primary, State::Stop, LIMIT).expect("it stops");
     assert_eq!(code(&pair, primary), Some(404), "stopped");

@@ -1,6 +1,6 @@
-//! The health check as `curl -i` sees it from a client of the network, through start, stop and
-//! failover of a mirror and of a farm. Needs root and the program curl. `--nocapture` prints the
-//! transcript that stands in docs/user/load-balancers.md.
+//! Tests the HTTP health check with `curl -i` from a client in the network, during the start,
+//! failover and stop of a mirror and of a farm. Needs root and curl. `--nocapture` prints a
+//! transcript like the example in docs/user/load-balancers.md.
 
 use std::{
     cell::Cell,
@@ -19,7 +19,7 @@ use crate::{need, support::program};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A load balancer with curl.
+/// Imitates a load balancer by running curl.
 struct Balancer {
     module: &'static str,
     asked: Cell<usize>,
@@ -30,10 +30,10 @@ impl Balancer {
         Self { module, asked: Cell::new(0) }
     }
 
-    /// Asks once; returns the status code and what a terminal shows.
+    /// Sends one request. Returns the status code and the text that a terminal would show.
     fn curl(lab: &Lab, url: &str) -> (Option<u16>, String) {
-        let words = ["-i", "-s", "-S", "-g", "-m", "1", url];
-        let output = lab.as_client(|| Command::new("curl").args(words).output());
+        let arguments = ["-i", "-s", "-S", "-g", "-m", "1", url];
+        let output = lab.as_client(|| Command::new("curl").args(arguments).output());
         let output = output.expect("curl was there");
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text).replace('\r', "");
@@ -41,10 +41,10 @@ impl Balancer {
         (code, format!("$ curl -i {url}\n{text}"))
     }
 
-    /// Waits until every address and path of a node answers with `code` (`None`: not at all), and
-    /// shows one of the answers.
+    /// Waits until a node replies with `code` at every address and path, and prints one of the
+    /// replies. If `code` is `None`, waits until the node does not reply at all.
     #[track_caller]
-    fn sees(&self, lab: &Lab, node: usize, code: Option<u16>, why: &str) {
+    fn wait_for_code(&self, lab: &Lab, node: usize, code: Option<u16>, why: &str) {
         let (v4, v6) = (lab.machine(node).v4(0), lab.machine(node).v6(0));
         let paths = [format!("/health/{}", self.module), self.path()];
         let urls: Vec<String> = [v4.to_string(), format!("[{v6}]")]
@@ -53,13 +53,13 @@ impl Balancer {
             .collect();
         let begun = Instant::now();
         loop {
-            let answers: Vec<_> = urls.iter().map(|url| Self::curl(lab, url)).collect();
-            if answers.iter().all(|(found, _)| *found == code) {
-                let shown = self.asked.replace(self.asked.get() + 1) % answers.len();
-                println!("# {why}\n{}", answers[shown].1);
+            let replies: Vec<_> = urls.iter().map(|url| Self::curl(lab, url)).collect();
+            if replies.iter().all(|(found, _)| *found == code) {
+                let shown = self.asked.replace(self.asked.get() + 1) % replies.len();
+                println!("# {why}\n{}", replies[shown].1);
                 return;
             }
-            assert!(begun.elapsed() < LIMIT, "node{} is not {code:?}: {answers:?}", node + 1);
+            assert!(begun.elapsed() < LIMIT, "node{} is not {code:?}: {replies:?}", node + 1);
         }
     }
 
@@ -74,8 +74,8 @@ fn curl_follows_a_mirror_through_start_failover_and_stop() {
     need::programs(&["curl"]);
     let directory = tempfile::tempdir().expect("a temporary directory");
     let spec = PairSpec {
-        // So long that a busy machine causes no takeover: the test relies on the roles that it
-        // orders.
+        // The timeout is long, so that a busy machine causes no failover. The test needs the nodes
+        // to keep the roles that it gives them.
         timeout: Duration::from_secs(3),
         pulse: Duration::from_millis(100),
         excluded: None,
@@ -92,19 +92,19 @@ fn curl_follows_a_mirror_through_start_failover_and_stop() {
     for node in [0, 1] {
         pair.wait_for(node, State::Stop, LIMIT).expect("daemons run");
     }
-    balancer.sees(pair.cluster.lab(), 0, Some(404), "node1, stopped");
+    balancer.wait_for_code(pair.cluster.lab(), 0, Some(404), "node1, stopped");
     pair.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })
         .expect("it starts");
-    balancer.sees(pair.cluster.lab(), 0, Some(200), "node1, after `havre prim` there");
+    balancer.wait_for_code(pair.cluster.lab(), 0, Some(200), "node1, after `havre prim` there");
     pair.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false })
         .expect("it starts");
-    balancer.sees(pair.cluster.lab(), 1, Some(404), "node2, after `havre second` there");
-    balancer.sees(pair.cluster.lab(), 0, Some(200), "node1, still");
+    balancer.wait_for_code(pair.cluster.lab(), 1, Some(404), "node2, after `havre second` there");
+    balancer.wait_for_code(pair.cluster.lab(), 0, Some(200), "node1, still");
     pair.cluster.power_off(0).expect("it dies");
-    balancer.sees(pair.cluster.lab(), 1, Some(200), "node2, after node1 lost its power");
-    balancer.sees(pair.cluster.lab(), 0, None, "node1");
+    balancer.wait_for_code(pair.cluster.lab(), 1, Some(200), "node2, after node1 lost its power");
+    balancer.wait_for_code(pair.cluster.lab(), 0, None, "node1");
     pair.command(1, ModuleCommand::Stop).expect("accepted");
-    balancer.sees(pair.cluster.lab(), 1, Some(404), "node2, after `havre stop`");
+    balancer.wait_for_code(pair.cluster.lab(), 1, Some(404), "node2, after `havre stop`");
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn curl_follows_a_farm_through_start_failover_and_stop() {
         farm.cluster.start(node).expect("it starts");
     }
     let lab = |farm: &LaboratoryFarm, node, code, why: &str| {
-        balancer.sees(farm.cluster.lab(), node, code, why);
+        balancer.wait_for_code(farm.cluster.lab(), node, code, why);
     };
     lab(&farm, 0, Some(404), "node1, stopped");
     for node in [0, 1] {

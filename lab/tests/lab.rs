@@ -1,5 +1,6 @@
-//! The laboratory itself, and virtual addresses in it: what a cut, a crash and a freeze look like
-//! from the other side. Needs root.
+//! Tests the laboratory, which builds machines and networks from Linux namespaces. Also tests how
+//! virtual IP addresses are handled on those machines. The tests check what the other machines
+//! observe after a network cut, a power cut or a frozen daemon. They need root.
 
 use std::{
     net::{IpAddr, TcpListener, TcpStream, UdpSocket},
@@ -50,7 +51,7 @@ fn settings() -> VipSettings {
     VipSettings { tcp_reset: true, ..VipSettings::default() }
 }
 
-/// Whether a datagram travels from machine `from` to machine `to`.
+/// Returns whether a datagram from machine `from` arrives at machine `to`.
 fn reaches(lab: &Lab, from: usize, to: usize) -> bool {
     let target = (IpAddr::from(lab.machine(to).v4(0)), 7000);
     let receiver = lab.machine(to).enter(|| UdpSocket::bind(target)).expect("a free port");
@@ -61,8 +62,8 @@ fn reaches(lab: &Lab, from: usize, to: usize) -> bool {
         && receiver.recv(&mut [0; 8]).is_ok()
 }
 
-/// Whether datagrams travel both ways within ten seconds: a port that was unplugged takes up to
-/// a second to come up.
+/// Returns whether datagrams arrive in both directions within ten seconds. The wait is needed
+/// because a port that was unplugged takes up to a second to come up.
 fn both_reach_soon(lab: &Lab) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(10) {
@@ -78,17 +79,17 @@ fn machines_reach_each_other_until_a_cut_and_again_after_the_repair() {
     need::root();
     let Fixture { lab, .. } = pair();
     assert!(both_reach_soon(&lab));
-    lab.isolate(0, 0).expect("the switch obeys");
+    lab.isolate(0, 0).expect("the port changes");
     assert!(!reaches(&lab, 0, 1) && !reaches(&lab, 1, 0));
-    lab.repair(0, 0).expect("the switch obeys");
+    lab.repair(0, 0).expect("the port changes");
     assert!(both_reach_soon(&lab));
-    lab.cut_one_way(0, 1, 0).expect("the neighbour table obeys");
+    lab.cut_one_way(0, 1, 0).expect("the neighbour table changes");
     assert!(!reaches(&lab, 0, 1) && reaches(&lab, 1, 0));
-    lab.heal_one_way(0, 1, 0).expect("the neighbour table obeys");
+    lab.heal_one_way(0, 1, 0).expect("the neighbour table changes");
     assert!(both_reach_soon(&lab));
-    lab.unplug(1, 0).expect("the switch obeys");
+    lab.unplug(1, 0).expect("the port changes");
     assert!(!reaches(&lab, 0, 1) && !reaches(&lab, 1, 0));
-    lab.repair(1, 0).expect("the switch obeys");
+    lab.repair(1, 0).expect("the port changes");
     assert!(both_reach_soon(&lab));
 }
 
@@ -112,7 +113,10 @@ fn a_power_cut_kills_everything_and_leaves_the_disk() {
         assert!(begun.elapsed() < Duration::from_secs(10), "the shell wrote nothing");
         std::thread::sleep(Duration::from_millis(5));
     };
-    assert!(content.trim().parse::<u32>().is_ok_and(|pid| pid < 100), "own process numbers");
+    assert!(
+        content.trim().parse::<u32>().is_ok_and(|pid| pid < 100),
+        "the machine has its own PID namespace"
+    );
     assert!(!file.exists(), "the machine's disk is not visible outside");
     assert!(!lab.machine(1).enter(|| Ok(file.exists())).expect("machine two is on"));
     lab.machine_mut(0).power_off().expect("the power can be cut");
@@ -123,7 +127,7 @@ fn a_power_cut_kills_everything_and_leaves_the_disk() {
     assert_eq!(again, content);
 }
 
-/// Receives ARP frames as a client.
+/// Returns the client's network interface, and a socket that receives the ARP frames on it.
 fn client_interface(lab: &Lab) -> (Interface, PacketSocket) {
     lab.as_client(|| {
         let mut netlink = Netlink::open(NetlinkFamily::Route).expect("netlink opens");
@@ -144,13 +148,14 @@ fn a_virtual_address_is_announced_at_once_and_moves_with_its_clients() {
                 .enter(|| VirtualAddresses::start(settings()))
                 .expect("the keeper starts")
         });
-        // The shortest of several times counts, because a busy machine may stop any thread.
+        // Only the shortest of several measurements is checked, because a busy machine can stall
+        // any thread.
         let (mut to_set, mut to_reach) = (Duration::MAX, Duration::MAX);
         for _ in 0..3 {
             for (machine, host) in hosts.iter().enumerate() {
                 let begun = Instant::now();
                 let listener = lab.machine(machine).enter(|| {
-                    host.add(&virtual_ip(addr)).expect("nobody else has it");
+                    host.add(&virtual_ip(addr)).expect("no other machine has the address");
                     TcpListener::bind((addr, 7100))
                 });
                 to_set = to_set.min(begun.elapsed());
@@ -163,7 +168,7 @@ fn a_virtual_address_is_announced_at_once_and_moves_with_its_clients() {
                 .expect("clients reach the new holder");
                 to_reach = to_reach.min(begun.elapsed());
                 let removed = lab.machine(machine).enter(|| Ok(host.remove(addr)));
-                assert!(removed.expect("the machine is on").expect("the kernel obeys"));
+                assert!(removed.expect("the machine is on").expect("the kernel accepts"));
                 let again = lab.machine(machine).enter(|| Ok(host.remove(addr)));
                 assert!(!again.expect("the machine is on").expect("removing twice is no error"));
             }
@@ -185,21 +190,21 @@ fn an_announcement_reaches_every_host_and_is_repeated() {
     lab.machine(0)
         .enter(|| Ok(host.add(&virtual_ip(vip.into()))))
         .expect("the machine is on")
-        .expect("nobody else has it");
+        .expect("no other machine has the address");
     let end = Instant::now() + Duration::from_millis(1_500);
     let mut buffer = [0; 128];
     let mut claims = 0;
     while let Some(frame) = socket.receive(&mut buffer, end).expect("the socket works") {
         claims += u32::from(arp::claimant(frame, own, vip).is_some());
     }
-    // Five announcements (at once and four repetitions) of two frames; some may come too late on a
-    // busy machine. The interface may report that it came up meanwhile, which starts the repetition
-    // afresh.
+    // Ten frames are expected: the first announcement and four repetitions, with two frames each.
+    // On a busy machine, some may arrive too late to be counted. There may also be more, because
+    // the repetitions start again when the interface comes up.
     assert!((4..=24).contains(&claims), "{claims} frames");
 }
 
 #[test]
-fn a_card_that_gets_another_ethernet_address_is_announced_with_it_from_then_on() {
+fn an_interface_that_gets_a_new_ethernet_address_is_announced_with_that_address() {
     need::root();
     need::programs(&["ip"]);
     let Fixture { lab, .. } = pair();
@@ -209,32 +214,39 @@ fn a_card_that_gets_another_ethernet_address_is_announced_with_it_from_then_on()
     let host =
         lab.machine(0).enter(|| VirtualAddresses::start(settings())).expect("the keeper starts");
     let add = || Ok(host.add(&virtual_ip(vip.into())));
-    lab.machine(0).enter(add).expect("the machine is on").expect("nobody else has it");
+    lab.machine(0)
+        .enter(add)
+        .expect("the machine is on")
+        .expect("no other machine has the address");
     let ip = ["link", "set", "net0", "address", "02:00:00:00:00:77"];
     let changed = lab.machine(0).in_network(|| Command::new("ip").args(ip).status());
     assert!(changed.expect("ip is installed").success());
     let new = [2, 0, 0, 0, 0, 0x77];
     let (mut buffer, mut fresh) = ([0; 128], 0);
     let end = Instant::now() + Duration::from_secs(20);
-    // Several, so that a late frame with the old one would be among them.
+    // Wait for several announcements, so that a late frame with the old Ethernet address would be
+    // detected.
     while fresh < 6 {
         let frame = socket.receive(&mut buffer, end).expect("the socket works");
         let frame = frame.expect("the change is announced");
         match arp::claimant(frame, own, vip) {
             Some(mac) if mac == new => fresh += 1,
-            Some(mac) => assert_eq!(fresh, 0, "{mac:x?} is announced, which no card has"),
+            Some(mac) => {
+                assert_eq!(fresh, 0, "{mac:x?} is announced, but no interface has this address")
+            }
             None => {}
         }
     }
 }
 
 #[test]
-fn the_nodes_own_address_can_be_set_anew_and_outlives_the_virtual_one() {
+fn the_nodes_own_address_can_be_added_again_and_outlives_the_virtual_one() {
     need::root();
     let Fixture { lab, .. } = pair();
     let machine = lab.machine(0);
     let vip = IpAddr::from(Lab::virtual_v4(0));
-    // The kernel's default: when the first address of a network is removed, the others go with it.
+    // Use the kernel's default setting. With it, the kernel removes a subnet's secondary addresses
+    // whenever the primary address is removed.
     let off = || {
         ["all", "net0"].iter().try_for_each(|name| {
             let file = format!("/proc/sys/net/ipv4/conf/{name}/promote_secondaries");
@@ -244,7 +256,7 @@ fn the_nodes_own_address_can_be_set_anew_and_outlives_the_virtual_one() {
     machine.in_network(off).expect("root may say so");
     let host = machine.enter(|| VirtualAddresses::start(settings())).expect("the keeper starts");
     let add = || Ok(host.add(&virtual_ip(vip)));
-    machine.enter(add).expect("the machine is on").expect("nobody else has it");
+    machine.enter(add).expect("the machine is on").expect("no other machine has the address");
     let own = IpAddr::from(machine.v4(0));
     let find = |addr| {
         let read = || interface::addresses(&mut Netlink::open(NetlinkFamily::Route)?);
@@ -252,8 +264,8 @@ fn the_nodes_own_address_can_be_set_anew_and_outlives_the_virtual_one() {
         all.into_iter().find(|a| a.addr == addr)
     };
     let before = find(own).expect("it is set");
-    let command = |set: bool| {
-        let command = || {
+    let set_own = |set: bool| {
+        let change = || {
             let mut netlink = Netlink::open(NetlinkFamily::Route)?;
             if set {
                 interface::set_address_for_ever(&mut netlink, before)
@@ -261,19 +273,21 @@ fn the_nodes_own_address_can_be_set_anew_and_outlives_the_virtual_one() {
                 interface::remove_address(&mut netlink, before).map(drop)
             }
         };
-        machine.enter(command).expect("root may do that");
+        machine.enter(change).expect("root may do that");
     };
-    command(false);
-    // Longer than two renewals: the virtual address is alone, and would be the first.
+    set_own(false);
+    // The virtual IP has a short lifetime and is renewed periodically. Wait for more than two
+    // renewals. The virtual IP is now the only address in the subnet, so a renewal could make it
+    // the subnet's primary address.
     std::thread::sleep(Duration::from_millis(1_200));
-    command(true);
+    set_own(true);
     let end = Instant::now() + Duration::from_secs(10);
     while find(vip).is_none() {
         assert!(Instant::now() < end, "the virtual address does not come back");
         std::thread::sleep(Duration::from_millis(10));
     }
     let removed = machine.enter(|| Ok(host.remove(vip))).expect("the machine is on");
-    assert!(removed.expect("the kernel obeys"));
+    assert!(removed.expect("the kernel accepts"));
     assert_eq!((find(vip), find(own)), (None, Some(before)));
 }
 
@@ -290,17 +304,18 @@ fn an_address_in_use_is_refused_and_names_the_holder() {
         let add = |machine: usize, host: &VirtualAddresses| {
             lab.machine(machine).enter(|| Ok(host.add(&virtual_ip(addr)))).expect("it is on")
         };
-        add(0, &first).expect("nobody else has it");
+        add(0, &first).expect("no other machine has the address");
         let error = add(1, &second).expect_err("machine one has it");
         assert!(matches!(error, VipError::InUse { .. }), "{error}");
         assert!(error.to_string().contains("another host uses it"), "{error}");
         assert!(second.held().is_empty());
-        // Kept alive by its keeper all the while, beyond its lifetime.
+        // The first machine still has the address. The address would have expired by now, but a
+        // background thread keeps renewing it.
         assert_eq!(holders(&lab, addr), [true, false]);
     }
 }
 
-/// Which machines have the address set.
+/// Returns for each machine whether it has the address.
 fn holders(lab: &Lab, addr: IpAddr) -> [bool; 2] {
     [0, 1].map(|machine| {
         lab.machine(machine)
@@ -311,7 +326,8 @@ fn holders(lab: &Lab, addr: IpAddr) -> [bool; 2] {
     })
 }
 
-/// Sets an address on a machine for some seconds, without a daemon that renews it.
+/// Adds an address to a machine. The address expires after `lifetime_s` seconds, because no daemon
+/// renews it.
 fn set_address(lab: &Lab, machine: usize, addr: IpAddr, lifetime_s: u32) {
     let set = || {
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
@@ -324,11 +340,11 @@ fn set_address(lab: &Lab, machine: usize, addr: IpAddr, lifetime_s: u32) {
 }
 
 #[test]
-fn the_kernel_takes_the_address_of_a_daemon_that_stopped_renewing_and_the_other_gets_it() {
+fn an_address_that_is_not_renewed_expires_and_the_other_node_gets_it() {
     need::root();
     let Fixture { lab, .. } = pair();
     let addr = IpAddr::from(Lab::virtual_v4(0));
-    // A holder that set the address with its lifetime and then froze.
+    // Imitate a daemon that added the address with the usual lifetime and then froze.
     set_address(&lab, 0, addr, havre_linux::network::vip::LIFETIME_S);
     let second =
         lab.machine(1).enter(|| VirtualAddresses::start(settings())).expect("the keeper starts");
@@ -336,7 +352,8 @@ fn the_kernel_takes_the_address_of_a_daemon_that_stopped_renewing_and_the_other_
     let add = || lab.machine(1).enter(|| Ok(second.add(&virtual_ip(addr)))).expect("it is on");
     let probes = [0, 1].map(|n| HolderProbe::new(lab.machine(n), addr).expect("descriptors"));
     std::thread::scope(|scope| {
-        // Again if it gives up: the kernel may be late on a busy machine.
+        // Retry if the addition times out, because the kernel may expire the address late on a busy
+        // machine.
         let adding = scope.spawn(|| {
             loop {
                 match add() {
@@ -357,10 +374,10 @@ fn the_kernel_takes_the_address_of_a_daemon_that_stopped_renewing_and_the_other_
     assert_eq!(holders(&lab, addr), [false, true]);
 }
 
-/// A daemon that goes on after a long stop has threads that have not noticed the lost time: they
-/// must not set the address again.
+/// When a daemon resumes after a long pause, it may have lost the permission to hold the address.
+/// Some of its threads have not noticed the pause yet, but they must not add the address again.
 #[test]
-fn an_address_that_another_hand_removed_comes_back_only_while_the_node_may_have_it() {
+fn an_externally_removed_address_is_restored_only_while_the_node_may_hold_it() {
     need::root();
     let Fixture { lab, .. } = pair();
     let addr = IpAddr::from(Lab::virtual_v4(0));
@@ -381,7 +398,7 @@ fn an_address_that_another_hand_removed_comes_back_only_while_the_node_may_have_
         };
         assert!(lab.machine(0).enter(remove).expect("root may remove addresses"));
     };
-    add().expect("nobody else has it");
+    add().expect("no other machine has the address");
     take_away();
     let begun = Instant::now();
     while !holders(&lab, addr)[0] {
@@ -389,10 +406,10 @@ fn an_address_that_another_hand_removed_comes_back_only_while_the_node_may_have_
         std::thread::sleep(Duration::from_millis(5));
     }
     allowed.store(false, Ordering::Relaxed);
-    // A renewal under way may still end.
+    // Let a renewal that is in progress finish.
     std::thread::sleep(Duration::from_millis(100));
     take_away();
-    // Longer than two renewals.
+    // Watch for more than two renewal periods.
     let end = Instant::now() + Duration::from_millis(1_200);
     while Instant::now() < end {
         assert_eq!(holders(&lab, addr), [false, false], "set although it is not allowed");
@@ -410,7 +427,7 @@ fn a_removal_overtakes_a_pending_addition() {
     let addr = IpAddr::from(Lab::virtual_v4(0));
     let host =
         lab.machine(0).enter(|| VirtualAddresses::start(settings())).expect("the keeper starts");
-    // Another machine has the address, so that the addition waits for as long as it may.
+    // Give the address to the other machine, so that the addition keeps waiting until its timeout.
     set_address(&lab, 1, addr, 600);
     let command = host.command(addr);
     let add = || Ok(host.carry_out(&virtual_ip(addr), command, DuplicateDetection::Thorough));
@@ -418,7 +435,7 @@ fn a_removal_overtakes_a_pending_addition() {
         let adding = scope.spawn(|| lab.machine(0).enter(add).expect("it is on"));
         std::thread::sleep(Duration::from_millis(50));
         let begun = Instant::now();
-        lab.machine(0).enter(|| Ok(host.remove(addr))).expect("it is on").expect("it obeys");
+        lab.machine(0).enter(|| Ok(host.remove(addr))).expect("it is on").expect("removed");
         let took = begun.elapsed();
         assert!(took < Duration::from_secs(1), "removal waited for the addition: {took:?}");
         adding.join().expect("no panic")
@@ -433,7 +450,8 @@ fn nothing_is_left_of_a_laboratory_that_ended() {
     let Fixture { lab, directory } = pair();
     let first = lab.machine(0).first_process().expect("it is on");
     drop(lab);
-    // The first process ends after all others, and stays a zombie if nobody is left to reap it.
+    // The machine's init process is the last of its processes to exit. It remains a zombie if no
+    // process is left to reap it, so a zombie counts as ended.
     let ended = || {
         let stat = std::fs::read_to_string(format!("/proc/{first}/stat")).unwrap_or_default();
         stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with(['Z', 'X']))

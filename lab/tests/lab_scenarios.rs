@@ -1,7 +1,7 @@
-//! The simulator's scenario files on real daemons: verdicts are those of the simulator, and what
-//! reality cannot do is never green. Needs root.
+//! Runs the simulator's scenario files on real daemons. The results must match the simulator's. If
+//! the laboratory cannot perform a step, the scenario must never be reported as passed. Needs root.
 //!
-//! `HAVRE_SCENARIOS=FOLDER` runs every file below a folder instead of the short ones.
+//! `HAVRE_SCENARIOS=FOLDER` runs every file under that folder instead of the short scenarios.
 
 use std::path::{Path, PathBuf};
 
@@ -14,18 +14,19 @@ use havre_sim::{
 
 use crate::{need, support::program};
 
-/// Factor for all times, because other tests share the processors.
+/// The factor by which all times in a scenario are stretched, because other tests share the CPUs.
 const SCALE: f64 = 1.5;
-/// Factor for a file that is run a second time.
+/// The larger factor that is used when a scenario is retried.
 const SCALE_SLOW: f64 = 3.0;
 
 fn run(name: &str, source: &str) -> ScenarioOutcome {
     run_at(SCALE, name, source)
 }
 
-/// The outcome, or that of a slower run if the first one may only have lacked time. A
-/// violation of what must never happen is not tried again.
-fn at_leisure(name: &str, source: &str, outcome: ScenarioOutcome) -> ScenarioOutcome {
+/// If a slow machine could explain a failed `outcome`, runs the scenario again with longer times
+/// and returns the new outcome. Otherwise returns `outcome`. A violation of a safety property is
+/// never retried.
+fn retry_if_too_slow(name: &str, source: &str, outcome: ScenarioOutcome) -> ScenarioOutcome {
     let late = match &outcome.verdict {
         ScenarioResult::Passed => false,
         ScenarioResult::Violated { violation, .. } => violation.property == Property::Expected,
@@ -43,8 +44,8 @@ fn run_at(scale: f64, name: &str, source: &str) -> ScenarioOutcome {
     let scenario = Scenario::parse(name, source).expect("a scenario");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let program = program();
-    let mut tell = |at, text: &str| eprintln!("{name} {at} {text}");
-    let outcome = scenario::run(&scenario.plan, directory.path(), program, scale, &mut tell);
+    let mut report = |at, text: &str| eprintln!("{name} {at} {text}");
+    let outcome = scenario::run(&scenario.plan, directory.path(), program, scale, &mut report);
     outcome.expect("the laboratory works")
 }
 
@@ -63,7 +64,7 @@ fn files_of_the_simulator_pass_on_real_daemons() {
 fn farms_of_the_simulator_pass_on_real_daemons() {
     need::programs(&["nft", "ip"]);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace");
-    // The short ones; all of them: `havre lab run scenarios/farm`.
+    // Run only the short scenarios. `havre lab run scenarios/farm` runs all of them.
     let short = ["t-farm-3-restart-of-one", "t-farm-6-cut-between-nodes"];
     pass(&short.map(|name| root.join(format!("scenarios/farm/{name}.toml"))));
 }
@@ -89,12 +90,12 @@ fn pass(files: &[PathBuf]) {
         let source = std::fs::read_to_string(file).expect("reads");
         let name = file.display().to_string();
         let outcome = run(&name, &source);
-        passes(&name, &at_leisure(&name, &source, outcome));
+        passes(&name, &retry_if_too_slow(&name, &source, outcome));
     }
 }
 
-/// A file with a step that the laboratory cannot play here keeps the test from passing. What must
-/// never happen is still checked.
+/// Asserts that a scenario has passed. If the laboratory had to skip a step, the safety properties
+/// are still checked, but the test is reported as incomplete instead of passed.
 #[track_caller]
 fn passes(name: &str, outcome: &ScenarioOutcome) {
     match &outcome.verdict {
@@ -106,7 +107,7 @@ fn passes(name: &str, outcome: &ScenarioOutcome) {
     let _ = need::for_part(outcome.skipped.is_empty(), &steps);
 }
 
-/// Runs files of `scenarios/checkers` side by side; all of them must pass.
+/// Runs the selected files of `scenarios/checkers` in parallel. All of them must pass.
 fn checkers_pass(wanted: impl Fn(&str) -> bool) {
     need::systemd();
     need::programs(&["nft", "ip"]);
@@ -129,11 +130,11 @@ fn checkers_pass(wanted: impl Fn(&str) -> bool) {
         running.into_iter().map(|thread| thread.join().expect("a verdict")).collect()
     });
     for (name, source, outcome) in outcomes {
-        passes(&name, &at_leisure(&name, &source, outcome));
+        passes(&name, &retry_if_too_slow(&name, &source, outcome));
     }
 }
 
-/// The longest of T-CHK, which the ignored test runs.
+/// The longest `t-chk` scenarios. Only the ignored soak test runs them.
 const LONG: [&str; 2] = ["t-chk-02a-tcp-restart", "t-chk-03b-shared-target"];
 
 #[test]
@@ -160,13 +161,13 @@ fn a_cut_in_one_direction_is_survived_and_counted() {
         ]
     "#;
     let outcome = run("one-way", source);
-    let outcome = at_leisure("one-way", source, outcome);
+    let outcome = retry_if_too_slow("one-way", source, outcome);
     assert_eq!(outcome.verdict, ScenarioResult::Passed);
     assert!(outcome.acknowledged > 20, "{outcome:?}");
 }
 
 #[test]
-fn the_end_of_a_pause_and_the_return_of_a_daemon_undo_nothing_else() {
+fn the_timed_end_of_a_fault_does_not_undo_a_later_fault() {
     need::root();
     let source = r#"
         format = 1
@@ -182,17 +183,17 @@ fn the_end_of_a_pause_and_the_return_of_a_daemon_undo_nothing_else() {
     "#;
     let scenario = Scenario::parse("undoing", source).expect("a scenario");
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut told = Vec::new();
-    let mut tell = |_, text: &str| told.push(text.to_owned());
-    scenario::run(&scenario.plan, directory.path(), program(), 1.0, &mut tell).expect("it works");
-    let count = |text: &str| told.iter().filter(|told| *told == text).count();
-    assert_eq!(count("a machine paused"), 2, "{told:?}");
-    assert_eq!(count("a machine resumed"), 1, "the second pause has its own end: {told:?}");
-    assert_eq!(count("b daemon starts"), 0, "it has no power: {told:?}");
+    let mut progress = Vec::new();
+    let mut report = |_, text: &str| progress.push(text.to_owned());
+    scenario::run(&scenario.plan, directory.path(), program(), 1.0, &mut report).expect("it works");
+    let count = |text: &str| progress.iter().filter(|progress| *progress == text).count();
+    assert_eq!(count("a machine paused"), 2, "{progress:?}");
+    assert_eq!(count("a machine resumed"), 1, "the second pause has its own end: {progress:?}");
+    assert_eq!(count("b daemon starts"), 0, "it has no power: {progress:?}");
 }
 
 #[test]
-fn what_does_not_come_true_is_a_violation_that_names_the_line() {
+fn an_unmet_expectation_is_a_violation_that_names_the_line() {
     let source = r#"format = 1
         name = "wrong"
         timeline = [
@@ -224,22 +225,22 @@ fn the_command_reports_a_violation_to_ci_and_on_a_page() {
         .current_dir(folder.path())
         .output()
         .expect("it runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    if let Some((_, kept)) = said.lines().find_map(|line| line.split_once("of the machines: ")) {
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    if let Some((_, kept)) = stdout.lines().find_map(|line| line.split_once("of the machines: ")) {
         std::fs::remove_dir_all(kept).expect("nothing uses them any more");
     }
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(said.contains("::error file=wrong.toml,line=5,"), "{said}");
+    assert!(stdout.contains("::error file=wrong.toml,line=5,"), "{stdout}");
     let read = |name| std::fs::read_to_string(folder.path().join(name)).expect("it was written");
     assert!(read("lab.xml").contains(r#"tests="1" failures="1" errors="0""#));
     let page = read("lab-wrong.html");
-    for words in ["no power: ", "runs: ", "havre lab run -v --scale 3 wrong.toml"] {
-        assert!(page.contains(words), "{words}: {page}");
+    for expected in ["no power: ", "runs: ", "havre lab run -v --scale 3 wrong.toml"] {
+        assert!(page.contains(expected), "{expected}: {page}");
     }
 }
 
 #[test]
-fn what_reality_cannot_do_is_named_and_never_green() {
+fn a_step_that_the_laboratory_cannot_perform_is_named_and_never_green() {
     let source = r#"
         format = 1
         name = "impossible"

@@ -1,8 +1,10 @@
-//! How much of the machine each test takes, which decides how many run side by side.
+//! Classifies the tests by how much load they put on the machine. The test harness uses the classes
+//! to decide how many tests run in parallel.
 
 use havre_harness::TestLoad;
 
-/// Beginnings of test names. The first match applies, and other tests are [`TestLoad::Moderate`].
+/// Prefixes of test names, each with its load. The first matching prefix applies. A test that
+/// matches none is [`TestLoad::Moderate`].
 const LOADS: [(&str, TestLoad); 20] = [
     ("console_access::a_browser_that_trusts", TestLoad::Exclusive),
     ("farm_filter::a_table_is_switched_in_less_than", TestLoad::Exclusive),
@@ -27,6 +29,6 @@ const LOADS: [(&str, TestLoad); 20] = [
 ];
 
 pub(crate) fn of_test(name: &str) -> TestLoad {
-    let found = LOADS.iter().find(|(beginning, _)| name.starts_with(beginning));
+    let found = LOADS.iter().find(|(prefix, _)| name.starts_with(prefix));
     found.map_or(TestLoad::Moderate, |(_, load)| *load)
 }

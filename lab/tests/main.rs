@@ -1,8 +1,11 @@
-//! Tests of real machines, daemons and mounts: one program, because linking takes longer than many
-//! of them. Each file is a module, each test runs in its own process, and [`load`] says which tests
-//! may run side by side.
+//! The system tests, which use real daemons, real mounts and the machines of the laboratory (Linux
+//! namespaces).
 //!
-//! `cargo test --test system pair_data::` runs those of one file.
+//! All tests are built into one program, because linking a separate program would often take longer
+//! than running its tests. Each file is a module, and each test runs in its own process. [`load`]
+//! decides which tests may run in parallel.
+//!
+//! `cargo test --test system pair_data::` runs the tests of one file.
 #![cfg(target_os = "linux")]
 
 mod block_iscsi;

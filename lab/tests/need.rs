@@ -1,11 +1,13 @@
-//! Prerequisites of tests: those of [`havre_harness::need`], and the sets that laboratories use.
+//! The prerequisites of the system tests. [`havre_harness::need`] has the basic checks. This module
+//! combines them into checks for the features of the laboratory.
 
 use std::{path::Path, process::Command};
 
 pub(crate) use havre_harness::need::*;
 use havre_lab::demo::postgresql::PostgreSql;
 
-/// Stops the test unless machines can have disks that lose power.
+/// Stops the test unless laboratory machines can have loop disks, which lose unwritten data in a
+/// power cut.
 #[track_caller]
 pub(crate) fn disks() {
     root();
@@ -22,7 +24,7 @@ pub(crate) fn systemd() {
     that(["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].iter().any(is_version_2), "cgroup v2");
 }
 
-/// Stops the test unless whole servers can boot.
+/// Stops the test unless the laboratory can boot full servers, which need both disks and systemd.
 #[track_caller]
 pub(crate) fn servers() {
     disks();
@@ -46,11 +48,12 @@ pub(crate) fn postgresql() -> PostgreSql {
     server
 }
 
-/// QEMU's disk tools, with the driver that opens `iscsi://` addresses.
+/// Stops the test unless QEMU's disk tools are installed with the driver for `iscsi://` URLs.
 pub(crate) fn qemu_iscsi() {
     programs(&["qemu-img", "qemu-io"]);
-    // The driver is loaded before the address is read, and this one names no host.
-    let said = Command::new("qemu-img").args(["info", "iscsi://"]).output().expect("it starts");
-    let lacks_driver = String::from_utf8_lossy(&said.stderr).contains("Unknown protocol");
+    // The URL names no host, so QEMU makes no connection. A missing driver is detected anyway,
+    // because QEMU loads the driver before it parses the URL.
+    let output = Command::new("qemu-img").args(["info", "iscsi://"]).output().expect("it starts");
+    let lacks_driver = String::from_utf8_lossy(&output.stderr).contains("Unknown protocol");
     that(!lacks_driver, "QEMU's iSCSI driver (qemu-block-extra)");
 }

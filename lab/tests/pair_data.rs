@@ -1,8 +1,10 @@
-//! Real daemons, a replicated directory and an application that makes each record durable: no
-//! acknowledged record is lost, whatever kills the primary. Needs root.
+//! Tests that no acknowledged record is lost, no matter how the primary fails. The tests use real
+//! daemons, a replicated directory and a test application. The application makes each record
+//! durable before it acknowledges the record. The tests need root.
 //!
-//! `HAVRE_ROUNDS=50` runs more rounds than the one that each fault gets otherwise.
-//! `HAVRE_OTHER_RELEASE=PROGRAM` names a program of another release, from which a pair is updated.
+//! Each fault runs for one round. `HAVRE_ROUNDS=50` runs 50 rounds. With
+//! `HAVRE_OTHER_RELEASE=PROGRAM`, the upgrade test starts from the `havre` program of another
+//! release.
 
 use std::{
     net::SocketAddr,
@@ -25,9 +27,10 @@ use crate::{
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Hurts the primary under load, heals it, and reads every acknowledged record back.
+/// Injects a fault into the primary under load, removes the fault, and then reads back every
+/// acknowledged record.
 fn nothing_is_lost(
-    hurt: impl Fn(&mut LaboratoryPair, usize),
+    inject_fault: impl Fn(&mut LaboratoryPair, usize),
     heal: impl Fn(&mut LaboratoryPair, usize),
 ) {
     need::root();
@@ -43,18 +46,24 @@ fn nothing_is_lost(
     let watch = HolderWatch::start(&pair);
     let mut faults = Vec::new();
     for round in 0..rounds() {
-        assert!(workload.wait_for(100, LIMIT), "round {round}: nobody answers before the fault");
+        assert!(
+            workload.wait_for(100, LIMIT),
+            "round {round}: the application does not respond before the fault"
+        );
         let primary = pair.wait_until_whole(LIMIT).expect("both serve");
         faults.push(Instant::now());
-        hurt(&mut pair, primary);
+        inject_fault(&mut pair, primary);
         pair.wait_for_one_of(1 - primary, &[State::Alone, State::Prim], LIMIT)
             .expect("the other node takes over");
-        assert!(workload.wait_for(100, LIMIT), "round {round}: nobody answers after the fault");
+        assert!(
+            workload.wait_for(100, LIMIT),
+            "round {round}: the application does not respond after the fault"
+        );
         heal(&mut pair, primary);
         pair.wait_until_whole(LIMIT).expect("both serve");
     }
     let seen = workload.stop();
-    let looks = watch.end();
+    let checks = watch.end();
     let found = pair
         .cluster
         .lab()
@@ -69,7 +78,7 @@ fn nothing_is_lost(
         .collect();
     let acknowledged = seen.acknowledged.len();
     eprintln!(
-        "{acknowledged} acknowledged, 0 lost, gaps {gaps:?} ms, {looks} looks at the address"
+        "{acknowledged} acknowledged, 0 lost, gaps {gaps:?} ms, {checks} checks of the address"
     );
 }
 
@@ -97,41 +106,43 @@ fn no_acknowledged_record_is_lost_when_the_daemon_of_the_primary_is_stopped() {
     );
 }
 
-/// Runs `havre lab ...`, which prints what is wrong and how to repeat it.
+/// Runs `havre lab ...` and asserts that it succeeds. If it fails, its output says what went wrong
+/// and how to reproduce it.
 #[track_caller]
-fn lab_says_that_all_is_right(words: &[&str]) {
+fn assert_lab_passes(arguments: &[&str]) {
     need::disks();
     let mut command = Command::new(program());
-    let done = command.arg("lab").args(words).output().expect("the program starts");
-    let said = [done.stdout, done.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    eprintln!("{said}");
-    assert!(done.status.success(), "havre lab {}: {}", words.join(" "), done.status);
+    let done = command.arg("lab").args(arguments).output().expect("the program starts");
+    let output = [done.stdout, done.stderr].concat();
+    let output = String::from_utf8_lossy(&output);
+    eprintln!("{output}");
+    assert!(done.status.success(), "havre lab {}: {}", arguments.join(" "), done.status);
 }
 
 #[test]
-fn power_cuts_lose_no_acknowledged_record_in_the_worst_orders() {
+fn power_cuts_lose_no_acknowledged_record_in_the_worst_sequences() {
     let rounds = rounds().to_string();
-    for words in [
-        // What the secondary had only received is lost with its power, and it returns first.
+    for arguments in [
+        // The secondary loses the data that it had received but not yet written. It then boots
+        // before the primary does.
         "both,at-once,second,witness,secondary-returns-first",
         "both,resync,none,alone,two-disks",
         "both,primary-dies-first,second,witness,again",
     ] {
-        lab_says_that_all_is_right(&["power", "-v", "--rounds", &rounds, "--only", words]);
+        assert_lab_passes(&["power", "-v", "--rounds", &rounds, "--only", arguments]);
     }
 }
 
-/// `havre lab store PROGRAM FILE` made the file, with the first release.
+/// The archive was created by the first release, with `havre lab store PROGRAM FILE`.
 #[test]
 fn what_the_first_release_stored_is_opened_with_every_record() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let archive = root.join("../lab/tests/pair_support/stored-format-1.tar.gz");
-    lab_says_that_all_is_right(&["open", "-v", archive.to_str().expect("ordinary characters")]);
+    assert_lab_passes(&["open", "-v", archive.to_str().expect("ordinary characters")]);
 }
 
-/// `HAVRE_OTHER_RELEASE` names the program of the other release; without it that is a copy of this
-/// one, which lies elsewhere, as releases in folders of their own do.
+/// `HAVRE_OTHER_RELEASE` names the program of the other release. Without it, the test uses a copy
+/// of this program at a different path, as if each release were installed in its own folder.
 #[test]
 fn a_pair_of_another_release_is_updated_node_by_node_and_loses_nothing() {
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -143,5 +154,5 @@ fn a_pair_of_another_release_is_updated_node_by_node_and_loses_nothing() {
         },
         Into::into,
     );
-    lab_says_that_all_is_right(&["update", "-v", other.to_str().expect("ordinary characters")]);
+    assert_lab_passes(&["update", "-v", other.to_str().expect("ordinary characters")]);
 }

@@ -1,9 +1,10 @@
-//! Real daemons and a real PostgreSQL under the real `pgbench` with several clients: whatever
-//! kills the primary, every transaction that `pgbench` logged as done is there, the sums agree,
-//! and no page is damaged. Needs root and PostgreSQL.
+//! Tests failovers of a real PostgreSQL under `pgbench` with several clients. No matter how the
+//! primary fails, the database must hold every transaction that `pgbench` logged as committed. The
+//! account balances must agree, and no page may be corrupt. Needs root and PostgreSQL.
 //!
-//! Each transaction is that of TPC-B and one more row, numbered by client and run, so that every
-//! single acknowledgement can be checked. `HAVRE_ROUNDS=10` fails over that often, instead of once.
+//! Each transaction is the standard TPC-B transaction plus one inserted row. The row identifies the
+//! `pgbench` run, the client and the transaction, so that every acknowledgement can be checked.
+//! `HAVRE_ROUNDS=10` runs ten failovers instead of one.
 
 use std::{
     collections::BTreeSet,
@@ -33,13 +34,13 @@ use crate::{
 
 const LIMIT: Duration = Duration::from_secs(120);
 const CLIENTS: u32 = 4;
-/// Seconds of one run of `pgbench`: what it did is known when it has ended.
+/// The duration of one `pgbench` run. A run's log is complete only once the run has ended.
 const RUN_SECONDS: u32 = 3;
 const SCALE: u32 = 2;
-/// A run that ends sooner found no server.
+/// If a `pgbench` run is shorter than this, it has failed to connect to a server.
 const REFUSED: Duration = Duration::from_millis(100);
 
-/// TPC-B as `pgbench` has it, and the row by which a transaction is found again.
+/// The TPC-B transaction of `pgbench`, plus the insertion of a row that identifies the transaction.
 const TRANSACTION: &str = "\
 \\set aid random(1, 100000 * :scale)
 \\set bid random(1, 1 * :scale)
@@ -57,10 +58,10 @@ END;
 \\set number :number + 1
 ";
 
-/// A transaction: run, client, number.
+/// Identifies a transaction by its run, its client and its number.
 type TransactionKey = (u32, u32, u64);
 
-/// Programs of PostgreSQL that talk to the server at the virtual address.
+/// Runs PostgreSQL's client programs against the server at the virtual IP address.
 #[derive(Clone)]
 struct PostgreSqlPrograms {
     bin: PathBuf,
@@ -75,8 +76,9 @@ impl PostgreSqlPrograms {
         command
     }
 
-    /// Parameters by which a client notices a dead server: data that is not acknowledged or, while
-    /// the client only waits for an answer, probes that are not answered.
+    /// Returns the connection string. Its timeouts let a client detect a dead server in two ways. A
+    /// sending client notices that its data is not acknowledged. A waiting client notices that its
+    /// keepalive probes get no response.
     fn connection(&self) -> String {
         format!(
             "host={} port={PORT} user=postgres dbname=postgres connect_timeout=2 \
@@ -88,7 +90,7 @@ impl PostgreSqlPrograms {
 
     fn ask(&self, query: &str) -> String {
         let mut psql = self.command("psql");
-        // Of two values for `connect_timeout`, the last one counts.
+        // If `connect_timeout` is given twice, the last value applies.
         let connection = format!("{} connect_timeout=30", self.connection());
         psql.args(["-X", "-A", "-t", "-c", query]).arg(connection);
         let done = psql.output().expect("psql runs");
@@ -105,7 +107,8 @@ impl PostgreSqlPrograms {
         fs::write(self.directory.join("transaction.sql"), TRANSACTION).expect("a new file");
     }
 
-    /// One run; connections may break in it.
+    /// Runs `pgbench` once. Its exit status is ignored, because a failover may break its
+    /// connections.
     fn run(&self, run: u32) {
         let mut bench = self.command("pgbench");
         bench.args(["-n", "-l", "-c", &CLIENTS.to_string(), "-j", "2"]);
@@ -117,7 +120,7 @@ impl PostgreSqlPrograms {
     }
 }
 
-/// Runs of `pgbench`, one after the other, until told to end.
+/// A thread that runs `pgbench` repeatedly until `end` is called.
 struct BenchmarkRuns {
     ending: Arc<AtomicBool>,
     thread: JoinHandle<u32>,
@@ -149,18 +152,18 @@ impl BenchmarkRuns {
     }
 }
 
-/// What `pgbench` logged as done: `client transaction time script seconds microseconds`, where
-/// the transactions of a client are numbered from 1.
+/// Returns the transactions that `pgbench` logged as committed. A log line has the fields `client
+/// transaction time script seconds microseconds`, and each client numbers its transactions from 1.
 fn acknowledged(directory: &Path) -> BTreeSet<TransactionKey> {
     let mut all = BTreeSet::new();
-    for entry in fs::read_dir(directory).expect("our own").flatten() {
+    for entry in fs::read_dir(directory).expect("the test owns the directory").flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let Some(rest) = name.strip_prefix("run") else { continue };
         let run = rest.split('.').next().and_then(|run| run.parse().ok()).expect("a number");
         for line in fs::read_to_string(entry.path()).expect("readable").lines() {
             let mut words = line.split(' ');
             let mut word = || words.next().and_then(|word| word.parse::<u64>().ok());
-            // A line that was cut is no acknowledgement.
+            // A truncated line does not count as an acknowledgement.
             let (Some(client), Some(number), Some(_)) = (word(), word(), word()) else { continue };
             all.insert((run, u32::try_from(client).expect("few clients"), number));
         }
@@ -168,7 +171,7 @@ fn acknowledged(directory: &Path) -> BTreeSet<TransactionKey> {
     all
 }
 
-/// Hurts the primary in the way of this round, waits for the other node, heals.
+/// Injects this round's fault into the primary, waits for the failover, and removes the fault.
 fn fail_over(pair: &mut LaboratoryPair, round: usize, workload: &Workload) {
     let primary = pair.wait_until_whole(LIMIT).expect("both serve");
     let fault = ["everything killed", "cable cut", "daemon stopped"][round % 3];
@@ -190,7 +193,8 @@ fn fail_over(pair: &mut LaboratoryPair, round: usize, workload: &Workload) {
     pair.wait_until_whole(LIMIT).expect("both serve");
 }
 
-/// Every acknowledged transaction is there, and the sums of TPC-B agree.
+/// Checks that every acknowledged transaction is in the database, and that the TPC-B balances
+/// agree. Returns the number of acknowledged transactions.
 fn verify(pair: &LaboratoryPair, programs: &PostgreSqlPrograms) -> usize {
     let done = acknowledged(&programs.directory);
     let rows =
@@ -231,8 +235,9 @@ fn no_transaction_that_pgbench_saw_done_is_lost_when_the_primary_fails() {
     let application = Application::PostgreSql(server);
     let program = program();
     let directory = tempfile::tempdir().expect("a temporary directory");
-    // The server runs as a user of its own.
-    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).expect("our own");
+    // PostgreSQL runs as a different user, which must be able to enter the directory.
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755))
+        .expect("the test owns the directory");
     let spec = application.spec(directory.path(), program).expect("a new directory");
     let mut pair =
         LaboratoryPair::build(directory.path(), program, spec).expect("root may build a pair");
@@ -252,7 +257,7 @@ fn no_transaction_that_pgbench_saw_done_is_lost_when_the_primary_fails() {
     let runs = load.end();
     workload.stop();
     let done = verify(&pair, &programs);
-    assert!(done >= 100, "{done} transactions are hardly a load");
+    assert!(done >= 100, "only {done} transactions were acknowledged");
     eprintln!("{done} transactions in {runs} runs of pgbench acknowledged, 0 lost");
     eprintln!("{}", application.verify(&pair).expect("no page is damaged"));
 }

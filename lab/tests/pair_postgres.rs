@@ -1,7 +1,7 @@
-//! Real daemons and a real PostgreSQL under a client that commits row after row: every failover
-//! keeps every acknowledged transaction, and no page is damaged. Needs root and PostgreSQL.
+//! Tests failovers of a real PostgreSQL while a client commits one row after another. Every
+//! acknowledged transaction must survive, and no page may be corrupt. Needs root and PostgreSQL.
 //!
-//! `HAVRE_ROUNDS=10` fails over that often, instead of once.
+//! `HAVRE_ROUNDS=10` runs ten failovers instead of one.
 
 use std::{
     fs,
@@ -28,8 +28,9 @@ fn no_acknowledged_transaction_is_lost_when_the_primary_dies() {
     let application = Application::PostgreSql(server);
     let program = program();
     let directory = tempfile::tempdir().expect("a temporary directory");
-    // The server runs as a user of its own.
-    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).expect("our own");
+    // PostgreSQL runs as a different user, which must be able to enter the directory.
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755))
+        .expect("the test owns the directory");
     let spec = application.spec(directory.path(), program).expect("a new directory");
     let mut pair =
         LaboratoryPair::build(directory.path(), program, spec).expect("root may build a pair");

@@ -1,6 +1,8 @@
-//! The daemon of the primary dies alone, or is restarted: its application has seen a pause and
-//! nothing else. If it stays away the guard ends the service and the other node takes over. Needs
-//! root, and systemd for one test.
+//! Tests what happens when the primary's daemon dies or is restarted while its machine keeps
+//! running. If the daemon comes back in time, the application sees nothing but a pause. Otherwise
+//! the watchdog stops the application and the other node takes over.
+//!
+//! The tests need root, and two of them need systemd.
 
 use std::{
     fs,
@@ -26,7 +28,7 @@ use crate::{
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Silence after which a node is given up: time enough for a restart on a busy machine.
+/// The heartbeat timeout. It leaves enough time to restart a daemon on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 struct PairUnderLoad {
@@ -49,18 +51,23 @@ impl PairUnderLoad {
         let address: SocketAddr = (pair.virtual_address(), PORT).into();
         let place = pair.cluster.lab().client_namespace().expect("a copy of a descriptor");
         let workload = Workload::start(place, address);
-        assert!(workload.wait_for(100, LIMIT), "nobody answers before the fault");
+        assert!(workload.wait_for(100, LIMIT), "the application does not respond before the fault");
         Self { pair, workload, address, _directory: directory }
     }
 
-    /// The process of the application on a node, and when its script noted it.
+    /// Returns the PID of the application on a node, and the time at which the start script
+    /// recorded that PID.
     fn application(&self, node: usize) -> (String, SystemTime) {
         let path = self.pair.cluster.state_dir(node).join("var").join(MODULE).join("pid");
-        let noted = fs::metadata(&path).and_then(|about| about.modified());
-        (fs::read_to_string(&path).unwrap_or_default(), noted.expect("start_prim noted it"))
+        let recorded = fs::metadata(&path).and_then(|about| about.modified());
+        (
+            fs::read_to_string(&path).unwrap_or_default(),
+            recorded.expect("start_prim has recorded the PID"),
+        )
     }
 
-    /// Every acknowledged record is read back; returns the longest pause since `fault`.
+    /// Reads back every acknowledged record. Returns the longest pause that the client saw after
+    /// `fault`.
     fn nothing_is_lost(self, fault: Instant) -> Duration {
         let seen = self.workload.stop();
         let read = || ledger::LedgerClient::connect(self.address, Duration::from_secs(10))?.read();
@@ -71,66 +78,73 @@ impl PairUnderLoad {
     }
 }
 
-fn watched(scene: &mut PairUnderLoad, fault: impl FnOnce(&mut PairUnderLoad)) {
-    let watch = HolderWatch::start(&scene.pair);
-    fault(scene);
-    assert!(watch.end() > 10, "hardly looked");
+fn assert_single_holder_during(
+    fixture: &mut PairUnderLoad,
+    fault: impl FnOnce(&mut PairUnderLoad),
+) {
+    let watch = HolderWatch::start(&fixture.pair);
+    fault(fixture);
+    assert!(watch.end() > 10, "the address was checked too rarely");
 }
 
 #[test]
 fn an_application_sees_only_a_pause_when_its_daemon_is_killed_and_restarted() {
-    let mut scene = PairUnderLoad::start();
-    let before = scene.application(0);
+    let mut fixture = PairUnderLoad::start();
+    let before = fixture.application(0);
     let fault = Instant::now();
-    watched(&mut scene, |scene| {
-        scene.pair.cluster.kill_daemon(0).expect("the daemon runs");
-        scene.pair.cluster.start(0).expect("it starts again");
-        let limit = scene.workload.wait_for(100, LIMIT);
+    assert_single_holder_during(&mut fixture, |fixture| {
+        fixture.pair.cluster.kill_daemon(0).expect("the daemon runs");
+        fixture.pair.cluster.start(0).expect("it starts again");
+        let limit = fixture.workload.wait_for(100, LIMIT);
         assert!(
             limit,
-            "nobody answers again: {:?} {:?}",
-            scene.pair.status(0),
-            scene.pair.status(1)
+            "the application does not respond after the restart: {:?} {:?}",
+            fixture.pair.status(0),
+            fixture.pair.status(1)
         );
-        scene.pair.wait_for(0, State::Prim, LIMIT).expect("it goes on as primary");
-        scene.pair.wait_for(1, State::Second, LIMIT).expect("its peer follows again");
+        fixture.pair.wait_for(0, State::Prim, LIMIT).expect("it resumes as primary");
+        fixture.pair.wait_for(1, State::Second, LIMIT).expect("its peer follows again");
     });
-    assert_eq!(scene.application(0), before, "the application was started anew");
-    assert!(scene.workload.wait_for(100, LIMIT), "nobody answers in the end");
-    let pause = scene.nothing_is_lost(fault);
+    assert_eq!(fixture.application(0), before, "the application was restarted");
+    assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond at the end");
+    let pause = fixture.nothing_is_lost(fault);
     eprintln!("pause {} ms", pause.as_millis());
     assert!(pause < TIMEOUT * 2, "{pause:?}");
 }
 
 #[test]
-fn the_guard_ends_the_service_of_a_daemon_that_stays_away_and_the_peer_takes_over() {
-    let mut scene = PairUnderLoad::start();
+fn the_watchdog_stops_the_application_of_a_dead_daemon_and_the_peer_takes_over() {
+    let mut fixture = PairUnderLoad::start();
     let fault = Instant::now();
-    watched(&mut scene, |scene| {
-        scene.pair.cluster.kill_daemon(0).expect("the daemon runs");
-        scene.pair.wait_for(1, State::Alone, LIMIT).expect("the peer takes over");
-        assert!(scene.workload.wait_for(100, LIMIT), "nobody answers after the takeover");
-        scene.pair.cluster.start(0).expect("it starts again");
-        scene.pair.wait_for(0, State::Second, LIMIT).expect("it follows");
-        scene.pair.wait_for(1, State::Prim, LIMIT).expect("the peer goes on");
+    assert_single_holder_during(&mut fixture, |fixture| {
+        fixture.pair.cluster.kill_daemon(0).expect("the daemon runs");
+        fixture.pair.wait_for(1, State::Alone, LIMIT).expect("the peer takes over");
+        assert!(
+            fixture.workload.wait_for(100, LIMIT),
+            "the application does not respond after the takeover"
+        );
+        fixture.pair.cluster.start(0).expect("it starts again");
+        fixture.pair.wait_for(0, State::Second, LIMIT).expect("it follows");
+        fixture.pair.wait_for(1, State::Prim, LIMIT).expect("the peer goes on");
     });
-    assert!(scene.workload.wait_for(100, LIMIT), "nobody answers in the end");
-    let pause = scene.nothing_is_lost(fault);
+    assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond at the end");
+    let pause = fixture.nothing_is_lost(fault);
     eprintln!("service gap {} ms", pause.as_millis());
 }
 
 #[test]
-fn files_that_are_changed_while_both_nodes_are_stopped_are_those_of_the_last_primary_afterwards() {
-    let scene = PairUnderLoad::start();
-    let pair = &scene.pair;
+fn offline_changes_on_the_last_primary_are_replicated_at_the_next_start() {
+    let fixture = PairUnderLoad::start();
+    let pair = &fixture.pair;
     let mut primary = 0;
     for content in ["first", "second"] {
-        // Everything is on both nodes when the primary ends; the other one goes on alone.
+        // Stop the primary first. The other node has all data, and continues standalone until it is
+        // stopped too.
         for node in [primary, 1 - primary] {
             pair.command(node, ModuleCommand::Stop).expect("it runs");
             pair.wait_for(node, State::Stop, LIMIT).expect("it stops");
             pair.wait_for_one_of(1 - node, &[State::Alone, State::Stop], LIMIT)
-                .expect("it goes on");
+                .expect("the peer is ALONE or STOP");
         }
         primary = 1 - primary;
         fs::create_dir_all(pair.disk(primary).join("etc")).expect("mkdir");
@@ -142,11 +156,11 @@ fn files_that_are_changed_while_both_nodes_are_stopped_are_those_of_the_last_pri
         let there = fs::read_to_string(pair.disk(1 - primary).join("etc/conf"));
         assert_eq!(there.expect("it is there"), content);
     }
-    assert!(scene.workload.wait_for(100, LIMIT), "nobody answers in the end");
+    assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond at the end");
 }
 
-/// Scripts that note each start and stop, with an application that writes to the replicated
-/// directory.
+/// The start and stop scripts of an application that writes to the replicated directory. Each
+/// script records its call in the file `calls`.
 const START_PRIM: &str = "#!/bin/sh\necho start >>\"$SAFEUSERVAR/calls\"\n\
     (while date >>\"$DATA/log\"; do sleep 0.1; done; echo failed >>\"$SAFEUSERVAR/calls\") \
     >/dev/null 2>&1 &\necho $! >\"$SAFEUSERVAR/pid\"\n";
@@ -166,8 +180,8 @@ fn writer(data: &Path) -> ModuleSpec {
     ModuleSpec { name: MODULE.to_owned(), userconfig, scripts }
 }
 
-/// The packaged unit, with the program and paths of this test, and without the settings that
-/// concern other units and directories of this machine.
+/// Returns the packaged systemd unit, adapted to the program and paths of this test. Settings that
+/// refer to other units or to the host's directories are removed.
 fn unit(state: &Path) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../runtime-linux/packaging/systemd/havre.service");
@@ -228,7 +242,8 @@ fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
     let pid = read("pid");
     for node in [1, 0] {
         systemctl(&cluster, node, "restart");
-        // Neither starts at boot: they go on because they ran.
+        // The module has `boot="off"`, so it resumes only because it was running before the
+        // restart.
         reaches(&cluster, 1, State::Second);
         reaches(&cluster, 0, State::Prim);
         assert_eq!((read("calls").as_str(), read("pid")), ("start\n", pid.clone()), "node {node}");
@@ -265,8 +280,9 @@ fn a_primary_that_is_fenced_kills_its_services_without_its_stop_script() {
         ("app.service".to_owned(), app.to_owned()),
     ];
     cluster.lab_mut().machine_mut(0).start_services(&units).expect("systemd starts");
-    let succeeds = |words: &[&str]| {
-        let mut child = cluster.spawn(0, Command::new("systemctl").args(words)).expect("it starts");
+    let succeeds = |arguments: &[&str]| {
+        let mut child =
+            cluster.spawn(0, Command::new("systemctl").args(arguments)).expect("it starts");
         child.wait().expect("it ends").success()
     };
     assert!(succeeds(&["start", "app"]) && succeeds(&["start", "havre"]));
@@ -278,4 +294,26 @@ fn a_primary_that_is_fenced_kills_its_services_without_its_stop_script() {
     cluster.command(0, MODULE, ModuleCommand::ForceStop).expect("it runs");
     cluster.wait_for(0, MODULE, &[State::Stop], LIMIT).expect("it stops");
     assert!(!succeeds(&["is-active", "app"]));
+}
+
+#[test]
+fn a_module_can_be_removed_without_a_daemon_only_if_it_was_stopped() {
+    let PairUnderLoad { mut pair, workload, _directory, .. } = PairUnderLoad::start();
+    workload.stop();
+    let remove = ["module", "remove", MODULE];
+    pair.cluster.stop(1, LIMIT).expect("the secondary's daemon stops");
+    pair.cluster.kill_daemon(0).expect("the primary's daemon runs");
+    let refusal = pair.cluster.havre(0, &remove).expect_err("the application may still run");
+    assert!(format!("{refusal:#}").contains("without stopping"), "{refusal:#}");
+    pair.cluster.havre(1, &remove).expect("this daemon has stopped its module");
+
+    pair.cluster.start(0).expect("the daemon starts again");
+    let state = pair.cluster.havre(0, &["state", MODULE]).expect("the module is still configured");
+    assert!(state.contains(&format!("virtual IP     {}", pair.virtual_address())), "{state}");
+    assert!(state.contains("https://"), "{state}");
+    pair.cluster.havre(0, &["failover", MODULE, "off"]).expect("the switch is accepted");
+    let settings = pair.cluster.havre(0, &["config", "show"]).expect("the settings are readable");
+    assert!(settings.contains("failover = off (set by"), "{settings}");
+    pair.cluster.stop(0, LIMIT).expect("the daemon stops");
+    pair.cluster.havre(0, &remove).expect("the module is stopped now");
 }

@@ -1,5 +1,5 @@
-//! Real daemons on the machines of a laboratory, used as an operator uses them: tests give commands
-//! there and read the answers, `havre state` and `havre log`.
+//! A fixture that operates real daemons on laboratory machines as an administrator would. Tests run
+//! commands such as `havre state` and `havre log` on the machines, and check the output.
 
 use std::{
     path::{Path, PathBuf},
@@ -15,33 +15,34 @@ use havre_lab::machines::{
 
 use crate::support::program;
 
-/// How long a daemon or a transition may take.
+/// The timeout for a daemon to start or stop, and for a state transition.
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
-/// How long a command may take.
+/// The timeout of one command.
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(50);
 
-/// What a command said.
+/// The result of a command.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
-    /// Both outputs, as a terminal shows them.
+    /// The command's stdout, followed by its stderr.
     pub(crate) text: String,
-    /// Whether its exit code was 0.
+    /// Whether the exit code was 0.
     pub(crate) ok: bool,
 }
 
-/// A cluster and the directory in which it lives.
+/// A laboratory cluster, and the temporary directory that holds its files.
 pub(crate) struct OperatedCluster {
     pub(crate) cluster: Cluster,
     pub(crate) directory: tempfile::TempDir,
 }
 
-/// Waits until `there` returns a value.
+/// Polls until `probe` returns a value, and returns that value. After [`LIMIT`], panics with the
+/// message from `missing`.
 #[track_caller]
-pub(crate) fn until<T>(mut there: impl FnMut() -> Option<T>, missing: impl Fn() -> String) -> T {
+pub(crate) fn until<T>(mut probe: impl FnMut() -> Option<T>, missing: impl Fn() -> String) -> T {
     let begun = Instant::now();
     loop {
-        if let Some(found) = there() {
+        if let Some(found) = probe() {
             return found;
         }
         assert!(begun.elapsed() < LIMIT, "{}", missing());
@@ -50,8 +51,8 @@ pub(crate) fn until<T>(mut there: impl FnMut() -> Option<T>, missing: impl Fn() 
 }
 
 impl OperatedCluster {
-    /// Builds it; no daemon runs yet. The replicated directories are made under a directory of the
-    /// site; `spec` gets it.
+    /// Builds the cluster without starting any daemon. The closure `spec` receives the site's
+    /// temporary directory, and should place the replicated directories there.
     pub(crate) fn build(spec: impl FnOnce(&Path) -> ClusterSpec) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let spec = spec(directory.path());
@@ -64,47 +65,47 @@ impl OperatedCluster {
         Self { cluster: cluster.expect("root may build a cluster"), directory }
     }
 
-    /// A place under the site's directory.
+    /// Returns a path in the site's temporary directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    /// Starts a node's daemon and waits until it answers.
+    /// Starts a node's daemon and waits until it responds.
     #[track_caller]
     pub(crate) fn start(&mut self, node: usize) {
         self.cluster.start(node).expect("the daemon starts");
         self.answers(node);
     }
 
-    /// Waits until the daemon of a node answers.
+    /// Waits until the daemon of a node responds.
     #[track_caller]
     pub(crate) fn answers(&self, node: usize) {
         until(|| self.cluster.snapshot(node), || format!("no answer: {}", self.trace(node)));
     }
 
-    /// Tells a node's daemon to end, as the service manager does, and waits until it has.
+    /// Asks a node's daemon to exit, as the service manager does, and waits until it has exited.
     #[track_caller]
     pub(crate) fn stop(&mut self, node: usize) {
         let stopped = self.cluster.stop(node, LIMIT);
         stopped.unwrap_or_else(|error| panic!("{error:#}: {}", self.trace(node)));
     }
 
-    /// Runs any program on a node, as its operator would.
+    /// Runs a program on a node, and prints the command line and the output.
     #[track_caller]
     pub(crate) fn run(&self, node: usize, command: &mut Command) -> CommandOutput {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let said = self.ended(self.cluster.spawn(node, command).expect("the program starts"));
+        let result = self.ended(self.cluster.spawn(node, command).expect("the program starts"));
         let machine = self.cluster.lab().machine(node);
-        let words: Vec<_> = command.get_args().map(|word| word.to_string_lossy()).collect();
+        let arguments: Vec<_> = command.get_args().map(|word| word.to_string_lossy()).collect();
         let place = machine.directory().display().to_string();
-        let shown = format!("{} {}", command.get_program().display(), words.join(" "));
+        let shown = format!("{} {}", command.get_program().display(), arguments.join(" "));
         let shown = shown.replace(&program().display().to_string(), "havre");
         let shown = shown.replace(&format!(" --state-dir {place}/state"), "");
-        eprintln!("{}$ {shown}\n{}", machine.name(), said.text);
-        said
+        eprintln!("{}$ {shown}\n{}", machine.name(), result.text);
+        result
     }
 
-    /// Waits for the end of a program; returns its output.
+    /// Waits for a program to exit, and returns its output.
     #[track_caller]
     pub(crate) fn ended(&self, child: Child) -> CommandOutput {
         let output = output_within(child, COMMAND_LIMIT).expect("the program ends");
@@ -115,44 +116,44 @@ impl OperatedCluster {
         }
     }
 
-    /// Runs a shell command on a node that must succeed.
+    /// Runs a shell command on a node and asserts that it succeeds. Returns its output.
     #[track_caller]
     pub(crate) fn shell(&self, node: usize, line: &str) -> String {
-        let said = self.run(node, Command::new("sh").args(["-c", line]));
-        assert!(said.ok, "{line}: {}", said.text);
-        said.text
+        let result = self.run(node, Command::new("sh").args(["-c", line]));
+        assert!(result.ok, "{line}: {}", result.text);
+        result.text
     }
 
-    /// Runs `havre` on a node, whether it succeeds or not.
+    /// Runs `havre` on a node and returns the result, whether it succeeded or not.
     #[track_caller]
     pub(crate) fn havre(&self, node: usize, line: &str) -> CommandOutput {
         self.run(node, &mut self.command(node, line))
     }
 
-    /// Runs `havre` on a node; it must succeed.
+    /// Runs `havre` on a node and asserts that it succeeds. Returns its output.
     #[track_caller]
     pub(crate) fn does(&self, node: usize, line: &str) -> String {
-        let said = self.havre(node, line);
-        assert!(said.ok, "refused: {}", said.text);
-        said.text
+        let result = self.havre(node, line);
+        assert!(result.ok, "refused: {}", result.text);
+        result.text
     }
 
-    /// Runs `havre` on a node; it must fail.
+    /// Runs `havre` on a node and asserts that it fails. Returns its output.
     #[track_caller]
     pub(crate) fn refused(&self, node: usize, line: &str) -> String {
-        let said = self.havre(node, line);
-        assert!(!said.ok, "accepted: {}", said.text);
-        said.text
+        let result = self.havre(node, line);
+        assert!(!result.ok, "accepted: {}", result.text);
+        result.text
     }
 
-    /// Gives an order, and repeats it while it is refused: a node that has just started has not
-    /// heard its peer yet.
+    /// Runs `havre` on a node, and repeats the command until it is accepted. A daemon that has just
+    /// started may refuse a command because it has no heartbeat from its peer yet.
     #[track_caller]
     pub(crate) fn commands(&self, node: usize, line: &str) {
         until(|| self.havre(node, line).ok.then_some(()), || format!("refused: {line}"));
     }
 
-    /// Begins to run `havre` on a node.
+    /// Starts `havre` on a node without waiting for it.
     pub(crate) fn spawn(&self, node: usize, line: &str) -> Child {
         let mut command = self.command(node, line);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -166,7 +167,7 @@ impl OperatedCluster {
         command
     }
 
-    /// Waits until a module is in one of some states.
+    /// Waits until a module is in one of `states`.
     #[track_caller]
     pub(crate) fn reaches(&self, node: usize, module: &str, states: &[State]) {
         if let Err(error) = self.cluster.wait_for(node, module, states, LIMIT) {
@@ -176,7 +177,7 @@ impl OperatedCluster {
         }
     }
 
-    /// Waits until a mirror has a primary and a secondary; returns the primary.
+    /// Waits until a mirror has a primary and a secondary, and returns the primary.
     #[track_caller]
     pub(crate) fn whole(&self, module: &str) -> usize {
         self.cluster.wait_until_whole(module, LIMIT).unwrap_or_else(|error| {
@@ -184,18 +185,20 @@ impl OperatedCluster {
         })
     }
 
-    /// Waits until what a command says contains all of `parts`.
+    /// Repeats a `havre` command until its output contains all of `parts`.
     #[track_caller]
     pub(crate) fn says(&self, node: usize, line: &str, parts: &[&str]) {
-        let asked = || self.ended(self.spawn(node, line)).text;
-        let complete = || Some(asked()).filter(|said| parts.iter().all(|part| said.contains(part)));
+        let current_output = || self.ended(self.spawn(node, line)).text;
+        let complete = || {
+            Some(current_output()).filter(|result| parts.iter().all(|part| result.contains(part)))
+        };
         let missing =
-            || format!("`havre {line}` on node {node} never says {parts:?}:\n{}", asked());
-        let said = until(complete, missing);
-        eprintln!("node{}$ havre {line}\n{said}", node + 1);
+            || format!("`havre {line}` on node {node} never says {parts:?}:\n{}", current_output());
+        let result = until(complete, missing);
+        eprintln!("node{}$ havre {line}\n{result}", node + 1);
     }
 
-    /// How often what a command says contains `part`.
+    /// Returns how many times `part` occurs in the output of a `havre` command.
     pub(crate) fn count(&self, node: usize, line: &str, part: &str) -> usize {
         self.ended(self.spawn(node, line)).text.matches(part).count()
     }
@@ -205,12 +208,13 @@ impl OperatedCluster {
         self.cluster.status(node, module).expect("the module is configured")
     }
 
-    /// The log of a module, as an administrator reads it.
+    /// Returns the full log of a module, as `havre log -A` prints it.
     pub(crate) fn log(&self, node: usize, module: &str) -> String {
         self.ended(self.spawn(node, &format!("log -m {module} -A"))).text
     }
 
-    /// What the daemon of a node wrote into its trace, the service manager's journal.
+    /// Returns the trace of a node's daemon. On a real server, this output goes to the service
+    /// manager's journal.
     pub(crate) fn trace(&self, node: usize) -> String {
         std::fs::read_to_string(self.cluster.trace_file(node)).unwrap_or_default()
     }

@@ -1,5 +1,6 @@
-//! Shipped modules with their real applications on whole servers: swap, power cut, return and kill,
-//! with the data read back after each. Needs root and the application.
+//! Tests the shipped modules with their real applications on full servers. Each test runs a
+//! switchover, a power cut with a reboot, and a kill of the application, and reads the data back
+//! after each fault. Needs root and the application.
 
 use crate::{
     need,
@@ -16,8 +17,8 @@ fn case_is_protected(module: &str, case: &str) {
     need::servers();
     let tried = lab_try(&shipped(module), &format!("--case {case} --faults swap,power-cut,kill"));
     if tried.code == Some(NOT_INSTALLED) {
-        let needs = tried.said.lines().find_map(|line| Some(line.split_once("needs ")?.1));
-        let needs = needs.unwrap_or_else(|| panic!("inconclusive: {}", tried.said));
+        let needs = tried.output.lines().find_map(|line| Some(line.split_once("needs ")?.1));
+        let needs = needs.unwrap_or_else(|| panic!("inconclusive: {}", tried.output));
         need::missing(needs.trim_end_matches([' ', '|']));
     }
     tried.ends(0, "| pass |");

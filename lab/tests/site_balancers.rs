@@ -1,5 +1,5 @@
-//! The files and commands of examples/load-balancers, with the real programs on whole servers, in
-//! front of a mirror and a farm. Needs root, HAProxy, keepalived, nginx, curl and socat.
+//! Tests the files and commands of examples/load-balancers. The real load balancers run on full
+//! servers in front of a mirror and a farm. Needs root, HAProxy, keepalived, nginx, curl and socat.
 
 use std::{
     collections::BTreeSet,
@@ -22,10 +22,11 @@ use crate::{
 
 const MACHINES: [&str; 5] = ["node1", "node2", "witness", "balancer1", "balancer2"];
 const BALANCERS: [usize; 2] = [3, 4];
-/// The ports of the mirror and of the farm.
+/// The service ports of the mirror (`DB`) and of the farm (`WEB`).
 const DB: u16 = 5432;
 const WEB: u16 = 80;
-/// More than all buffers between nginx and the client hold.
+/// The size of a download. It exceeds all buffers between nginx and the client, so the download
+/// cannot finish until the client reads it.
 const DOWNLOAD_BYTES: u64 = 64 << 20;
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -35,7 +36,8 @@ fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// A file of the examples, with the laboratory's addresses and card.
+/// Returns a file from `examples`, with the laboratory's addresses and network interface
+/// substituted.
 fn example(path: &str) -> String {
     let address = |machine| Lab::machine_v4(0, machine).to_string();
     fs::read_to_string(source("examples").join(path))
@@ -49,7 +51,7 @@ fn example(path: &str) -> String {
         .replace("eth0", "net0")
 }
 
-/// The README's block of commands that has these words.
+/// Returns the README's shell block that contains `words`.
 fn commands(words: &str) -> String {
     let page = example("load-balancers/README.md");
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sh\n"));
@@ -68,7 +70,7 @@ impl BalancedSite {
         fs::write(self.0.path(machine, path), text).expect(path);
     }
 
-    /// With the cluster.xml that the examples for clouds put out.
+    /// Forms the cluster from the `cluster.xml` template of the cloud examples.
     fn form_cluster(&self) {
         for machine in 0..3 {
             self.0.install_program(machine).expect("it is installed");
@@ -85,7 +87,8 @@ impl BalancedSite {
         }
     }
 
-    /// Protects an nginx that names its node, by a module of ours without its `<vip>`.
+    /// Installs a module that protects an nginx. The nginx puts its node's name in a response
+    /// header. The module is a copy of the shipped module `template`, without the `<vip>` element.
     fn protect(&self, module: &str, port: u16, template: &str, values: &str) {
         for node in [0, 1] {
             let configuration = format!(
@@ -124,12 +127,13 @@ impl BalancedSite {
         }
     }
 
-    /// Asks at the clients' address. Returns who answered, and the connection before the body.
+    /// Sends a request to the balancers' virtual IP address. Returns the name of the node that
+    /// replied, and the connection with the body still unread.
     fn get(&self, port: u16, path: &str) -> io::Result<(String, BufReader<TcpStream>)> {
-        let (address, grace_period) = ((Lab::virtual_v4(0), port).into(), Duration::from_secs(2));
+        let (address, timeout) = ((Lab::virtual_v4(0), port).into(), Duration::from_secs(2));
         let mut stream =
-            self.0.lab().as_client(|| TcpStream::connect_timeout(&address, grace_period))?;
-        stream.set_read_timeout(Some(grace_period))?;
+            self.0.lab().as_client(|| TcpStream::connect_timeout(&address, timeout))?;
+        stream.set_read_timeout(Some(timeout))?;
         stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: site\r\n\r\n").as_bytes())?;
         let (mut reader, mut head) = (BufReader::new(stream), String::new());
         while reader.read_line(&mut head)? > "\r\n".len() {}
@@ -141,10 +145,10 @@ impl BalancedSite {
     }
 
     #[track_caller]
-    fn wait<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    fn wait<T>(&self, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
         let began = Instant::now();
         while began.elapsed() < LIMIT {
-            if let Some(found) = look() {
+            if let Some(found) = probe() {
                 println!("{:5.1} s until {what}", began.elapsed().as_secs_f64());
                 return found;
             }
@@ -157,7 +161,8 @@ impl BalancedSite {
         panic!("never: {what}");
     }
 
-    /// Waits until ten clients in a row are served, by exactly these nodes.
+    /// Waits until ten consecutive requests succeed. Each node in `nodes` must serve at least one
+    /// of them, and no other node may serve any.
     #[track_caller]
     fn served_by(&self, port: u16, nodes: &[&str], when: &str) {
         self.wait(&format!("{nodes:?} serve port {port}, {when}"), || {
@@ -166,7 +171,7 @@ impl BalancedSite {
         });
     }
 
-    /// The balancer that has the clients' address.
+    /// Waits until exactly one balancer holds the virtual IP, and returns that balancer.
     fn holder(&self) -> usize {
         let ask = format!("ip -o address show to {}", Lab::virtual_v4(0));
         self.wait("one balancer has the address", || {
@@ -190,14 +195,15 @@ impl BalancedSite {
         let table = self.shell(self.holder(), &commands("show stat"));
         assert!(table.contains("web,node1,1,DRAIN"), "{table}");
         let received = io::copy(&mut download.take(DOWNLOAD_BYTES), &mut io::sink());
-        assert_eq!(received.expect("the download goes on"), DOWNLOAD_BYTES);
+        assert_eq!(received.expect("the download continues"), DOWNLOAD_BYTES);
         for machine in BALANCERS {
             self.shell(machine, &drain.replace("drain", "ready"));
         }
         self.served_by(WEB, &["node1", "node2"], "after the drain");
     }
 
-    /// Tells Havre's health check from a look at the application's port.
+    /// Stops the module on node1 but leaves an nginx running there. This shows that HAProxy uses
+    /// Havre's health check, and does not just probe the application's port.
     fn stop_farm_on_node1(&self) {
         self.shell(0, "havre stop -m web; havre waitstate -m web STOP; systemctl start site@web");
         for machine in BALANCERS {
@@ -216,7 +222,7 @@ impl BalancedSite {
 }
 
 #[test]
-fn clients_follow_a_swap_a_drain_and_the_deaths_of_a_node_and_a_balancer() {
+fn clients_follow_a_switchover_a_drain_and_the_failures_of_a_node_and_a_balancer() {
     need::servers();
     need::programs(&["haproxy", "keepalived", "nginx", "curl", "socat"]);
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -233,7 +239,7 @@ fn clients_follow_a_swap_a_drain_and_the_deaths_of_a_node_and_a_balancer() {
     site.served_by(WEB, &["node1", "node2"], "at first");
 
     site.shell(0, "timeout 90 havre waitstate -m db PRIM; havre swap -m db");
-    site.served_by(DB, &["node2"], "after the swap");
+    site.served_by(DB, &["node2"], "after the switchover");
     site.drain_node1();
     site.stop_farm_on_node1();
 

@@ -1,5 +1,5 @@
-//! `havre bench` measures what it is asked to and leaves nothing behind. No time is judged. Needs
-//! root.
+//! Tests that `havre bench` measures what it is asked to measure and leaves nothing behind. The
+//! measured times are not checked. Needs root.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ use crate::{need, support::program};
 
 const BRIEF: [&str; 6] = ["--rounds", "1", "--seconds", "0.05", "--only", "write + fdatasync"];
 
-/// The numbers in the first line that begins so.
+/// Returns the numbers in the first line of `table` that starts with `row`.
 #[track_caller]
 fn figures(table: &str, row: &str) -> Vec<f64> {
     let line =
@@ -31,7 +31,8 @@ fn assert_empty(directory: &Path) {
     assert!(left.is_empty(), "{left:?}");
 }
 
-/// Runs it with a directory of its own and this program as the other release.
+/// Runs `havre bench` in a new directory, and returns the printed table. The option `--beside`
+/// compares two releases. Here, the program under test plays both of them.
 #[track_caller]
 fn bench_beside(before: &[&str], after: &[&str]) -> String {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -54,15 +55,15 @@ fn another_release_gets_a_column_of_its_own() {
 
 #[test]
 #[ignore = "soak: runs a benchmark"]
-fn copies_and_returns_are_timed_beside_rsync() {
+fn initial_syncs_and_resyncs_are_timed_beside_rsync() {
     need::root();
     need::programs(&["rsync"]);
     let table = bench_beside(&["copies"], &["--rounds", "1", "--shrink", "1000"]);
     for (row, columns) in [
-        ("first copy of 6.1 MiB", 3),
+        ("initial sync of 6.1 MiB", 3),
         ("return after 1 MiB", 3),
-        ("first copy of 1.2 MiB", 3),
-        ("first copy of a file of 1 TiB", 2),
+        ("initial sync of 1.2 MiB", 3),
+        ("initial sync of a file of 1 TiB", 2),
         ("return after 60ms of quiet", 2),
         ("  the writer's rate", 2),
     ] {
@@ -90,9 +91,9 @@ fn a_real_pair_is_measured_by_a_module_that_is_removed_from_both_nodes() {
         assert!(begun.elapsed().as_secs() < 60, "the daemons do not answer");
     }
     let bench = |node: &str| {
-        let words = ["bench", data.to_str().expect("text"), "--remote", node];
+        let arguments = ["bench", data.to_str().expect("text"), "--remote", node];
         let places = ["--place", "second", "--place", "none"];
-        cluster.havre(0, &[&words[..], &BRIEF, &places].concat())
+        cluster.havre(0, &[&arguments[..], &BRIEF, &places].concat())
     };
     let refused = bench("node3").expect_err("there is none").to_string();
     assert!(refused.contains("the other nodes of this cluster are: node2"), "{refused}");
@@ -114,7 +115,10 @@ fn a_target_whose_disk_is_full_ends_the_measurement_with_that_reason() {
     command.args(["--mount", "sh", "-c", script]).arg(program()).arg(directory.path());
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let done = output_within(child, Duration::from_secs(120)).expect("it ends");
-    let said = String::from_utf8_lossy(&done.stderr);
-    assert!(said.contains("the secondary was lost meanwhile: the other node says"), "{said}");
+    let output = String::from_utf8_lossy(&done.stderr);
+    assert!(
+        output.contains("the secondary was lost during the measurement: the other node says"),
+        "{output}"
+    );
     assert_empty(&directory.path().join("a"));
 }

@@ -1,5 +1,6 @@
-//! Modules come, change and go on two real nodes while another module runs there; a configuration
-//! is applied on all nodes of a module or on none. Needs root.
+//! Tests installing, reconfiguring and removing a module on two real nodes while another module
+//! keeps running there. A configuration must be applied either on all nodes of a module or on none.
+//! Needs root.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
 
@@ -12,7 +13,8 @@ const START: &str =
 
 const STOP: &str = "#!/bin/sh\nkill $(cat \"$SAFEUSERVAR/pid\") 2>/dev/null\nexit 0\n";
 
-/// The folder of a module with an address and a process that does nothing.
+/// Creates the folder of a mirror module that has a virtual IP address and an idle process, and
+/// returns its path.
 fn folder(site: &OperatedCluster, name: &str, address: u8) -> PathBuf {
     let folder = site.path(name);
     for part in ["conf", "bin"] {
@@ -29,18 +31,20 @@ fn folder(site: &OperatedCluster, name: &str, address: u8) -> PathBuf {
     for (name, text) in [("start_prim", START), ("stop_prim", STOP)] {
         let path = folder.join("bin").join(name);
         fs::write(&path, text).expect("writes");
-        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("our own");
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755))
+            .expect("the test owns the file");
     }
     folder
 }
 
-/// The active `userconfig.xml` of a module on a node; empty if there is none.
-fn in_force(site: &OperatedCluster, number: usize, module: &str) -> String {
+/// Returns the active `userconfig.xml` of a module on a node, or an empty string if there is none.
+fn active_xml(site: &OperatedCluster, number: usize, module: &str) -> String {
     let file = site.cluster.state_dir(number).join("active").join(module);
     fs::read_to_string(file.join("conf/userconfig.xml")).unwrap_or_default()
 }
 
-/// `confcheck` of one node refuses for all; `postconfig` runs on each.
+/// Checks two scripts that run when a module is configured. If `confcheck` fails on one node, the
+/// change must be rejected for all nodes. `postconfig` must run on every node.
 fn scripts_of_a_configuration(site: &OperatedCluster) {
     let state = |number| site.cluster.state_dir(number);
     let bin = state(0).join("modules/web/bin");
@@ -50,19 +54,20 @@ fn scripts_of_a_configuration(site: &OperatedCluster) {
         ("deconfig", "echo gone"),
     ] {
         fs::write(bin.join(name), format!("#!/bin/sh\n{text}\n")).expect("writes");
-        fs::set_permissions(bin.join(name), fs::Permissions::from_mode(0o755)).expect("our own");
+        fs::set_permissions(bin.join(name), fs::Permissions::from_mode(0o755))
+            .expect("the test owns the file");
     }
-    let said = site.does(0, "config check -m web");
-    assert!(said.contains("bin/postconfig: added"), "{said}");
-    assert!(said.contains("bin/confcheck was not run: --run-scripts"), "{said}");
+    let output = site.does(0, "config check -m web");
+    assert!(output.contains("bin/postconfig: added"), "{output}");
+    assert!(output.contains("bin/confcheck was not run: --run-scripts"), "{output}");
     fs::write(state(0).join("refuse"), "").expect("writes");
     site.does(0, "config check -m web");
-    let said = site.refused(0, "config check -m web --run-scripts");
-    assert!(said.contains("confcheck failed"), "{said}");
+    let output = site.refused(0, "config check -m web --run-scripts");
+    assert!(output.contains("confcheck failed"), "{output}");
     fs::remove_file(state(0).join("refuse")).expect("removes");
     fs::write(state(1).join("refuse"), "").expect("writes");
-    let said = site.refused(0, "module config -m web");
-    assert!(said.contains("node2: confcheck failed (exit status: 1)"), "{said}");
+    let output = site.refused(0, "module config -m web");
+    assert!(output.contains("node2: confcheck failed (exit status: 1)"), "{output}");
     assert!((0..2).all(|number| !state(number).join("configured").exists()));
     fs::remove_file(state(1).join("refuse")).expect("removes");
     site.does(0, "module config -m web");
@@ -86,75 +91,82 @@ fn a_change_of_one_module_touches_no_other_and_is_made_on_all_nodes_or_on_none()
     };
     let (before, log) = (pid(), site.log(0, "shop"));
 
-    // A second module comes while the first one runs.
+    // Install a second module while the first one is running.
     site.does(0, &format!("module install {}", web.display()));
-    let said = site.does(0, "config -m web");
+    let output = site.does(0, "config -m web");
     let signature = |node: &str| {
-        let line = said.lines().find(|line| line.starts_with(node)).expect("a line per node");
+        let line = output.lines().find(|line| line.starts_with(node)).expect("a line per node");
         line.split_once("signature ").expect("its signature").1.to_owned()
     };
-    assert_eq!(signature("node1"), signature("node2"), "{said}");
+    assert_eq!(signature("node1"), signature("node2"), "{output}");
     site.does(1, "prim -m web");
     site.reaches(1, "web", &[State::Alone]);
 
-    // A structural change: it runs on node2, which refuses; node1 is not changed either.
+    // This change requires the module to be stopped. The module runs on node2, so node2 refuses the
+    // change and neither node is changed.
     let file = site.cluster.state_dir(0).join("modules/web/conf/userconfig.xml");
     let text = fs::read_to_string(&file).expect("it is installed");
     fs::write(&file, text.replace("mode=\"mirror\"", "mode=\"mirror\" failover=\"off\""))
         .expect("writes");
-    let old = [in_force(&site, 0, "web"), in_force(&site, 1, "web")];
-    let said = site.refused(0, "module config -m web");
-    assert!(said.contains("nothing was changed on any node"), "{said}");
-    assert!(said.contains("node2: ") && said.contains("stop first: web"), "{said}");
-    assert_eq!(old, [in_force(&site, 0, "web"), in_force(&site, 1, "web")]);
+    let old = [active_xml(&site, 0, "web"), active_xml(&site, 1, "web")];
+    let output = site.refused(0, "module config -m web");
+    assert!(output.contains("nothing was changed on any node"), "{output}");
+    assert!(output.contains("node2: ") && output.contains("stop first: web"), "{output}");
+    assert_eq!(old, [active_xml(&site, 0, "web"), active_xml(&site, 1, "web")]);
 
-    // A node that cannot be reached refuses too.
+    // An unreachable node also prevents the change.
     site.does(1, "stop -m web");
     site.reaches(1, "web", &[State::Stop]);
     site.cluster.freeze_daemon(1, true).expect("it runs");
-    let said = site.refused(0, "module config -m web");
-    assert!(said.contains("nothing was changed on any node"), "{said}");
-    assert_eq!(old[0], in_force(&site, 0, "web"));
+    let output = site.refused(0, "module config -m web");
+    assert!(output.contains("nothing was changed on any node"), "{output}");
+    assert_eq!(old[0], active_xml(&site, 0, "web"));
     site.cluster.freeze_daemon(1, false).expect("it exists");
     site.answers(1);
 
-    // Stopped, it is changed on both; the first module is stopped on neither.
+    // Once `web` is stopped, the change is applied on both nodes. `shop` is never stopped.
     site.whole("shop");
-    let said = site.does(0, "module config -m web");
-    assert!(said.contains("node1: configured") && said.contains("node2: configured"), "{said}");
-    assert!((0..2).all(|number| in_force(&site, number, "web").contains("failover=\"off\"")));
+    let output = site.does(0, "module config -m web");
+    assert!(
+        output.contains("node1: configured") && output.contains("node2: configured"),
+        "{output}"
+    );
+    assert!((0..2).all(|number| active_xml(&site, number, "web").contains("failover=\"off\"")));
     for number in 0..2 {
         site.reaches(number, "web", &[State::Stop]);
     }
     scripts_of_a_configuration(&site);
-    is_taken_away_from_both(&site);
+    web_is_removed_from_both_nodes(&site);
 
     assert_eq!(before, pid(), "the application of the first module is the same process");
     assert_eq!(site.status(0, "shop").starts, 1);
     let stops = |log: &str| log.matches("Script stop_prim").count();
     assert_eq!(stops(&log), stops(&site.log(0, "shop")), "{}", site.log(0, "shop"));
-    is_known_to_the_watchdog(&mut site, &web);
+    web_is_covered_by_the_watchdog(&mut site, &web);
 }
 
-/// Removes the module `web` from both nodes, with one command for each step.
-fn is_taken_away_from_both(site: &OperatedCluster) {
+/// Removes the module `web` from both nodes, using a single command for each step.
+fn web_is_removed_from_both_nodes(site: &OperatedCluster) {
     site.does(1, "prim -m web");
     site.reaches(1, "web", &[State::Alone]);
     assert!(site.refused(1, "module deconfig -m web").contains("stop it first"));
     site.does(1, "stop -m web");
     site.reaches(1, "web", &[State::Stop]);
-    let said = site.does(0, "-H * module deconfig -m web");
-    assert!(said.contains("node2 any more") && said.contains("deconfig: gone"), "{said}");
+    let output = site.does(0, "-H * module deconfig -m web");
+    assert!(
+        output.contains("no longer configured on node2") && output.contains("deconfig: gone"),
+        "{output}"
+    );
     assert!((0..2).all(|number| site.cluster.status(number, "web").is_none()));
     site.does(0, "-H * module uninstall -m web");
-    let said = site.does(0, "-H node2 module list");
-    assert!(said.contains("shop") && !said.contains("web"), "{said}");
+    let output = site.does(0, "-H node2 module list");
+    assert!(output.contains("shop") && !output.contains("web"), "{output}");
     assert!(site.does(0, "-H node2 level").contains("runs as node node2"));
 }
 
-/// The guard must know a module that was installed while the daemon ran: if the daemon hangs, the
-/// module loses its address.
-fn is_known_to_the_watchdog(site: &mut OperatedCluster, web: &std::path::Path) {
+/// Checks that the watchdog also covers a module that was installed while the daemon was running.
+/// If the daemon hangs, the watchdog must remove that module's virtual IP.
+fn web_is_covered_by_the_watchdog(site: &mut OperatedCluster, web: &std::path::Path) {
     site.does(0, &format!("module install {}", web.display()));
     site.does(0, "module config -m web");
     site.does(0, "prim -m web");
@@ -164,18 +176,18 @@ fn is_known_to_the_watchdog(site: &mut OperatedCluster, web: &std::path::Path) {
     site.cluster.freeze_daemon(0, true).expect("it runs");
     site.reaches(1, "web", &[State::Alone]);
     let holds = site.cluster.holder_probe(0, virtual_address(1)).expect("the machine exists");
-    assert!(!holds.holds(), "the guard has ended the service on the frozen node");
+    assert!(!holds.holds(), "the watchdog has removed the address on the frozen node");
     let pid = fs::read_to_string(site.cluster.state_dir(0).join("var/web/pid")).expect("a number");
-    // Its application has ended too.
+    // The watchdog must also have killed the module's application.
     site.shell(0, &format!("! kill -0 {pid}"));
     site.cluster.freeze_daemon(0, false).expect("it exists");
     site.whole("web");
     site.cluster.power_off(0).expect("the machine can be killed");
 }
 
-/// The steps of docs/user/guarantees.md, "One node left, and no witness".
+/// Follows the steps of the section "One node left, and no witness" in docs/user/guarantees.md.
 #[test]
-fn a_node_that_lost_peer_and_witness_serves_when_its_administrator_decides_in_their_place() {
+fn a_node_without_peer_and_witness_serves_once_its_administrator_disables_the_quorum() {
     need::root();
     let mut site = OperatedCluster::bare(&[]);
     let shop = folder(&site, "shop", 0);
@@ -189,8 +201,8 @@ fn a_node_that_lost_peer_and_witness_serves_when_its_administrator_decides_in_th
         site.cluster.power_off(lost).expect("the machine can be killed");
     }
     site.does(1, "waitstate -m shop WAIT --timeout 60");
-    let told = site.does(1, "state -m shop -v");
-    assert!(told.contains("quorum=\"none\""), "{told}");
+    let state_output = site.does(1, "state -m shop -v");
+    assert!(state_output.contains("quorum=\"none\""), "{state_output}");
     let file = site.cluster.state_dir(1).join("modules/shop/conf/userconfig.xml");
     let quorum = |from: &str, to: &str| {
         let text = fs::read_to_string(&file).expect("it is installed here, too");

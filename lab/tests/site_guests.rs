@@ -1,5 +1,7 @@
-//! The modules `kvm` and `container` on whole servers: what they refuse, and a guest that hangs
-//! inside. `havre lab try` plays the standard faults. Needs root, and what their `try.toml` names.
+//! Tests the shipped modules `kvm` and `container` on full servers. The tests cover the
+//! configurations that the modules refuse, and a guest whose operating system hangs. The standard
+//! faults are covered by `havre lab try` instead. Needs root, and the programs listed in each
+//! module's `try.toml`.
 
 use std::{path::Path, process::Command};
 
@@ -13,7 +15,8 @@ const ADDRESS: &str = "10.77.0.100";
 const QEMU: &str = "qemu-system-x86_64 qemu-img qemu-ga /vmlinuz busybox modprobe curl";
 const GUEST: &str = "GUEST=numbers ACCELERATOR=tcg";
 
-/// Two nodes that a module's `try/prepare` has set up; the first has the module, named `guest`.
+/// Two nodes that were set up by a module's `try/prepare` script. The module is installed on the
+/// first node under the name `guest`.
 struct GuestSite {
     servers: Servers,
     _directory: TempDir,
@@ -46,12 +49,16 @@ impl GuestSite {
         self.servers.shell(node, script).expect("it succeeds")
     }
 
-    /// Spoils something on a node, expects a refusal with these words, and restores the directory.
+    /// Breaks something on a node by running the script `spoil`. Then `havre module config` must be
+    /// refused, and its output must contain all of `words`. Finally restores the data directory.
     #[track_caller]
     fn refuses(&self, node: usize, spoil: &str, words: &[&str]) {
         self.run(node, &format!("cd {DIRECTORY}; cp -a . /tmp/good; {spoil}"));
-        let said = self.run(0, "! havre module config -m guest 2>&1");
-        assert!(words.iter().all(|word| said.contains(word)), "{spoil}: no {words:?} in {said}");
+        let output = self.run(0, "! havre module config -m guest 2>&1");
+        assert!(
+            words.iter().all(|word| output.contains(word)),
+            "{spoil}: no {words:?} in {output}"
+        );
         self.run(
             node,
             &format!("cd {DIRECTORY}; rm -rf ./*; cp -a /tmp/good/. .; rm -r /tmp/good"),
@@ -70,7 +77,7 @@ impl GuestSite {
     }
 }
 
-/// The checker has had its first answer.
+/// A shell condition that becomes true when the guest first replies to its checker.
 const ANSWERED: &str = "[ -e /run/havre-guests/guest/answered ]";
 
 fn ask(page: &str, seconds: u32) -> String {
@@ -79,8 +86,9 @@ fn ask(page: &str, seconds: u32) -> String {
 
 #[test]
 #[ignore = "soak: boots an emulated guest several times"]
-fn a_spoilt_guest_is_refused_and_one_that_hangs_inside_is_restarted() {
-    // Any boot takes longer than this silence.
+fn a_misconfigured_guest_is_refused_and_a_hung_guest_is_restarted() {
+    // Every boot takes longer than `SILENCE_LIMIT_S`. The test therefore fails if the checker
+    // wrongly applies that limit during a boot.
     let values = format!("{GUEST} MANAGER=qemu SILENCE_LIMIT_S=1");
     let site = GuestSite::prepare("kvm", &format!("{QEMU} socat"), &values);
     let qcow2 = "sed -i s/raw/qcow2/g numbers.args; qemu-img";
@@ -89,7 +97,7 @@ fn a_spoilt_guest_is_refused_and_one_that_hangs_inside_is_restarted() {
         format!("mv disk.raw /tmp; {qcow2} create -f qcow2 -F raw -b /tmp/disk.raw disk.qcow2");
     for (spoil, words) in [
         ("truncate -s 32M disk.raw", ["33554432 bytes of 67108864", "copy it again"]),
-        (&half, ["disk.qcow2 is half copied", "copy it again"]),
+        (&half, ["disk.qcow2 is incomplete", "copy it again"]),
         (&based, ["backing file of /srv/guest/disk.qcow2 is /tmp/disk.raw", "move it into"]),
         ("ln -sf /tmp/disk.raw .", ["a disk of numbers is /tmp/disk.raw", "move it into"]),
         ("sed -i s/=none/=unsafe/ numbers.args", ["disk.raw has cache=unsafe", "set cache=none"]),
@@ -139,7 +147,7 @@ fn a_guest_that_libvirt_starts_or_keeps_on_one_node_is_refused() {
 }
 
 #[test]
-fn containers_that_would_not_follow_are_refused_and_others_end_with_the_scripts_processes() {
+fn containers_that_cannot_fail_over_are_refused_and_others_die_with_the_scripts_processes() {
     let values = format!("NAMES=numbers ENGINE=podman KIND=container VIRTUAL_IP={ADDRESS}");
     let site = GuestSite::prepare("container", "podman runc busybox iptables", &values);
     let create = |options: &str| {
@@ -156,7 +164,8 @@ fn containers_that_would_not_follow_are_refused_and_others_end_with_the_scripts_
     site.run(1, &format!("podman load <{SHARED}/image.tar; {}", create("-v /opt:/more:ro")));
 
     site.start();
-    // As a node does that has lost its right to run, here with an engine that is of no help.
+    // Kill the helper process of the module's scripts, as a node does when it loses its lease. The
+    // containers must stop, even though `podman` is no longer executable.
     site.run(0, "havre checker off -m guest; pgrep -x httpd; chmod -x /usr/bin/podman");
     site.run(0, "read -r pid _ </run/havre-guests/guest/helpers; kill -KILL $pid");
     site.wait_until("! pgrep -x httpd");

@@ -1,5 +1,7 @@
-//! Ten modules at once on two real daemons: all start, all fail over, all swap back. Needs root.
-//! With figures, and with 32: `havre bench modules`.
+//! Tests many modules at once on two real daemons. All modules must start, fail over and switch
+//! back. Needs root.
+//!
+//! `havre bench modules` does the same with 32 modules and reports the times.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use havre_lab::bench::{
 use crate::{need, support::program};
 
 #[test]
-fn ten_modules_start_fail_over_and_swap_back_together() {
+fn ten_modules_start_fail_over_and_switch_back_together() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let program = program();

@@ -1,6 +1,6 @@
-//! PostgreSQL and nginx as two modules on two real nodes, each primary on a node of its own, from
-//! the packages of this tree: whichever node dies, both go on, and every acknowledged transaction
-//! and page is there. Needs root, PostgreSQL and nginx.
+//! Tests the shipped PostgreSQL and nginx modules together on two real nodes. Each module has its
+//! primary on a different node. Whichever node fails, both applications must continue, and every
+//! acknowledged transaction and web page must survive. Needs root, PostgreSQL and nginx.
 
 use std::{
     fs,
@@ -25,7 +25,7 @@ use crate::{
     support::rounds,
 };
 
-/// A client that reads one page again and again.
+/// A client that requests the same page repeatedly.
 struct PageReader(SocketAddr);
 
 impl ApplicationConnection for PageReader {
@@ -42,7 +42,8 @@ fn reader(server: SocketAddr) -> ApplicationConnector {
     Box::new(move |_| Ok(Box::new(PageReader(server))))
 }
 
-/// An author on the primary of the site, who notes each page that is durable.
+/// Writes web pages on the primary of the nginx module. A process writes the pages and reports each
+/// one when it is durable. A thread records the reported page numbers.
 struct PageWriter {
     process: Child,
     thread: std::thread::JoinHandle<()>,
@@ -71,16 +72,16 @@ impl PageWriter {
         Self { process, thread }
     }
 
-    /// Ends the author, and waits until every page that was reported durable is noted.
+    /// Kills the writing process, and waits until the thread has recorded all reported pages.
     fn end(mut self) {
-        // The process may have ended with its machine.
+        // The process may already have been killed by a power cut.
         let _ = self.process.kill();
         let _ = self.process.wait();
         self.thread.join().expect("no panic");
     }
 }
 
-fn grows(pages: &Arc<Mutex<Vec<u64>>>, more: usize) {
+fn wait_for_more_pages(pages: &Arc<Mutex<Vec<u64>>>, more: usize) {
     let count = || pages.lock().expect("no panic").len();
     let goal = count() + more;
     let begun = std::time::Instant::now();
@@ -120,9 +121,9 @@ fn install_both(site: &OperatedCluster, server: &PostgreSql) {
     for (module, edits, values) in modules {
         let package = site.package(module, edits);
         site.does(0, &format!("module install {} {values}", package.display()));
-        let said = site.does(0, &format!("module config -m {module}"));
-        assert!(said.contains("node1: configured (signature"), "{said}");
-        assert!(said.contains("node2: configured (signature"), "{said}");
+        let output = site.does(0, &format!("module config -m {module}"));
+        assert!(output.contains("node1: configured (signature"), "{output}");
+        assert!(output.contains("node2: configured (signature"), "{output}");
     }
 }
 
@@ -138,25 +139,25 @@ fn a_database_and_a_web_site_on_two_nodes_outlive_the_loss_of_either() {
     let pause = Duration::from_millis(5);
     let reads = Workload::start_paced(place(), reader(web), pause, 0);
     let pages = Arc::new(Mutex::new(Vec::new()));
-    assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "nobody answers");
-    is_started_again_where_it_is(&site);
-    assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "nobody starts it again");
-    let mut author = Some(PageWriter::start(&site, 1, &pages));
+    assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "no reply");
+    killed_applications_restart_in_place(&site);
+    assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "no restart");
+    let mut writer = Some(PageWriter::start(&site, 1, &pages));
     let mut faults = Vec::new();
     for victim in (0..rounds()).flat_map(|_| [0, 1]) {
-        assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "nobody answers");
-        grows(&pages, 20);
+        assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "no reply");
+        wait_for_more_pages(&pages, 20);
         faults.push(std::time::Instant::now());
         site.cluster.power_off(victim).expect("the machine can be killed");
         for module in ["postgresql", "nginx"] {
             site.reaches(1 - victim, module, &[State::Alone]);
         }
         if victim == 1 {
-            author.take().into_iter().for_each(PageWriter::end);
-            author = Some(PageWriter::start(&site, 0, &pages));
+            writer.take().into_iter().for_each(PageWriter::end);
+            writer = Some(PageWriter::start(&site, 0, &pages));
         }
-        assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "nobody takes over");
-        grows(&pages, 20);
+        assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "no failover");
+        wait_for_more_pages(&pages, 20);
         faults.push(std::time::Instant::now());
         site.cluster.revive(victim).expect("the machine starts again");
         let moved = if victim == 0 { "postgresql" } else { "nginx" };
@@ -165,19 +166,19 @@ fn a_database_and_a_web_site_on_two_nodes_outlive_the_loss_of_either() {
             assert_ne!(primary, victim, "{module} stays where it is");
         }
         if victim == 1 {
-            author.take().into_iter().for_each(PageWriter::end);
+            writer.take().into_iter().for_each(PageWriter::end);
         }
         site.commands(1 - victim, &format!("swap -m {moved}"));
         site.reaches(victim, moved, &[State::Prim]);
         site.reaches(1 - victim, moved, &[State::Second]);
         if victim == 1 {
-            author = Some(PageWriter::start(&site, 1, &pages));
+            writer = Some(PageWriter::start(&site, 1, &pages));
         }
         assert_eq!((site.whole("postgresql"), site.whole("nginx")), (0, 1));
     }
-    grows(&pages, 20);
-    author.into_iter().for_each(PageWriter::end);
-    assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "nobody answers at the end");
+    wait_for_more_pages(&pages, 20);
+    writer.into_iter().for_each(PageWriter::end);
+    assert!(commits.wait_for(50, LIMIT) && reads.wait_for(50, LIMIT), "no reply at the end");
     let (commits, reads) = (commits.stop(), reads.stop());
     let connect = PostgreSql::client(database);
     let found = site.cluster.lab().as_client(move || connect(Duration::from_secs(10))?.read());
@@ -195,7 +196,8 @@ fn a_database_and_a_web_site_on_two_nodes_outlive_the_loss_of_either() {
     );
 }
 
-/// The longest pause in milliseconds after each fault, up to the time noted after the takeover.
+/// Returns the longest pause after each fault, in milliseconds. `faults` holds two times for each
+/// fault: when it was injected, and a moment after the failover.
 fn gaps(
     seen: &havre_lab::demo::workload::AcknowledgedRecords,
     faults: &[std::time::Instant],
@@ -211,7 +213,8 @@ fn are_served(site: &OperatedCluster, web: SocketAddr, pages: &[u64]) {
     }
 }
 
-/// A database on the first node and a web site on the second one.
+/// Starts a site whose database is primary on the first node and whose web server is primary on the
+/// second node.
 fn both_run(server: &PostgreSql) -> OperatedCluster {
     let site = OperatedCluster::bare(&["data", "www", "run"]);
     server.create(&site.cluster.lab().machine(0).disk(0)).expect("a new database");
@@ -227,10 +230,10 @@ fn both_run(server: &PostgreSql) -> OperatedCluster {
     site
 }
 
-/// Kills the processes of both applications: each must be started again on its own node.
-fn is_started_again_where_it_is(site: &OperatedCluster) {
-    // The pattern does not match the shell that looks for it; other nodes' processes are in
-    // network namespaces of their own.
+/// Kills the processes of both applications, and checks that each is restarted on the same node.
+fn killed_applications_restart_in_place(site: &OperatedCluster) {
+    // The brackets keep the pattern from matching the shell that runs `pkill`. `--ns` excludes the
+    // processes of other nodes, which are in other network namespaces.
     for (node, module, process) in
         [(0, "postgresql", "[d]ata_directory="), (1, "nginx", "[S]AFEMODULE=nginx;")]
     {

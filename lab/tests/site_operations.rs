@@ -1,6 +1,6 @@
-//! The pages of docs/user/operations and own-modules.md, by their own words, on whole servers that
-//! run a mirror and a farm. The application's data are checked after each. Needs root, Redis and
-//! nftables.
+//! Runs the commands of docs/user/operations and docs/user/own-modules.md verbatim, on full servers
+//! that run a mirror and a farm. The application's data is checked after each section. Needs root,
+//! Redis and nftables.
 
 mod new_module;
 mod refusals;
@@ -20,7 +20,7 @@ use crate::{
 
 const SHOP: &str = "timeout 20 redis-cli -e -h 10.77.0.100";
 const WEB: &str = "timeout 20 redis-cli -e -h 10.77.0.101 -p 80";
-/// The machine from which clients come.
+/// The machine on which the clients run.
 const CLIENT: usize = 2;
 
 fn need_shop() {
@@ -32,16 +32,17 @@ fn page(name: &str) -> ManualPage {
     ManualPage::read(&format!("operations/{name}.md"))
 }
 
-/// A cluster with the mirror `shop`, primary on node1, and the farm `web`.
+/// A cluster with the mirror `shop`, which is primary on node1, and the farm `web`.
 struct Shop {
     site: Servers,
-    /// What the application has acknowledged.
-    commands: BTreeSet<usize>,
+    /// The values that the application has acknowledged as stored.
+    acknowledged: BTreeSet<usize>,
     _directory: TempDir,
 }
 
 impl Shop {
-    /// `service`: further attributes of the mirror's `<service>`.
+    /// Boots the servers and starts both modules. `service` holds extra attributes for the mirror's
+    /// `<service>` element.
     fn open(service: &str) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let spec = ServerSpec { data: vec!["/srv/shop".into()], ..ServerSpec::default() };
@@ -61,7 +62,7 @@ impl Shop {
             havre module install web; havre module config -m web
             havre -H '*' start -m web; havre -H '*' waitstart --all";
         give(&mut site, 0, farm);
-        let mut shop = Self { site, commands: BTreeSet::new(), _directory: directory };
+        let mut shop = Self { site, acknowledged: BTreeSet::new(), _directory: directory };
         shop.serves();
         shop
     }
@@ -75,34 +76,36 @@ impl Shop {
         self.give(machine, &format!("until {command}; do sleep 0.2; done"));
     }
 
-    /// A command fails, with all these words.
+    /// Asserts that a command fails and that its output contains all of `words`. Returns the
+    /// output.
     #[track_caller]
     fn refuses(&mut self, machine: usize, command: &str, words: &[&str]) -> String {
-        let said = self.give(machine, &format!("! {command}"));
-        assert!(words.iter().all(|word| said.contains(word)), "{words:?}: {said}");
-        said
+        let output = self.give(machine, &format!("! {command}"));
+        assert!(words.iter().all(|word| output.contains(word)), "{words:?}: {output}");
+        output
     }
 
-    /// Both applications answer, and the mirror has just what it acknowledged; it gets one more.
+    /// Checks that both applications respond, stores one more value in the mirror, and checks that
+    /// the mirror holds exactly the acknowledged values.
     #[track_caller]
     fn serves(&mut self) {
-        self.until(CLIENT, &format!("{WEB} ping && {SHOP} scard orders"));
-        let command = self.commands.len();
-        self.commands.insert(command);
-        let ask = format!("{SHOP} sadd orders {command} >/dev/null; {SHOP} smembers orders");
+        self.until(CLIENT, &format!("{WEB} ping && {SHOP} scard sales"));
+        let value = self.acknowledged.len();
+        self.acknowledged.insert(value);
+        let ask = format!("{SHOP} sadd sales {value} >/dev/null; {SHOP} smembers sales");
         let stored = self.give(CLIENT, &ask);
         let stored = stored.lines().map(|line| line.parse().expect("a number"));
-        assert_eq!(stored.collect::<BTreeSet<usize>>(), self.commands);
+        assert_eq!(stored.collect::<BTreeSet<usize>>(), self.acknowledged);
     }
 
     #[track_caller]
     fn follow(&mut self, page: &ManualPage) -> String {
-        let said = page.run(&mut self.site);
+        let output = page.run(&mut self.site);
         self.serves();
-        said
+        output
     }
 
-    /// Of the mirror and of the farm.
+    /// Returns the states of the mirror and of the farm on a node.
     fn states(&self, node: usize) -> [State; 2] {
         ["shop", "web"].map(|name| self.site.status(node, name).expect("it answers").state)
     }
@@ -129,11 +132,11 @@ fn everyday_commands_backup_and_support_work_behind_the_firewall() {
     shop.follow(&everyday.section("Take it back into service"));
     shop.give(1, "havre stop -m web; havre start --all; havre waitstart --all");
 
-    let (backup, saved) = (page("backup"), shop.commands.clone());
+    let (backup, saved) = (page("backup"), shop.acknowledged.clone());
     shop.follow(&backup.section("Back up the data"));
     shop.follow(&backup.section("Back up the configuration"));
     shop.give(0, "havre config check shop.safe");
-    shop.commands = saved;
+    shop.acknowledged = saved;
     shop.follow(&backup.section("Restore the data"));
     shop.give(0, "havre swap -m shop; havre waitstate -m shop PRIM");
     shop.serves();
@@ -152,7 +155,7 @@ fn shipped_modules_are_found_by_name(shop: &mut Shop) {
     fs::write(shop.site.shared().join("mariadb.safe"), packed).expect("writes");
     shop.give(0, &format!("install -Dt /usr/share/havre/modules {SHARED}/mariadb.safe"));
     ManualPage::read("own-modules.md").section("Start from another module").run(&mut shop.site);
-    shop.give(0, "grep -q 192.0.2.50 orders/conf/userconfig.xml; test -x orders/try/client");
+    shop.give(0, "f=$(grep -l 192.0.2.50 */conf/userconfig.xml); test -x ${f%%/*}/try/client");
     shop.refuses(0, "havre module install maria", &["mariadb"]);
     shop.give(0, "havre module install mariadb; havre module uninstall -m mariadb");
 }
@@ -162,14 +165,14 @@ fn shipped_modules_are_found_by_name(shop: &mut Shop) {
 fn every_machine_is_patched_and_two_are_replaced() {
     need_shop();
     let mut shop = Shop::open("defaultprim=\"node1\"");
-    // The laboratory reaches no repository.
+    // Skip the system update, because the laboratory cannot reach a package repository.
     let patching = page("patching").replacing("apt-get update && apt-get -y upgrade", "true");
     for section in ["The secondary", "The primary"] {
         for (node, command) in patching.section(section).commands() {
             shop.give(node, &command);
             if command == "reboot" {
                 shop.serves();
-                assert_eq!(shop.states(node), [State::Stop; 2], "nothing comes back by itself");
+                assert_eq!(shop.states(node), [State::Stop; 2], "no module starts automatically");
             }
         }
     }
@@ -187,7 +190,7 @@ fn every_machine_is_patched_and_two_are_replaced() {
         }
         shop.follow(&page("replacing").section(section));
     }
-    // Only the two new machines are left.
+    // Power off node1, so that only the two replacement machines remain.
     shop.give(0, "havre waitstate -m shop PRIM --timeout 120");
     shop.until(0, "havre state -m shop --json | grep -q '\"protected\"'");
     shop.site.power_off(0).expect("the power is cut");

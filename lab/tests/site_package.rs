@@ -1,7 +1,8 @@
-//! A module as others have written it for SafeKit, with that product's layout and calls: installed,
-//! run and failed over without an edit. Needs root.
+//! Tests a third-party module that was written for SafeKit, with SafeKit's file layout and
+//! commands. It must install, run and fail over without any edit. Needs root.
 //!
-//! Its application counts in a replicated file, as durably as it can.
+//! The module's application increments a counter in a replicated file, and syncs the file after
+//! every increment.
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
@@ -13,7 +14,8 @@ use crate::{
     site::{LIMIT, OperatedCluster},
 };
 
-/// The configuration, as SafeKit's wizard leaves it: a comment first, old attributes, macros.
+/// The configuration as SafeKit's wizard writes it, with a leading comment, legacy attributes and
+/// macros.
 const USERCONFIG: &str = r#"<!-- counter: a module of the Example Company -->
 <!DOCTYPE safe>
 <safe>
@@ -51,7 +53,7 @@ const USERCONFIG: &str = r#"<!-- counter: a module of the Example Company -->
 "#;
 
 const PRESTART: &str = r#"#!/bin/sh
-# Nothing of us may run before the module decides.
+# The application must not run before the module has chosen its role.
 echo "prestart $*"
 "$SAFEUSERBIN/stop_prim" "$@"
 "$SAFEUSERBIN/stop_prim" force "$@"
@@ -63,7 +65,7 @@ res=0
 $SAFE/safekit printi "start_prim: $SERVICES begins ($SAFEMODULE, $1 to $2, $3)"
 [ -r "$SAFEUSERCONF/safeconf.xml" ] && [ -d "$SAFEVAR" ] || res=1
 grep -q "replicated dir=\"$COUNTER_DIR\"" "$SAFEUSERCONF/safeconf.xml" || res=2
-# A tool of their programs' directory, with an argument that looks like an option.
+# Run a program from SAFEBIN, with an argument that looks like an option.
 answer=`$SAFE/safekit -r safekit level -m $SAFEMODULE` || res=3
 case "$answer" in *Havre*) ;; *) res=4 ;; esac
 $SAFE/safekit get -m $SAFEMODULE -r custom.counts >/dev/null || res=5
@@ -84,7 +86,7 @@ pid=`cat "$SAFEUSERVAR/counterd.pid" 2>/dev/null`
 [ -z "$pid" ] && exit 0
 kill -$signal $pid 2>/dev/null && $SAFE/safekit printi "stop_prim: counterd stopped ($signal)"
 [ $signal = KILL ] && rm -f "$SAFEUSERVAR/counterd.pid"
-# What they return means nothing to their product.
+# SafeKit ignores the exit status of a stop script.
 exit 1
 "#;
 
@@ -99,7 +101,7 @@ done
 "#;
 
 const WATCH: &str = r#"#!/bin/sh
-# Arguments: period in seconds, and the module's name at the end as their product gives it.
+# The first argument is the period in seconds. SafeKit appends the module's name.
 while :; do
   if [ -f "$COUNTER_DIR/broken" ]; then state=down; else state=up; fi
   $SAFE/safekit set -m $SAFEMODULE -r custom.counts -v $state -i watch_counter
@@ -107,9 +109,10 @@ while :; do
 done
 "#;
 
-fn their_package(directory: &Path) -> Vec<u8> {
+fn safekit_package(directory: &Path) -> Vec<u8> {
     let userconfig = USERCONFIG.replace("DIRECTORY", &directory.display().to_string());
-    // As Windows tools pack it: without permissions, and with one folder around everything.
+    // Pack the module as Windows tools do: without file permissions, and with a single top-level
+    // folder.
     let files = [
         ("conf/userconfig.xml", userconfig.as_str()),
         ("bin/prestart", PRESTART),
@@ -133,7 +136,7 @@ fn count(site: &OperatedCluster, number: usize) -> u64 {
     fs::read_to_string(file).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
-fn counts(site: &OperatedCluster, number: usize) -> u64 {
+fn wait_for_increments(site: &OperatedCluster, number: usize) -> u64 {
     let (first, begun) = (count(site, number), std::time::Instant::now());
     while count(site, number) < first + 5 {
         assert!(begun.elapsed() < LIMIT, "stands at {first}:\n{}", site.log(number, "counter"));
@@ -143,12 +146,12 @@ fn counts(site: &OperatedCluster, number: usize) -> u64 {
 }
 
 #[test]
-fn a_package_of_another_hand_installs_runs_and_fails_over_unedited() {
+fn a_safekit_package_installs_runs_and_fails_over_unedited() {
     need::root();
     need::programs(&["pgrep"]);
     let mut site = OperatedCluster::bare(&["counter-data"]);
     let safe = site.path("counter.safe");
-    fs::write(&safe, their_package(&site.path("counter-data"))).expect("writes");
+    fs::write(&safe, safekit_package(&site.path("counter-data"))).expect("writes");
     site.does(0, &format!("config check {}", safe.display()));
     site.does(0, &format!("module install {}", safe.display()));
     site.does(0, "config -m counter");
@@ -156,11 +159,11 @@ fn a_package_of_another_hand_installs_runs_and_fails_over_unedited() {
     site.reaches(0, "counter", &[State::Alone]);
     site.commands(1, "second -m counter");
     assert_eq!(site.whole("counter"), 0);
-    counts(&site, 0);
+    wait_for_increments(&site, 0);
     let log = site.log(0, "counter");
     assert!(log.contains("start_prim: counterd begins (counter, "), "{log}");
 
-    // Their checker asks for a restart, and so does the loss of the process.
+    // The module is restarted when its checker fails, and also when its process dies.
     let restarted_by = |fault: &str| {
         let starts = site.status(0, "counter").starts;
         site.shell(0, fault);
@@ -174,15 +177,15 @@ fn a_package_of_another_hand_installs_runs_and_fails_over_unedited() {
     let broken = site.path("counter-data/broken");
     restarted_by(&format!("touch {}", broken.display()));
     site.shell(0, &format!("rm {}", broken.display()));
-    counts(&site, 0);
+    wait_for_increments(&site, 0);
     let pid = site.cluster.state_dir(0).join("var/counter/counterd.pid");
     restarted_by(&format!("kill -9 $(cat {})", pid.display()));
 
-    // The primary dies; the count goes on where it was.
-    let before = counts(&site, 0);
+    // After the primary fails, the counter must continue from its last value.
+    let before = wait_for_increments(&site, 0);
     site.cluster.power_off(0).expect("the machine can be killed");
     site.reaches(1, "counter", &[State::Alone]);
-    let after = counts(&site, 1);
+    let after = wait_for_increments(&site, 1);
     assert!(after > before, "{after} after {before}");
     site.cluster.revive(0).expect("the machine starts again");
     site.answers(0);
@@ -190,12 +193,12 @@ fn a_package_of_another_hand_installs_runs_and_fails_over_unedited() {
     assert_eq!(site.whole("counter"), 1);
     site.commands(0, "swap -m counter");
     site.reaches(0, "counter", &[State::Prim]);
-    assert!(counts(&site, 0) > after);
+    assert!(wait_for_increments(&site, 0) > after);
     for number in [1, 0] {
         site.does(number, "stop -m counter");
         site.reaches(number, "counter", &[State::Stop]);
     }
-    // Nothing of it runs on.
+    // No process of the module may be left.
     let gone = "for i in $(seq 100); do pgrep -x counterd || exit 0; sleep 0.1; done; exit 1";
     site.shell(0, gone);
 }

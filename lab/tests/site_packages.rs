@@ -1,5 +1,7 @@
-//! Packages on clean servers, by the words of install.md, updates.md and removal.md in docs/user.
-//! The pages' service `shop` is the ledger, which acknowledges only what is durable.
+//! Tests the installation packages on clean servers, by running the commands of install.md,
+//! updates.md and removal.md in docs/user. Those pages protect an example service called `shop`.
+//! The tests use the ledger test server for it. That server makes each record durable before it
+//! acknowledges the record.
 
 use std::{
     fs,
@@ -17,10 +19,10 @@ use crate::{
 };
 
 const DATA: &str = "/srv/shop";
-const SHOP: &str = "[Service]\nExecStart=/.lab/havre ledger /srv/shop/orders 0.0.0.0:7000\n\
-                    [Install]\nWantedBy=multi-user.target\n";
+const SHOP: &str = "[Service]\nExecStart=/.lab/havre ledger /srv/shop/sales \
+    0.0.0.0:7000\n[Install]\nWantedBy=multi-user.target\n";
 const PORT: u16 = 7000;
-/// The unit of each machine.
+/// The systemd unit that each machine runs.
 const UNITS: [&str; 3] = ["havre", "havre", "havre-witness"];
 const WITNESS: usize = 2;
 const LIMIT: Duration = Duration::from_secs(120);
@@ -56,8 +58,8 @@ fn connect(site: &PackageSite) -> LedgerClient {
     }
 }
 
-/// Follows a section of updates.md while a client writes on one connection, which must hold.
-/// Returns what was acknowledged.
+/// Runs the commands in a section of updates.md. Meanwhile a client writes records on a single
+/// connection, and that connection must not break. Returns the acknowledged records.
 fn change_to(site: &mut PackageSite, revision: u8, section: &str) -> Vec<String> {
     site.bring(revision);
     let (mut client, shop) = (connect(site), pid(site, 0, "shop"));
@@ -98,8 +100,8 @@ fn remove(site: &mut PackageSite, written: &[String]) {
     site.follow("removal.md", "Delete keys and state");
     assert_eq!(site.on_all("ls -A /var/lib/havre"), ["", "", ""]);
     for node in 0..2 {
-        let commands = site.servers.shell(node, "cat /srv/shop/orders").expect("a plain file");
-        assert_eq!(commands.lines().collect::<Vec<_>>(), written, "node {node}");
+        let stored = site.servers.shell(node, "cat /srv/shop/sales").expect("a plain file");
+        assert_eq!(stored.lines().collect::<Vec<_>>(), written, "node {node}");
     }
     pid(site, 0, "shop");
 }
@@ -130,7 +132,7 @@ fn the_rpm_is_installed_updated_under_a_client_and_removed_as_the_pages_say() {
     install_protect_update_remove(PackageFormat::Rpm);
 }
 
-/// The unit of node2 has a change of its administrator's.
+/// Installs Havre manually, without a package. The unit file on node2 gets a local modification.
 fn install_by_hand(site: &mut PackageSite) {
     for (machine, name) in UNITS.into_iter().enumerate() {
         let file = packaging().join(format!("systemd/{name}.service"));
@@ -143,7 +145,8 @@ fn install_by_hand(site: &mut PackageSite) {
     site.on(0, "install -D -t /usr/share/havre/modules havre-*/usr/share/havre/modules/mirror.*");
 }
 
-/// A node's state never goes to the witness's user, but a node can be a witness beside it.
+/// Checks that the witness's user account never becomes the owner of a node's state directory. A
+/// node must still be able to run a witness, if the witness has a separate state directory.
 fn make_a_node_a_witness(site: &mut PackageSite) {
     site.on(0, "! systemctl start havre-witness");
     let settings = "/etc/systemd/system/havre-witness.service.d/override.conf";
@@ -186,8 +189,8 @@ fn the_tarball_takes_over_from_an_installation_by_hand_and_spares_an_old_kernel_
     update_on_a_full_disk(&mut site);
 
     let daemon = pid(&mut site, 0, "havre");
-    let said = site.on(0, "setarch --uname-2.6 havre-*/install.sh");
-    assert!(said.contains("before Linux 6.9"), "{said}");
+    let output = site.on(0, "setarch --uname-2.6 havre-*/install.sh");
+    assert!(output.contains("before Linux 6.9"), "{output}");
     assert_eq!(pid(&mut site, 0, "havre"), daemon);
     site.follow("updates.md", "When the package does not restart the daemon");
     remove(&mut site, &written);

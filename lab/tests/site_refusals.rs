@@ -1,5 +1,5 @@
-//! The shipped modules refuse what would go wrong, and name the remedy: on whole servers, with the
-//! distribution's own programs and services.
+//! Tests that the shipped modules refuse unsafe configurations and name the remedy. The tests run
+//! on full servers with the distribution's own programs and services.
 
 use std::{fs, path::Path};
 
@@ -8,14 +8,15 @@ use havre_runtime::packages::archive::Package;
 
 use crate::need;
 
-/// A module, which is given its orders on the first node.
+/// An installed module. Its `havre` commands run on the first node.
 struct Checked<'a> {
     site: &'a Servers,
     name: &'a str,
 }
 
 impl<'a> Checked<'a> {
-    /// `None`: `program` is not installed.
+    /// Installs the shipped module `name`, and sets its macros to `values`. Returns `None` if the
+    /// required `program` is not installed.
     fn install(site: &'a Servers, name: &'a str, program: &str, values: &str) -> Option<Self> {
         if !need::for_part(site.shell(0, &format!("command -v {program}")).is_ok(), program) {
             return None;
@@ -49,14 +50,14 @@ impl<'a> Checked<'a> {
 
     #[track_caller]
     fn is_refused(&self, parts: &[&str]) {
-        let said = self.on(0, &format!("! havre module config -m {} 2>&1", self.name));
+        let output = self.on(0, &format!("! havre module config -m {} 2>&1", self.name));
         for part in parts.iter().chain(&["nothing was changed"]) {
-            assert!(said.contains(part), "{part}: {said}");
+            assert!(output.contains(part), "{part}: {output}");
         }
     }
 
     #[track_caller]
-    fn is_taken(&self) {
+    fn is_accepted(&self) {
         self.on(0, &format!("havre module config -m {}", self.name));
     }
 }
@@ -94,7 +95,7 @@ fn any_service(site: &Servers) {
     it.on(0, "useradd -u 4001 shop; chown shop /srv/a\\ *");
     it.is_refused(&["user shop", "4001", "4002", "usermod"]);
     it.on(1, "usermod -u 4001 shop; groupmod -g 4001 shop; chown shop /srv/a\\ *");
-    it.is_taken();
+    it.is_accepted();
 
     it.on(0, "havre prim -m mirror; havre -H node2 second -m mirror");
     it.on(0, "timeout 120 havre waitstate -m mirror PRIM");
@@ -106,15 +107,16 @@ fn any_service(site: &Servers) {
     it.on_both("! grep sohp /var/lib/havre/active/mirror/conf/userconfig.xml");
 }
 
-/// The servers' own roots are overlays of two file systems.
+/// Checks that the log warns if a replicated directory is on an overlay file system. The root file
+/// system of each test server is such an overlay.
 fn overlay(site: &Servers) {
     let values = "VIRTUAL_IP=10.77.0.107 --set SITE=/opt/site --set PORT=82";
     let Some(it) = Checked::install(site, "nginx", "nginx", values) else { return };
     it.on_both("mkdir /opt/site; touch /opt/site/index.html");
-    it.is_taken();
+    it.is_accepted();
     it.on(0, "havre prim -m nginx; havre -H node2 second -m nginx");
-    let said = "havre log -m nginx | grep 'is on an overlay'";
-    it.on(0, &format!("timeout 120 sh -c \"until {said}; do sleep 0.2; done\""));
+    let is_logged = "havre log -m nginx | grep 'is on an overlay'";
+    it.on(0, &format!("timeout 120 sh -c \"until {is_logged}; do sleep 0.2; done\""));
 }
 
 fn mariadb(site: &Servers) {
@@ -132,7 +134,8 @@ fn mariadb(site: &Servers) {
 
     set("innodb_flush_log_at_trx_commit=2");
     it.edit("value=\"no\"", "value=\"yes\"");
-    // A distribution has only one version.
+    // Fake an older MariaDB on node2 with a wrapper script, because the distribution has only one
+    // version.
     it.on(
         1,
         "rm /srv/db/*; cd /usr/local/sbin; printf '%s\\n' '#!/bin/sh' \
@@ -141,7 +144,7 @@ fn mariadb(site: &Servers) {
     );
     it.is_refused(&["node2", "MariaDB 5.5"]);
     it.on(1, "rm /usr/local/sbin/mariadbd");
-    it.is_taken();
+    it.is_accepted();
 }
 
 fn redis(site: &Servers) {
@@ -154,7 +157,7 @@ fn redis(site: &Servers) {
         "cd /etc/redis; echo 'include \"/etc/redis/my *.conf\"' >>redis.conf; \
          printf 'appendonly yes\\r\\nappendfsync always' >'my own.conf'",
     );
-    it.is_taken();
+    it.is_accepted();
     let start = "! SERVICES=redis-server /var/lib/havre/active/redis/bin/start_prim 2>&1";
     assert!(it.on(0, start).contains("would forget the keys"));
 }
@@ -168,7 +171,7 @@ fn firebird(site: &Servers) {
     it.is_refused(&["a.fdb has no forced writes", "/opt/b.fdb, which is not replicated"]);
     it.on(0, "gfix -user sysdba -write sync /var/lib/firebird/a.fdb");
     it.on(1, "sed -i '$d' /etc/firebird/*/databases.conf");
-    it.is_taken();
+    it.is_accepted();
 }
 
 fn samba(site: &Servers) {

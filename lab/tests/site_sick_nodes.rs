@@ -1,5 +1,6 @@
-//! `havre lab try` with disks that fail or hang, a start that fails and a power cut of both nodes,
-//! for a replicated directory and a block volume. Needs root, systemd, busybox, curl and qemu-io.
+//! Tests `havre lab try` with these faults: a disk that fails, a disk that hangs, a start that
+//! fails, and a power cut of both nodes. Each fault is tried with a replicated directory and with a
+//! block volume. Needs root, systemd, busybox, curl and qemu-io.
 
 use std::fs;
 
@@ -11,7 +12,8 @@ use crate::{
 };
 
 const FAULTS: &str = "--faults failed-disk,hanging-disk,failed-start,power-cut-both";
-/// Takes the place of the service's CGI program: it stores number N in sector N of the disk.
+/// A script that replaces the test service's CGI program. The new program stores the number N in
+/// the Nth 4 KiB block of the block volume.
 const ON_DISK: &str = r#"
 cat >/opt/numbers/cgi-bin/numbers <<'END'
 #!/bin/sh
@@ -28,12 +30,13 @@ esac
 END
 "#;
 
-/// Tries the generic mirror, in whose files some texts were replaced.
+/// Runs `havre lab try` on the generic mirror module after applying `edits`. Each edit has the form
+/// `(file, old text, new text)`.
 fn tried(edits: &[(&str, &str, &str)], options: &str) -> Tried {
     need::servers();
     need::programs(&["busybox", "curl"]);
     let mut package = Package::of_folder(&shipped("mirror")).expect("a module");
-    // The default of 30 s would only make the tests slower.
+    // Shorten the disk timeout, because the default of 30 s would only make the tests slower.
     for (path, old, new) in edits.iter().chain(&[(CONFIGURATION, "<rfs", "<rfs disktimeout=\"8\"")])
     {
         let file = package.files.get_mut(*path).expect("the module has that file");
@@ -50,9 +53,9 @@ fn tried(edits: &[(&str, &str, &str)], options: &str) -> Tried {
 #[track_caller]
 fn passes_every_fault(edits: &[(&str, &str, &str)]) {
     let tried = tried(edits, FAULTS);
-    println!("{}", tried.said);
+    println!("{}", tried.output);
     tried.ends(0, "| pass |");
-    assert_eq!(tried.said.matches(" 0  pass").count(), 6, "{}", tried.said);
+    assert_eq!(tried.output.matches(" 0  pass").count(), 6, "{}", tried.output);
 }
 
 #[test]
@@ -76,7 +79,7 @@ fn a_checker_whose_class_is_never_enabled_is_named() {
     let errd = r#"<errd><proc name="busybox" class="primary" action="restart"/></errd></service>"#;
     let edits = [
         (CONFIGURATION, "</service>", errd),
-        ("try/try.toml", "processes", "patience = 15\nprocesses"),
+        ("try/try.toml", "processes", "patience = 15\nprocesses"), // Stored name.
     ];
     let tried = tried(&edits, "--faults none");
     tried.ends(1, "proc.busybox (its class \"primary\" was never enabled)");

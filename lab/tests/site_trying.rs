@@ -1,5 +1,6 @@
-//! `havre lab try` as a partner's test: a good module passes every fault, and each kind of bad one
-//! fails and says why. Needs root, systemd, busybox and curl.
+//! Tests `havre lab try`. Module authors use this command to check a module under faults. A correct
+//! module must pass every fault. Each kind of defective module must fail with a message that gives
+//! the reason. Needs root, systemd, busybox and curl.
 
 use std::{
     fs,
@@ -11,10 +12,10 @@ use havre_runtime::packages::archive::Package;
 
 use crate::{need, support::program};
 
-/// What `havre lab try` did.
+/// The result of a run of `havre lab try`.
 pub(crate) struct Tried {
     pub(crate) code: Option<i32>,
-    pub(crate) said: String,
+    pub(crate) output: String,
     pub(crate) junit: String,
 }
 
@@ -29,21 +30,26 @@ pub(crate) fn lab_try(module: &Path, options: &str) -> Tried {
     command.args(["lab", "try", "--scale", "1.5"]).arg(module).args(options.split_whitespace());
     command.arg("--junit").arg(&junit).arg("--logs").arg(folder.path());
     let done = command.env_remove("GITHUB_ACTIONS").output().expect("the program starts");
-    let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-    Tried { code: done.status.code(), said, junit: fs::read_to_string(junit).unwrap_or_default() }
+    let output = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    Tried { code: done.status.code(), output, junit: fs::read_to_string(junit).unwrap_or_default() }
 }
 
 impl Tried {
     #[track_caller]
     pub(crate) fn ends(&self, code: i32, words: &str) {
-        let (said, junit) = (&self.said, &self.junit);
-        assert!(self.code == Some(code) && said.contains(words), "{:?}\n{said}{junit}", self.code);
+        let (output, junit) = (&self.output, &self.junit);
+        assert!(
+            self.code == Some(code) && output.contains(words),
+            "{:?}\n{output}{junit}",
+            self.code
+        );
         assert_eq!(junit.contains("<failure"), code == 1, "{junit}");
     }
 }
 
-/// Tries a package of the generic mirror in whose files a text was replaced.
-fn planted(edits: &[(&str, &str, &str)], options: &str) -> Tried {
+/// Runs `havre lab try` on the generic mirror module after applying `edits`. Each edit has the form
+/// `(file, old text, new text)`.
+fn try_edited_mirror(edits: &[(&str, &str, &str)], options: &str) -> Tried {
     let mut package = Package::of_folder(&shipped("mirror")).expect("a module");
     for (path, old, new) in edits {
         let file = package.files.get_mut(*path).expect("the module has that file");
@@ -69,24 +75,24 @@ fn a_good_module_saved_on_windows_passes_its_faults() {
     let files =
         ["try/client", "try/prepare", "try/try.toml", "bin/services.sh", "conf/userconfig.xml"];
     let faults = "--faults swap,stop,power-cut,kill,hang,freeze,cable,full-disk";
-    let tried = planted(&files.map(|file| (file, "\n", "\r\n")), faults);
+    let tried = try_edited_mirror(&files.map(|file| (file, "\n", "\r\n")), faults);
     tried.ends(0, "| pass |");
-    assert_eq!(tried.said.matches(" 0  pass").count(), 11, "{}", tried.said);
+    assert_eq!(tried.output.matches(" 0  pass").count(), 11, "{}", tried.output);
 }
 
 #[test]
 fn a_stop_script_that_leaves_the_process_fails_and_two_run() {
     need_servers();
-    let tried = planted(&[("bin/stop_prim", "#!/bin/sh\n", "#!/bin/sh\nexit 0\n")], "");
+    let tried = try_edited_mirror(&[("bin/stop_prim", "#!/bin/sh\n", "#!/bin/sh\nexit 0\n")], "");
     tried.ends(1, "the stop script ended and left busybox running on node1");
     tried.ends(1, "two ran at once");
 }
 
 #[test]
-fn data_beside_the_replicated_directory_are_reported_as_lost() {
+fn data_outside_the_replicated_directory_is_reported_as_lost() {
     need_servers();
     let edit = ("try/prepare", "cd \"$DIRECTORY\"", "cd /opt");
-    planted(&[edit], "--faults power-cut").ends(1, "acknowledged writes are lost");
+    try_edited_mirror(&[edit], "--faults power-cut").ends(1, "acknowledged writes are lost");
 }
 
 #[test]
@@ -94,7 +100,7 @@ fn data_beside_the_replicated_directory_are_reported_as_lost() {
 fn an_application_that_starts_on_one_node_only_does_not_come_back() {
     need_servers();
     let edit = ("bin/start_prim", "#!/bin/sh\n", "#!/bin/sh\n[ $(uname -n) = node1 ] || exit\n");
-    let tried = planted(&[edit], "--faults power-cut");
+    let tried = try_edited_mirror(&[edit], "--faults power-cut");
     tried.ends(1, "the service did not come back");
     tried.ends(1, "start_prim");
 }
@@ -103,18 +109,19 @@ fn an_application_that_starts_on_one_node_only_does_not_come_back() {
 fn a_checker_of_a_misspelt_process_fails_without_any_fault() {
     need_servers();
     let errd = r#"<errd><proc name="absent" class="prim" action="restart"/></errd></service>"#;
-    let tried = planted(&[("conf/userconfig.xml", "</service>", errd)], "--faults none");
+    let tried = try_edited_mirror(&[("conf/userconfig.xml", "</service>", errd)], "--faults none");
     tried.ends(1, "without any fault (proc.absent)");
 }
 
 #[test]
 fn what_is_misspelt_is_refused_before_a_server_boots() {
-    planted(&[("try/try.toml", "processes", "proceses")], "").ends(2, "unknown field `proceses`");
-    let tried = planted(&[], "--case miror");
+    try_edited_mirror(&[("try/try.toml", "processes", "proceses")], "")
+        .ends(2, "unknown field `proceses`");
+    let tried = try_edited_mirror(&[], "--case miror");
     tried.ends(2, "no case miror");
     assert!(tried.junit.contains("no case miror"), "{}", tried.junit);
-    planted(&[], "--set SERVICE=x").ends(2, "SERVICES");
-    lab_try(&shipped("common"), "").ends(2, "name a module");
+    try_edited_mirror(&[], "--set SERVICE=x").ends(2, "SERVICES");
+    lab_try(&shipped("common"), "").ends(2, "give the path of a module");
     need_servers();
-    planted(&[("try/try.toml", "\"curl\"", "\"absent\"")], "").ends(3, "needs absent");
+    try_edited_mirror(&[("try/try.toml", "\"curl\"", "\"absent\"")], "").ends(3, "needs absent");
 }

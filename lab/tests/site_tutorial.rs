@@ -1,9 +1,11 @@
-//! The commands of docs/user/tutorial.md on real daemons: every line, in its order. Needs root and
-//! nginx.
+//! Runs every command of docs/user/tutorial.md, in order, on real daemons. Needs root and nginx.
 //!
-//! What differs from a site: addresses are those of the laboratory, `scp` copies within this
-//! machine, each machine has a root directory of its own for state, and what the packaged units say
-//! is started without systemd.
+//! Four things differ from a real site:
+//!
+//! - The addresses are those of the laboratory.
+//! - `scp` copies files within the host.
+//! - Each machine keeps its state under a separate root directory.
+//! - The command lines of the packaged units are run directly, without systemd.
 
 use std::{
     fs,
@@ -31,7 +33,7 @@ struct Tutorial {
 }
 
 impl Tutorial {
-    /// The text with the paths of the laboratory.
+    /// Returns `text` with the tutorial's paths replaced by the laboratory's paths.
     fn here(&self, text: &str) -> String {
         let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules");
         text.replace("/srv/www", &self.directory.join("www").display().to_string())
@@ -42,12 +44,14 @@ impl Tutorial {
         self.lab.machine(number).directory().to_owned()
     }
 
-    /// Where an absolute path of a site is on one machine.
+    /// Translates an absolute path on a real server into the corresponding path for one laboratory
+    /// machine.
     fn place(&self, number: usize, path: &str) -> PathBuf {
         self.home(number).join("root").join(path.trim_start_matches('/'))
     }
 
-    /// The arguments with which a packaged unit starts the program.
+    /// Returns the arguments that a packaged systemd unit passes to `havre`. Paths in the arguments
+    /// are translated for the machine `number`.
     fn arguments_of(&self, number: usize, unit: &str) -> Vec<String> {
         let folder =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../runtime-linux/packaging/systemd");
@@ -75,7 +79,7 @@ impl Tutorial {
         command
     }
 
-    /// Runs one line of the tutorial on one machine.
+    /// Runs one command of the tutorial on one machine.
     fn give(&mut self, number: usize, line: &str) {
         if let Some(unit) = line.strip_prefix("systemctl enable --now ") {
             let trace = fs::File::create(self.home(number).join("trace.log")).expect("a new file");
@@ -91,21 +95,22 @@ impl Tutorial {
             fs::copy(self.home(number).join(file), to).expect("copies");
             return;
         }
-        // A daemon answers a moment after its start; a technician gives the command again.
+        // A daemon that has just started needs a moment before it responds. If the command fails
+        // for that reason, repeat it as an administrator would.
         let begun = Instant::now();
         loop {
             let mut command = self.command(number, "sh");
             command.args(["-c", &self.here(line)]).stdout(Stdio::piped()).stderr(Stdio::piped());
             let child = self.lab.machine(number).spawn(&mut command).expect("a shell starts");
             let done = output_within(child, LIMIT * 2).expect("it ends");
-            let said =
+            let output =
                 String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
-            eprintln!("{}# {line}\n{said}", MACHINES[number]);
+            eprintln!("{}# {line}\n{output}", MACHINES[number]);
             if done.status.success() {
                 return;
             }
-            let soon = said.contains("not running") || said.contains("not reach");
-            assert!(soon && begun.elapsed() < LIMIT, "{line}: {said}");
+            let is_starting = output.contains("not running") || output.contains("not reach");
+            assert!(is_starting && begun.elapsed() < LIMIT, "{line}: {output}");
             std::thread::sleep(Duration::from_millis(200));
         }
     }
@@ -129,7 +134,8 @@ fn every_command_of_the_tutorial_does_what_it_says() {
     assert!(commands.len() > 20, "{commands:?}");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("our own");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755))
+        .expect("the test owns the directory");
     let www = path.join("www");
     fs::create_dir(&www).expect("a new directory");
     let program = program();

@@ -1,5 +1,5 @@
-//! The units of the service manager: understood by it, and without a sandbox that would hide mounts
-//! from applications or keep a capability from the daemon.
+//! Tests the packaged systemd units. systemd must accept them. No sandbox setting in them may hide
+//! mounts from applications or take a capability from the daemon.
 
 use std::{fs, path::Path, process::Command};
 
@@ -22,11 +22,11 @@ fn the_service_manager_understands_the_units() {
         let output =
             Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path).output();
         let output = output.expect("systemd-analyze runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        // Other units of the machine may be wrong.
-        let about = said.lines().filter(|line| line.contains(name)).collect::<Vec<_>>();
+        let stderr_text = String::from_utf8_lossy(&output.stderr);
+        // Only messages about this unit count, because other units on the host may have errors.
+        let about = stderr_text.lines().filter(|line| line.contains(name)).collect::<Vec<_>>();
         assert!(about.is_empty(), "{about:?}");
-        assert!(output.status.success() || !said.contains(name), "{said}");
+        assert!(output.status.success() || !stderr_text.contains(name), "{stderr_text}");
     }
 }
 
@@ -51,16 +51,17 @@ fn nothing_in_the_unit_keeps_the_daemon_from_its_work() {
         "DynamicUser=",
     ] {
         let found = settings.iter().find(|line| line.starts_with(forbidden));
-        assert_eq!(found, None, "applications run in this unit, and see its mounts");
+        assert_eq!(found, None, "applications run in this unit and must see its mounts");
     }
     for wanted in ["LimitMEMLOCK=infinity", "KillMode=process", "Delegate=yes", "Type=notify"] {
         assert!(settings.contains(&wanted), "{wanted}");
     }
-    // It waits for no clock, which may never be right where no time server answers.
+    // The unit must not wait for clock synchronisation, which never completes if no time server
+    // responds.
     assert!(!text.contains("time-sync"), "{text}");
 }
 
-/// The value of a setting, without its unit of time.
+/// Returns the value of a setting in seconds, ignoring a trailing `s`.
 fn seconds(text: &str, name: &str) -> u64 {
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
     let value = value.unwrap_or_else(|| panic!("{name} is not set"));
@@ -68,7 +69,7 @@ fn seconds(text: &str, name: &str) -> u64 {
 }
 
 #[test]
-fn a_daemon_that_cannot_start_yet_tries_on_and_one_that_stops_has_the_time_that_it_takes() {
+fn the_units_retry_a_failed_start_for_ever_and_allow_enough_time_for_a_stop() {
     for name in ["havre.service", "havre-witness.service"] {
         let text = unit(name);
         assert_eq!(seconds(&text, "StartLimitIntervalSec"), 0, "{name}: no limit of starts");
@@ -79,7 +80,7 @@ fn a_daemon_that_cannot_start_yet_tries_on_and_one_that_stops_has_the_time_that_
 }
 
 #[test]
-fn the_services_read_what_the_commands_write() {
+fn the_services_use_the_default_state_directory() {
     for (name, command) in [("havre.service", "daemon"), ("havre-witness.service", "witness")] {
         let expected = format!(
             "ExecStart=/usr/bin/havre {command} --state-dir {}",

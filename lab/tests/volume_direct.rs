@@ -1,4 +1,5 @@
-//! Writes past the kernel's cache (`O_DIRECT`), one at a time and in parallel.
+//! Tests direct writes (`O_DIRECT`) on a replicated directory. Direct writes bypass the kernel's
+//! page cache. The tests cover both serial and parallel direct writes.
 
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 
@@ -6,15 +7,11 @@ use havre_core::config::module::DirectWrites;
 use havre_harness::need;
 use havre_lab::bench::aio::{self, AlignedBlock, BLOCK, WriteRhythm};
 
-use havre_core::{
-    config::module::{BarrierAcknowledgement, WriteMode},
-    effect::*,
-};
-use havre_linux::storage::volume::testkit::{pair::*, *};
+use havre_core::config::module::{BarrierAcknowledgement, WriteMode};
+use havre_linux::storage::volume::testkit::pair::*;
 use std::{
     fs::{self, File, OpenOptions},
-    os::unix::fs::{FileExt as _, PermissionsExt as _, symlink},
-    path::{Path, PathBuf},
+    os::unix::fs::FileExt as _,
     time::Duration,
 };
 

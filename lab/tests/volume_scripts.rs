@@ -1,5 +1,8 @@
-//! Plays the simulator's scripts on real mounts. The simulator has its own front end, so this is
-//! where the kernel and the translation of its requests meet the same cases.
+//! Runs the simulator's file scripts on a real pair of FUSE mounts. A file script is a sequence of
+//! file operations and faults.
+//!
+//! The simulator uses its own code in place of the kernel and of the translation of FUSE requests.
+//! Only these tests run the scripts through the real kernel and the real translation.
 
 use std::os::unix::fs::{OpenOptionsExt as _, fchown, lchown};
 
@@ -18,13 +21,12 @@ use havre_core::{
 use havre_linux::storage::volume::fs::magic_path;
 use havre_linux::storage::volume::testkit::{pair::*, *};
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     os::unix::fs::{FileExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
-/// What one byte of a script stands for.
+/// Scripts give offsets and sizes in abstract units. One unit is this many bytes.
 const UNIT: u64 = REGION_BYTES / 4;
 
 fn is_excluded(path: &Path) -> bool {
@@ -34,14 +36,16 @@ fn is_excluded(path: &Path) -> bool {
 struct ScriptedApplication {
     root: PathBuf,
     open: Option<File>,
-    /// Makes every written value a new one.
+    /// A counter that makes each written value differ from the previous ones.
     count: u8,
-    /// Without a sync, the kernel hands a write over only when the file is closed.
+    /// Whether each change is followed by a sync. Without a sync, the kernel passes a write to the
+    /// daemon only when the file is closed.
     syncs: bool,
 }
 
 impl ScriptedApplication {
-    /// Impossible calls fail, as they do in the simulator.
+    /// Performs one step of a script. A call that is impossible returns an error, as it does in the
+    /// simulator.
     fn call(&mut self, step: &FileStep) -> std::io::Result<()> {
         self.count = self.count % u8::MAX + 1;
         match step {
@@ -97,7 +101,8 @@ impl ScriptedApplication {
                 file.set_permissions(fs::Permissions::from_mode(0o700 | u32::from(self.count)))?;
             }
             PathAction::Acl => {
-                // The version, and entries for the owner, one user, the group, the mask and others.
+                // The ACL starts with its version number. Five entries follow, for the owner, one
+                // user, the group, the mask and all other users.
                 let entry = |tag| [tag, 0, 6, 0, self.count, 0, 0, 0];
                 let value = [&[2, 0, 0, 0][..], &[1, 2, 4, 0x10, 0x20].map(entry).concat()];
                 rustix::fs::fsetxattr(file, list, &value.concat(), XattrFlags::empty())?;
@@ -142,10 +147,10 @@ struct ScriptedPair {
 }
 
 impl ScriptedPair {
-    /// Reacts to the primary's news as the control loop would.
+    /// Handles the primary's pending events as the control loop would.
     fn take_events(&mut self) {
-        let event = |node: &mut Node| node.running.as_mut()?.1.try_recv().ok();
-        while let Some(event) = event(&mut self.pair.source) {
+        let next_event = |node: &mut TestVolume| node.running.as_mut()?.1.try_recv().ok();
+        while let Some(event) = next_event(&mut self.pair.source) {
             match (event, self.secondary) {
                 (_, SecondaryState::Away) => {}
                 (VolumeEvent::CaughtUp { .. }, _) => self.secondary = SecondaryState::InSync,
@@ -177,14 +182,14 @@ impl ScriptedPair {
         });
     }
 
-    /// Ends both nodes in order, which clears all marks. Returns false if the last call has cost
-    /// the stream, which was not known yet.
+    /// Waits for the resync and closes both nodes cleanly, which clears all dirty regions. Returns
+    /// `false` if the last file operation has broken the replication stream.
     fn end_in_sync(&mut self) -> bool {
         self.resync();
         self.pair.source.ask_ok(VolumeRequest::Close { clean: true });
-        let (_, event) = self.pair.source.running.as_mut().expect("it runs");
-        let mut event = std::iter::from_fn(|| event.try_recv().ok());
-        !event.any(|it| matches!(it, VolumeEvent::PeerLost { .. }))
+        let (_, receiver) = self.pair.source.running.as_mut().expect("it runs");
+        let mut events = std::iter::from_fn(|| receiver.try_recv().ok());
+        !events.any(|it| matches!(it, VolumeEvent::PeerLost { .. }))
             && self.pair.target.ask(VolumeRequest::Close { clean: false }) == Outcome::Done
     }
 
@@ -207,7 +212,8 @@ impl ScriptedPair {
         self.secondary = SecondaryState::Away;
     }
 
-    /// A call may wait for the secondary, so the news are taken meanwhile.
+    /// Runs one step of the application in a thread. The primary's events are handled meanwhile,
+    /// because the step may be waiting for the secondary.
     fn call(&mut self, application: &mut ScriptedApplication, step: &FileStep) {
         application.root.clone_from(&self.pair.source.dir);
         std::thread::scope(|scope| {
@@ -228,7 +234,7 @@ impl ScriptedPair {
             FileStep::Resync(_) => self.admit(),
             FileStep::Event(Away | Cut | PowerCutOfSecondary) => self.away(),
             FileStep::Event(event @ (Restart | PowerCutOfPrimary | Failover)) => {
-                // This closes the open file.
+                // Passing the event to the application makes it close its open file.
                 self.call(application, step);
                 if *event == Restart {
                     self.compare();
@@ -271,9 +277,9 @@ fn the_regression_scripts_of_the_simulator_end_in_equal_copies() {
     }
 }
 
-/// `HAVRE_SEED=100-900` plays other seeds.
+/// Runs random scripts for the seeds 1 to 20. `HAVRE_SEED=100-900` selects other seeds.
 #[test]
-fn drawn_scripts_of_the_simulator_end_in_equal_copies() {
+fn random_scripts_of_the_simulator_end_in_equal_copies() {
     need::root();
     let seeds = std::env::var("HAVRE_SEED").unwrap_or_else(|_| "1-20".into());
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));

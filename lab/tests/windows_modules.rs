@@ -1,5 +1,6 @@
-//! The modules for Windows, as far as Linux can try them: their configurations, and their
-//! PowerShell scripts with stand-ins for the registry and the applications.
+//! Tests the shipped Windows modules as far as that is possible on Linux. It checks their
+//! configurations, and runs their PowerShell scripts with stubs for the registry and the
+//! applications.
 
 use std::{fs, path::Path, process::Command};
 
@@ -10,7 +11,7 @@ use crate::{need, support::program};
 const MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/windows");
 
 #[test]
-fn each_passes_config_check_without_a_warning_once_it_is_filled_in() {
+fn each_module_passes_config_check_without_a_warning_once_it_is_filled_in() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     for name in ["farm", "hyperv", "iis", "mirror", "postgresql", "sqlserver"] {
         let folder = scratch.path().join(name);
@@ -26,16 +27,16 @@ fn each_passes_config_check_without_a_warning_once_it_is_filled_in() {
             check.arg("--state-dir").arg(scratch.path());
             check.args(["config", "check", "--system", system]).arg(&folder);
             let done = check.output().expect("havre runs");
-            let said = String::from_utf8_lossy(&done.stdout);
-            println!("{said}");
-            done.status.success() && !said.contains("warning")
+            let output_text = String::from_utf8_lossy(&done.stdout);
+            println!("{output_text}");
+            done.status.success() && !output_text.contains("warning")
         };
         assert!(passes("windows") && !passes("linux"), "{name}");
     }
 }
 
 #[test]
-fn their_powershell_scripts_accept_good_nodes_and_name_each_fault() {
+fn the_powershell_scripts_accept_good_nodes_and_name_each_fault() {
     need::programs(&["pwsh"]);
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/tests/windows_modules/cases.ps1");
@@ -45,6 +46,6 @@ fn their_powershell_scripts_accept_good_nodes_and_name_each_fault() {
         .current_dir(scratch.path())
         .output()
         .expect("pwsh runs");
-    let said = [done.stdout, done.stderr].concat();
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&said));
+    let output_text = [done.stdout, done.stderr].concat();
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&output_text));
 }

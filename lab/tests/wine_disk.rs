@@ -1,4 +1,5 @@
-//! A virtual disk on two nodes under wine keeps every acknowledged write through power cuts.
+//! Tests a virtual disk on two Windows nodes under wine. The disk must keep every acknowledged
+//! write through power cuts.
 
 use std::{sync::Arc, thread};
 
@@ -38,15 +39,16 @@ fn no_acknowledged_write_is_lost_when_the_primary_loses_power() {
         thread::spawn(move || ledger.write(disk))
     };
     let mut writer = write(connect(&wine, 0));
-    // The second cut shows what the node that came back has been given.
+    // At least two power cuts are needed. After the first cut, the first node resyncs. Only the
+    // second cut makes that node primary again, so that its resynced data is checked.
     let cuts = rounds().max(2);
     for cut in 0..cuts {
-        let (lost, heir) = (cut % 2, 1 - cut % 2);
+        let (lost, survivor) = (cut % 2, 1 - cut % 2);
         ledger.wait_for_more(200);
         wine.site.cluster.power_off(lost).expect("the power is cut");
         writer.join().expect("no panic").expect_err("its disk is gone");
-        wine.reaches(heir, State::Alone);
-        let mut disk = connect(&wine, heir);
+        wine.reaches(survivor, State::Alone);
+        let mut disk = connect(&wine, survivor);
         ledger.check(&mut disk);
         eprintln!(
             "power cut {}: {} writes acknowledged, none lost",
@@ -55,7 +57,7 @@ fn no_acknowledged_write_is_lost_when_the_primary_loses_power() {
         );
         writer = write(disk);
         wine.revive(lost);
-        wine.whole(heir);
+        wine.whole(survivor);
     }
     wine.says(cuts % 2, "swap", "");
     wine.whole(1 - cuts % 2);

@@ -1,5 +1,5 @@
-//! Modules on nodes under wine: one as SafeKit's users write them, a shipped one, and one that
-//! would span two systems.
+//! Tests modules on Windows nodes under wine: a module in the style of SafeKit, the shipped farm
+//! module, generated modules, and a module that would span Linux and Windows.
 
 use std::{fs, path::Path};
 
@@ -34,14 +34,15 @@ fn mirror(inner: &str) -> String {
     format!(r#"<safe><service mode="mirror" boot="on">{HEART}{inner}</service></safe>"#)
 }
 
-/// Whether the service runs that stands for an application here; wine brings it.
+/// Returns whether the Print Spooler service runs on a node. The tests use this service as their
+/// application, because it comes with wine.
 fn spooler_runs(wine: &WineCluster, node: usize) -> bool {
     wine.windows(node, &["net", "start"]).contains("Print Spooler")
 }
 
 #[test]
 #[ignore = "needs the Windows program: run cargo xtask windows"]
-fn a_module_in_the_style_of_safekit_survives_its_primary_and_swaps_back() {
+fn a_module_in_the_style_of_safekit_survives_its_primary_and_switches_back() {
     let mut wine = WineCluster::start(&[0, 1]);
     let xml = mirror(r#"<user logging="userlog"><var name="DATA" value="c:\shop data"/></user>"#);
     let files = [
@@ -49,8 +50,11 @@ fn a_module_in_the_style_of_safekit_survives_its_primary_and_swaps_back() {
         ("bin/start_prim.cmd", START),
         ("bin/stop_prim.cmd", STOP),
     ];
-    let said = wine.does(0, &format!("module install {}", wine.module("shop", &files)));
-    assert!(said.contains(r"C:\ProgramData\Havre\modules") && !said.contains("warning"), "{said}");
+    let output = wine.does(0, &format!("module install {}", wine.module("shop", &files)));
+    assert!(
+        output.contains(r"C:\ProgramData\Havre\modules") && !output.contains("warning"),
+        "{output}"
+    );
     wine.does(0, "module config -m shop");
     wine.begin_mirror();
     wine.says(0, "log -A", r"shop serves c:\shop data after WAIT");
@@ -83,18 +87,21 @@ fn the_shipped_farm_starts_restarts_and_stops_services_and_tells_the_load_balanc
     wine.does(0, "module install farm --set SERVICES=wuauserv,Spooler");
     wine.does(0, "module config -m farm");
     wine.does(0, "-H * start -m farm");
-    let answers = |node: usize, code| {
+    let wait_for_code = |node: usize, code| {
         let ask = || health(Lab::machine_v4(0, node).into(), "/var/modules/farm/ready.txt");
-        let told = || http_code(&wine.site.cluster.lab().as_client(ask).ok()?);
-        wine.until(|| told().filter(|it| *it == code), || format!("it answers {:?}", told()));
+        let status_code = || http_code(&wine.site.cluster.lab().as_client(ask).ok()?);
+        wine.until(
+            || status_code().filter(|it| *it == code),
+            || format!("the health check returns {:?}", status_code()),
+        );
     };
     for node in 0..2 {
-        answers(node, 200);
+        wait_for_code(node, 200);
         assert!(spooler_runs(&wine, node));
     }
     wine.windows(0, &["net", "stop", "Spooler"]);
     wine.does(1, "shutdown -m farm");
-    answers(1, 404);
+    wait_for_code(1, 404);
     assert!(!spooler_runs(&wine, 1));
     wine.says(0, "log -A", "Action restart");
     wine.reaches(0, State::Up);
@@ -106,12 +113,12 @@ fn the_shipped_farm_starts_restarts_and_stops_services_and_tells_the_load_balanc
 fn module_new_and_the_set_up_make_modules_for_windows() {
     let wine = WineCluster::start(&[0, 1]);
     wine.does(0, r"module new c:\own --service Spooler --directory c:\data --port 80 --check ver");
-    let said = wine.does(0, r"module install c:\own --set VIRTUAL_IP=10.77.0.100");
-    assert!(said.contains("check_command.cmd") && !said.contains("warning"), "{said}");
+    let output = wine.does(0, r"module install c:\own --set VIRTUAL_IP=10.77.0.100");
+    assert!(output.contains("check_command.cmd") && !output.contains("warning"), "{output}");
 
-    let said = wine.does(0, "setup --application farm -m more --set SERVICES=TermService");
-    assert!(said.contains("more is protected"), "{said}");
-    // Without a virtual address, which wine cannot probe for.
+    let output = wine.does(0, "setup --application farm -m more --set SERVICES=TermService");
+    assert!(output.contains("more is protected"), "{output}");
+    // The module has no virtual IP address, because wine cannot probe for duplicate addresses.
     let xml = mirror(r#"<rfs><replicated dir="c:\files"/></rfs>"#);
     let folder = wine.module("files", &[("conf/userconfig.xml", &xml)]);
     wine.does(0, &format!(r"module package --from {folder} c:\files.safe"));

@@ -1,10 +1,11 @@
-//! The Windows service and the guard, under wine.
+//! Tests Havre's Windows service and its watchdog process under wine.
 
 use havre_core::status::State;
 
 use crate::wine_support::{HEART, WineCluster};
 
-/// The application is a copy: wine lists all links to one file under the same name.
+/// The start script. Its application is a copy of `sleep.exe`. The original is a hard link, and
+/// wine would list its process under the same name as the other links to that file.
 const START: &str = r#"@echo off
 if not exist c:\sleep.exe copy "%SAFEBIN%sleep.exe" c:\sleep.exe
 start "" /b c:\sleep.exe 4321
@@ -30,7 +31,7 @@ fn install(wine: &WineCluster, mode: &str, inner: &str) {
     wine.does(0, &format!("module install {}", wine.module("shop", &files)));
 }
 
-/// Numbers and command lines on the first node.
+/// Returns the PIDs and command lines of the processes named `name` on the first node.
 fn processes(wine: &WineCluster, name: &str) -> String {
     wine.does(0, &format!("kill --name {name} --level test")).trim().to_owned()
 }
@@ -48,7 +49,8 @@ fn the_service_keeps_an_application_over_a_crash_and_a_restart_and_stops_it_at_i
     let first = processes(&wine, "sleep");
     assert!(first.contains("4321"), "{first}");
 
-    // Killed outside the service: wine's service manager notices no death of a process.
+    // Kill the daemon before it is installed as a service. A later kill would not work as a test,
+    // because wine's service manager does not notice when a process dies.
     wine.site.cluster.kill_daemon(0).expect("it runs");
     wine.refuses(0, "service install -- --no-such", "--no-such");
     wine.says(0, "service install", "runs");
@@ -70,7 +72,7 @@ fn the_service_keeps_an_application_over_a_crash_and_a_restart_and_stops_it_at_i
 
 #[test]
 #[ignore = "needs the Windows program: run cargo xtask windows"]
-fn the_guard_ends_the_programs_and_services_of_a_dead_daemon() {
+fn the_watchdog_stops_the_programs_and_services_of_a_dead_daemon() {
     let mut wine = WineCluster::start(&[0, 1]);
     install(&wine, "mirror", HEART);
     wine.does(0, "module config -m shop");

@@ -1,5 +1,8 @@
-//! The store of block volumes. It turns requests of an initiator and elements of the stream into
-//! [`DiskJob`]s, which a server runs on threads and the simulator on its disk.
+//! Replication of block volumes (virtual disks that are stored in image files).
+//!
+//! This module turns the requests of an iSCSI initiator and the elements of the replication stream
+//! into [`DiskJob`]s. A server runs the jobs on threads, and the simulator runs them on its
+//! simulated disk.
 
 mod buffer;
 mod frame;

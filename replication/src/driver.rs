@@ -1,5 +1,6 @@
-//! The one driver of directories, block volumes and the simulator. It connects the machines of
-//! `havre_core::replication` to a store, which keeps the data, and to a link, which carries bytes.
+//! The driver of the data path, which is shared by directories, block volumes and the simulator. It
+//! connects the state machines of `havre_core::replication` to a *store*, which holds the data, and
+//! to a *link*, which carries bytes between the two nodes.
 //!
 //! ```text
 //!   control loop - DataPathDriver -+- SourceDriver - store, SourceLink
@@ -18,7 +19,7 @@ pub use roles::{DataPathDriver, DataPathRole, DataPathRoles};
 pub use source::{SourceDriver, SourceDriverState, SourceLink};
 pub use target::{TargetDriver, TargetDriverState, TargetLink};
 
-/// What a role has to tell the control loop.
+/// The events and command results that a role has not yet passed to the control loop.
 #[derive(Debug, Clone, Default)]
 pub struct RoleReports {
     pub events: Vec<VolumeEvent>,

@@ -10,8 +10,8 @@ use havre_core::{
 
 use crate::files::intent_log::AppendError;
 
-/// Why the data path cannot continue what it is doing. The driver reports the error and closes the
-/// replication stream, or refuses the role that it was told to take.
+/// The reason why the data path cannot continue. The driver reports the error, and then either
+/// closes the replication stream or refuses the requested role.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicationError {
     #[error(transparent)]
@@ -22,16 +22,17 @@ pub enum ReplicationError {
     /// The peer sent a frame that cannot be decoded.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// The peer sent a message of a verification that cannot be decoded.
+    /// The peer sent a verification message that cannot be decoded.
     #[error("verification: {0}")]
     Verification(ImageError),
-    /// The peer sent a well-formed message that makes no sense here.
+    /// The peer sent a well-formed message that is not valid in the current state.
     #[error("{0}")]
     Protocol(&'static str),
-    /// The peer has failed, and this is its own text.
+    /// The peer has failed. The string is the peer's error message.
     #[error("the other node says: {0}")]
     Peer(String),
-    /// The replication connection or its port has failed. `advice` says how, and what to do.
+    /// The replication connection or its port has failed. `advice` describes the failure and says
+    /// what to do.
     #[error("{advice}")]
     Connection { advice: String, kind: io::ErrorKind },
     #[error("<notreplicated regexpath=\"{expression}\">: {error}")]

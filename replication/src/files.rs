@@ -1,4 +1,5 @@
-//! Replication of directories, file by file. The crate's map says what each module does.
+//! Replication of directories, file by file. The crate's documentation in `lib.rs` describes each
+//! submodule.
 
 pub mod apply;
 pub mod bindings;

@@ -1,6 +1,7 @@
-//! The file-system interface of the data path: operations on open files and directories.
+//! The file system interface of the data path: operations on open files and directories.
 //!
-//! Nothing here follows a symbolic link. Callers tell errors apart by [`io::ErrorKind`] only.
+//! No operation follows a symbolic link. Callers distinguish errors only by their
+//! [`io::ErrorKind`].
 
 use std::{
     any::Any,
@@ -21,11 +22,13 @@ pub type Handle = Arc<dyn FileHandle>;
 pub type Xattrs = Vec<(Vec<u8>, Vec<u8>)>;
 
 pub const UNCACHED_ALIGNMENT: usize = 4096;
-/// In place of an entry's name, this stands for the open file or directory itself.
+/// A special name that refers to the open file or directory itself. It can be passed wherever a
+/// method expects the name of an entry.
 pub const ITSELF: &[u8] = b"";
 /// The extended attribute that holds an entry's access control list.
 pub const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
-/// The extended attribute that holds the list which new entries of a directory inherit.
+/// The extended attribute that holds a directory's default access control list. New entries of the
+/// directory inherit that list.
 pub const DEFAULT_ACL: &[u8] = b"system.posix_acl_default";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,13 +42,13 @@ pub enum InodeKind {
     BlockDevice,
 }
 
-/// Names one file, whatever its paths are.
+/// Identifies a file independently of its paths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileIdentity {
     pub device: u64,
     pub inode: u64,
-    /// Nanoseconds since 1970, which tell the file from a later one with the same inode number; 0
-    /// if the file system does not record the time of birth.
+    /// The file's birth time in nanoseconds since 1970, or 0 if the file system does not record it.
+    /// It distinguishes the file from a later file with the same inode number.
     pub birth_ns: u64,
 }
 
@@ -56,28 +59,29 @@ pub struct InodeStatus {
     /// The number of hard links.
     pub links: u32,
     pub size: u64,
-    /// Bytes that it takes on the disk.
+    /// The number of bytes that the file occupies on the disk.
     pub allocated: u64,
-    /// The number of a device, encoded as in a `ReplicatedChange`.
+    /// The device number of a device node, encoded as in a `ReplicatedChange`.
     pub device_number: u32,
     pub attributes: ComparedAttributes,
     pub accessed: FileTime,
 }
 
-/// What something is opened for. Opening never blocks, even on a named pipe.
+/// The purpose for which an entry is opened. Opening never blocks, even on a named pipe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenFor {
-    /// Listing and changing entries; it must be a directory.
+    /// For listing and changing the entries of a directory.
     Entries,
-    /// Reading, without a change of the access time.
+    /// For reading without updating the access time.
     Reading,
     Writing,
-    /// Only reading its status, link target and extended attributes, and further hard links; it may
-    /// be of any kind.
+    /// For reading the status, link target and extended attributes, and for creating hard links.
+    /// The entry may be of any kind.
     Status,
 }
 
-/// An entry without content. Only its owner has access to a new one.
+/// Describes an entry to create, of a kind that has no content. Initially only its owner has access
+/// to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewEntry<'a> {
     Directory,
@@ -86,33 +90,34 @@ pub enum NewEntry<'a> {
     Node(InodeKind, u32),
 }
 
-/// Where a method takes a `name`, that is an entry of this directory, or [`ITSELF`]. Handles that
-/// are passed as arguments come from the same implementation.
+/// An open file or directory. A `name` parameter is either an entry of this directory or
+/// [`ITSELF`]. Handles that are passed as arguments must come from the same implementation of this
+/// trait.
 pub trait FileHandle: Any + Debug + Send + Sync {
     /// Opens `path` below this directory. A path through a symbolic link counts as not found.
     fn open(&self, path: &[u8], purpose: OpenFor) -> io::Result<Handle>;
-    /// Opens the directory that holds this directory.
+    /// Opens the parent of this directory.
     fn open_parent(&self) -> io::Result<Handle>;
-    /// The entries of this directory, sorted by name.
+    /// Returns the entries of this directory, sorted by name.
     fn entries(&self) -> io::Result<Vec<(Vec<u8>, InodeKind)>>;
-    /// Makes an empty file under a name that is free, and opens it for writing.
+    /// Creates an empty file and opens it for writing. The name must not exist yet.
     fn create(&self, name: &[u8], mode: u16) -> io::Result<Handle>;
-    /// Makes a file without a name, which inherits from this directory.
+    /// Creates a file without a name. It inherits attributes from this directory like any new file.
     fn create_unnamed(&self) -> io::Result<Handle>;
     fn make(&self, name: &[u8], entry: NewEntry<'_>) -> io::Result<()>;
-    /// Removes a name of anything but a directory.
+    /// Removes an entry that is not a directory.
     fn unlink(&self, name: &[u8]) -> io::Result<()>;
     /// Removes an empty directory.
     fn remove_directory(&self, name: &[u8]) -> io::Result<()>;
     fn rename(&self, name: &[u8], to: EntryOf<'_>, mode: RenameMode) -> io::Result<()>;
-    /// Gives `name` another name, which must be free.
+    /// Creates `to` as a hard link to `name`. `to` must not exist yet.
     fn link(&self, name: &[u8], to: EntryOf<'_>) -> io::Result<()>;
 
     fn status(&self, name: &[u8]) -> io::Result<InodeStatus>;
     fn read_link(&self, name: &[u8]) -> io::Result<Vec<u8>>;
-    /// Takes set-id bits and file capabilities away too.
+    /// Sets the owner and group. This also clears the set-id bits and file capabilities.
     fn set_owner(&self, name: &[u8], uid: Option<u32>, gid: Option<u32>) -> io::Result<()>;
-    /// Does nothing to a symbolic link.
+    /// Sets the mode. It has no effect on a symbolic link.
     fn set_mode(&self, name: &[u8], mode: u16) -> io::Result<()>;
     fn set_times(
         &self,
@@ -122,45 +127,49 @@ pub trait FileHandle: Any + Debug + Send + Sync {
     ) -> io::Result<()>;
     fn xattrs(&self, name: &[u8]) -> io::Result<Xattrs>;
     fn set_xattr(&self, name: &[u8], key: &[u8], value: &[u8]) -> io::Result<()>;
-    /// Succeeds if there is no such attribute.
+    /// Removes an extended attribute. It also succeeds if the attribute does not exist.
     fn remove_xattr(&self, name: &[u8], key: &[u8]) -> io::Result<()>;
 
-    /// Fills `buffer`; it reads less only at the end of the file.
+    /// Fills `buffer`. It reads fewer bytes only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all bytes.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     fn set_len(&self, size: u64) -> io::Result<()>;
     fn allocate(&self, mode: AllocateMode, range: Range<u64>) -> io::Result<()>;
-    /// Copies all of `range` of another file to `offset`.
+    /// Copies the whole `range` of the file `from` to `offset` in this file.
     fn copy_range(&self, from: &dyn FileHandle, range: Range<u64>, offset: u64) -> io::Result<()>;
-    /// Where the next data begin at or after `offset`; `None` if only a hole follows.
+    /// Returns the offset of the next data at or after `offset`, or `None` if only a hole follows.
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>>;
-    /// Where the next hole begins at or after `offset`; the end of the file counts as one.
+    /// Returns the offset of the next hole at or after `offset`. The end of the file counts as a
+    /// hole.
     fn next_hole(&self, offset: u64) -> io::Result<u64>;
     /// Makes this file or directory durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// As [`read_at`](Self::read_at), but from the disk instead of the page cache if the file
-    /// system allows it. Buffer and offset should be aligned to [`UNCACHED_ALIGNMENT`].
+    /// Works like [`read_at`](Self::read_at), but bypasses the page cache if the file system allows
+    /// that. The buffer and the offset should be aligned to [`UNCACHED_ALIGNMENT`].
     fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.read_at(buffer, offset)
     }
 
-    /// Free space on the file system, if it tells.
+    /// Returns the free space on the file system, or `None` if it is unknown.
     fn free_bytes(&self) -> Option<u64> {
         None
     }
 
-    /// Makes this empty file share the blocks of another. Returns whether the file system can.
+    /// Makes this empty file share the blocks of another file. Returns `false` if the file system
+    /// cannot do that.
     fn reflink(&self, _from: &dyn FileHandle) -> bool {
         false
     }
 
-    /// Says that these bytes were written and will be synced, so the disk may begin with them.
+    /// Announces that this range was written and will be synced, so that the system can start to
+    /// write it back.
     fn expect_sync(&self, _range: Range<u64>) {}
 
-    /// Of a replicated directory: keeps a file without a name under `number`, so that it need not
-    /// stay open. It is not found if it once had a name, because it can never get one again.
+    /// Keeps a nameless file on disk under `number`, so that the file need not stay open. `self`
+    /// must be a replicated directory. Fails with `NotFound` if the file once had a name, because
+    /// such a file can never be linked again.
     fn stash(&self, _file: &dyn FileHandle, _number: u64) -> io::Result<()> {
         Err(ErrorKind::Unsupported.into())
     }
@@ -169,7 +178,7 @@ pub trait FileHandle: Any + Debug + Send + Sync {
         Err(ErrorKind::NotFound.into())
     }
 
-    /// Removes one stashed file, or all.
+    /// Removes the stashed file with the given number, or all stashed files if there is no number.
     fn drop_stashed(&self, _number: Option<u64>) {}
 }
 
@@ -177,18 +186,18 @@ pub trait FileHandle: Any + Debug + Send + Sync {
 pub type EntryOf<'a> = (&'a dyn FileHandle, &'a [u8]);
 
 impl InodeStatus {
-    /// Whether it has several hard links.
+    /// Returns whether the entry is not a directory and has several hard links.
     pub fn is_linked(&self) -> bool {
         self.links > 1 && self.kind != InodeKind::Directory
     }
 }
 
-/// Whether a place could not be reached because a part of its path is missing or of another kind.
+/// Returns whether an error means that part of a path is missing or is the wrong kind of entry.
 pub fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory)
 }
 
-/// Turns an absent place into `None`.
+/// Converts an error for which [`is_absent`] is true into `Ok(None)`.
 pub fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if is_absent(&error) => Ok(None),
@@ -196,7 +205,7 @@ pub fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Makes the extended attributes of an entry exactly these.
+/// Sets the extended attributes of an entry to `wanted`, and removes all others.
 pub fn set_xattrs(dir: &dyn FileHandle, name: &[u8], wanted: &Xattrs) -> io::Result<()> {
     let have = dir.xattrs(name)?;
     for (key, _) in have.iter().filter(|(key, _)| wanted.iter().all(|(other, _)| other != key)) {

@@ -1,27 +1,46 @@
-//! The data path of replicated directories and block volumes: it decides what is dirty, what is
-//! shipped, how a change is applied and what a resync copies. It makes no system call, starts no
-//! thread and reads no clock, so the simulator runs the same code as the daemon.
+//! The data path of replicated directories and block volumes. This crate decides what is dirty (may
+//! differ from the peer's copy), what is sent to the secondary, how a change is applied there, and
+//! what a resync copies. It makes no system calls, starts no threads and reads no clock, so the
+//! simulator runs the same code as the daemon.
+//!
+//! The *source* is the primary's side of replication, and the *target* is the secondary's side. The
+//! state machines in `havre_core::replication` decide when each step happens.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`driver`] | changes the role, and carries out what the machines of the core decide |
-//! | [`blocks`] | the store of block volumes |
-//! | [`files::source`], [`files::target`] | the store of directories, made of the modules below |
-//! | [`fs`] | what an operating system or the simulator must supply |
-//! | [`files::directories`] | reaches places below the replicated directories; exclusions |
+//! | [`driver`] | changes the role, and executes the actions of the state machines |
+//! | [`blocks`] | replicates block volumes |
+//! | [`files::source`], [`files::target`] | replicate directories, using the modules below |
+//! | [`fs`] | defines the file system operations that a server or the simulator provides |
+//! | [`files::directories`] | opens paths below the replicated directories |
+//! | [`files::exclusions`] | decides which entries are not replicated |
 //! | [`files::selection`] | chooses the dirty regions of an operation |
-//! | [`files::dirty_set`] | keeps them durable in the write-intent log |
-//! | [`files::intent_log`] | the format of that log, and its recovery |
-//! | [`files::labels`] | tells this node's copy from a replaced or restored one |
-//! | [`files::history`] | remembers in memory what changed under each |
+//! | [`files::dirty_set`] | stores the dirty regions durably in the write-intent log |
+//! | [`files::intent_log`] | defines the format of the write-intent log, and recovers it |
+//! | [`files::labels`] | detects that this node's copy was replaced or restored |
+//! | [`files::history`] | remembers in memory what changed within each dirty region |
 //! | [`files::links`] | finds the other names of a file with several hard links |
-//! | [`files::encoder`] | turns an operation into the changes that the secondary gets |
-//! | [`files::apply`] | performs those changes on the secondary |
-//! | [`files::resync`] | makes the dirty regions equal |
-//! | [`files::quarantine`] | saves what a resync would destroy |
-//! | [`verify`] | compares the copies of directories or disks while the application runs |
+//! | [`files::encoder`] | converts an operation into the changes that the secondary receives |
+//! | [`files::apply`] | applies those changes on the secondary |
+//! | [`files::resync`] | makes the dirty regions equal on both nodes |
+//! | [`files::quarantine`] | saves the files that a resync would destroy |
+//! | [`verify`] | compares the two copies while the application runs |
 //!
-//! When each of these happens is decided by `havre_core::replication`.
+//! # Where is it decided?
+//!
+//! | question | file | function |
+//! |---|---|---|
+//! | What does a write to a file make dirty? | `files/selection.rs` | `add_range` |
+//! | What does a write to a disk make dirty? | `blocks/source/requests.rs` | `submit` |
+//! | What does a rename make dirty? | `files/selection.rs` | `add_renamed` |
+//! | What is sent for a rename to or from an excluded name? | `files/crossing.rs` | `of` |
+//! | What does a new hard link make dirty? | `files/selection.rs` | `add_linked` |
+//! | How does a resync restore hard links? | `files/resync/target/linked.rs` | `link` |
+//! | Is a name excluded from replication? | `files/exclusions.rs` | `contains` |
+//! | What does the secondary apply to a directory? | `files/apply.rs` | `perform` |
+//! | What does the secondary apply to a disk? | `blocks/target.rs` | `take` |
+//! | What does a resync copy of a directory? | `files/resync/source.rs` | `copy` |
+//! | What does a resync copy of a disk? | `blocks/source/copying.rs` | `next_read` |
 
 pub mod blocks;
 pub mod driver;

@@ -1,17 +1,19 @@
-//! Compares the two copies while the application runs: the vocabulary of `havre verify`.
+//! The types behind `havre verify`, which compares the two copies while the application runs.
 //!
-//! Both nodes describe the same [`VerifiedItem`], and the primary compares the descriptions.
+//! Both nodes describe the same [`VerifiedItem`], and the primary compares the two descriptions.
+//! There are two kinds of request:
 //!
-//! | question | when it is read | equal | different |
-//! |---|---|---|---|
-//! | ordinary | at any time, beside the data path | the item is fine | asked again, exactly |
-//! | exact | by the data path, at one position of the stream | the item is fine | a difference |
+//! | request | when the item is read | if the descriptions differ |
+//! |---|---|---|
+//! | ordinary | at any time, outside the data path | An exact request follows. |
+//! | exact | by the data path, at the same stream position on both nodes | The copies differ. |
 //!
-//! So activity causes no false alarm, and no part is left out because it keeps changing.
+//! If the descriptions are equal, the item is fine. With this method, writes by the application
+//! cause no false alarms, and no item is skipped because it keeps changing.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`walk`] | decides what is asked next, and judges the descriptions |
+//! | [`walk`] | chooses the next request, and compares the descriptions |
 //! | [`reader`] | describes the items of replicated directories |
 //! | [`repair`] | prepares the secondary's directories for the resync that repairs them |
 //!
@@ -30,16 +32,16 @@ use havre_core::replication::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A question covers two regions at most.
+/// The maximum number of blocks in one request, which is two regions.
 const QUESTION_BLOCKS_MAX: u64 = 2 * REGION_BYTES / BLOCK_BYTES;
 
-/// A virtual disk is the file whose place has an empty path.
+/// An item that both nodes describe. A virtual disk is represented as a file with an empty path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VerifiedItem {
     Entry {
         place: Location,
     },
-    /// The next entries of a directory, in the order of their names.
+    /// The entries of a directory whose names sort after `after`, in name order.
     Listing {
         directory: Location,
         after: Vec<u8>,
@@ -58,7 +60,7 @@ pub enum VerifiedItem {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyQuestion {
     pub item: VerifiedItem,
-    /// Both nodes read it at the position of the stream at which it is sent.
+    /// Whether both nodes read the item at the stream position at which the request is sent.
     pub is_exact: bool,
 }
 
@@ -68,18 +70,19 @@ pub enum ItemDescription {
     Unreadable,
     Entry {
         entry: DescribedEntry,
-        /// It is a directory that holds excluded entries and no replicated file.
+        /// Whether the entry is a directory that holds excluded entries and no replicated file.
         holds_only_excluded: bool,
     },
     Listing {
-        /// Not empty unless the listing ends.
+        /// The listed entries. The list can be empty only if `ends` is true.
         entries: Vec<DescribedEntry>,
         ends: bool,
     },
     Content {
-        /// One for each block; `None` if the block cannot be read.
+        /// One digest for each block, or `None` if the block cannot be read.
         digests: Vec<Option<Digest>>,
-        /// Between the end of the range and this offset there is only a hole.
+        /// The offset at which data continues after the range. Everything between the end of the
+        /// range and this offset is a hole.
         next_data: u64,
     },
     SameFile(bool),
@@ -89,10 +92,10 @@ pub enum ItemDescription {
 pub struct DescribedEntry {
     pub name: Vec<u8>,
     pub shape: EntryShape,
-    /// Of its kind, and of a link's target, a device's number or the content of a file that has one
-    /// block. `None` if the entry cannot be read.
+    /// A digest of the entry's kind and content. The content is the link target, the device number,
+    /// or the data of a file that fits in one block. It is `None` if the entry cannot be read.
     pub content: Option<Digest>,
-    /// Of owner, mode and extended attributes. Times are not compared.
+    /// A digest of the owner, mode and extended attributes. Times are not compared.
     pub attributes: Digest,
     pub inode: u64,
     pub is_linked: bool,
@@ -115,17 +118,21 @@ pub enum CopySide {
 pub struct CopyDifference {
     pub place: Location,
     pub kind: DifferenceKind,
-    /// The first block that was found to differ, if it is one of a larger file or of a disk.
+    /// The offset of the first block that was found to differ. It is set only for a disk or for a
+    /// file with more than one block.
     pub offset: Option<u64>,
 }
 
-/// What one node reads of its copy. Several threads use it at once.
+/// Reads one node's copy for a verification. Several threads use a reader at the same time.
 pub trait CopyReader: Send + Sync {
-    /// The questions with which a run begins, the first one last.
+    /// Returns the initial requests of a verification run as a stack, so the last request is sent
+    /// first.
     fn beginning(&self) -> Vec<VerifyQuestion>;
-    /// Reads past the page cache, because the disk is what a restart finds.
+    /// Describes an item. Reads bypass the page cache, because the data on the disk is what remains
+    /// after a restart.
     fn describe(&self, item: &VerifiedItem) -> ItemDescription;
-    /// The bytes that a run compares; `None` if `go_on` has ended the count.
+    /// Returns the number of bytes that a run compares. Returns `None` if `go_on` stopped the count
+    /// by returning `false`.
     fn size(&self, go_on: &dyn Fn() -> bool) -> Option<u64>;
 }
 
@@ -138,7 +145,7 @@ impl VerifiedItem {
         }
     }
 
-    /// Whether a question from the peer stays inside the replicated directories.
+    /// Returns whether the paths in a request from the peer stay inside the replicated directories.
     pub fn is_well_formed(&self) -> bool {
         let other = if let Self::SameFile { other, .. } = self { other } else { self.place() };
         self.place().check().and(other.check()).is_ok()
@@ -153,8 +160,9 @@ impl VerifiedItem {
     }
 }
 
-/// The digests of the blocks of `range`. `read` fills its argument from an offset on, and returns
-/// how many bytes there were; it gets whole blocks, as many as `buffer` holds.
+/// Returns the digest of each block in `range`. `read` must fill the given slice from the given
+/// offset and return the number of bytes read. Each slice consists of whole blocks, at most as many
+/// as `buffer` holds.
 pub fn block_digests(
     range: &Range<u64>,
     (buffer, block_bytes): (&mut [u8], u64),

@@ -1,5 +1,6 @@
-//! Measures file operations in several directories in turn and prints operations per second and
-//! ratios to the first: `fs_measure [--rounds N] NATIVE OTHER...`. See docs/performance.md.
+//! Benchmarks file operations in several directories: `fs_measure [--rounds N] NATIVE OTHER...`.
+//! For each directory, prints the operations per second, and that rate divided by the first
+//! directory's rate. See docs/performance.md.
 
 use std::{
     fs,
@@ -37,13 +38,13 @@ fn main() -> Result<()> {
     let mut arguments = std::env::args_os().skip(1);
     while let Some(argument) = arguments.next() {
         if argument == "--rounds" {
-            let number = arguments.next().context("how many rounds?")?;
-            rounds = number.to_string_lossy().parse().context("how many rounds?")?;
+            let number = arguments.next().context("--rounds needs a number")?;
+            rounds = number.to_string_lossy().parse().context("--rounds needs a number")?;
         } else {
             directories.push(argument.into());
         }
     }
-    anyhow::ensure!(!directories.is_empty(), "which directories?");
+    anyhow::ensure!(!directories.is_empty(), "name at least one directory");
     for (name, measure) in MEASURES {
         let mut results = vec![Vec::new(); directories.len()];
         for round in 0..rounds {
@@ -65,7 +66,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Writes blocks at random places; operations per second.
+/// Writes blocks at random offsets. Returns operations per second.
 fn random(at: &Path, seed: u64, flags: i32, sync: bool, jobs: u64) -> Result<f64> {
     let path = at.join("random");
     let file = fs::OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
@@ -105,7 +106,7 @@ fn random(at: &Path, seed: u64, flags: i32, sync: bool, jobs: u64) -> Result<f64
     Ok(total as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Writes a file from start to end and syncs it; mebibytes per second.
+/// Writes a file from start to end and syncs it. Returns mebibytes per second.
 fn sequential(at: &Path, block: usize) -> Result<f64> {
     let path = at.join("sequential");
     let file = fs::OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;
@@ -121,7 +122,7 @@ fn sequential(at: &Path, block: usize) -> Result<f64> {
     Ok(rate)
 }
 
-/// Makes many small files; files per second.
+/// Creates many small files. Returns files per second.
 fn small_files(at: &Path) -> Result<f64> {
     let top = at.join("small");
     if top.exists() {
@@ -135,7 +136,7 @@ fn small_files(at: &Path) -> Result<f64> {
     Ok(10_000.0 / start.elapsed().as_secs_f64())
 }
 
-/// Reads the files that [`small_files`] made; files per second.
+/// Reads the files that [`small_files`] created. Returns files per second.
 fn read_files(at: &Path) -> Result<f64> {
     let top = at.join("small");
     let start = Instant::now();

@@ -1,5 +1,5 @@
-//! Serves a directory through the intercepting file system without replication, until it is
-//! unmounted: `fuse_plain DIRECTORY [back|through]`. For measurements (docs/performance.md).
+//! Serves a directory through Havre's FUSE file system without replication, until the directory is
+//! unmounted: `fuse_plain DIRECTORY [back|through]`. Used for benchmarks (docs/performance.md).
 
 use std::{
     path::PathBuf,
@@ -11,12 +11,13 @@ use havre_core::config::module::WriteMode;
 use havre_linux::fuse::{FuseSession, MountOptions, PassThrough, TurnOutcome};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
-/// How long the loop looks for the next request before it sleeps: waking costs more than that.
+/// How long the loop spins while waiting for the next request, before it sleeps. Sleeping and
+/// waking up would cost more than this.
 const SPIN: Duration = Duration::from_micros(50);
 
 fn main() -> Result<()> {
     let mut arguments = std::env::args_os().skip(1);
-    let directory = PathBuf::from(arguments.next().context("which directory?")?);
+    let directory = PathBuf::from(arguments.next().context("name a directory")?);
     let through = arguments.next().is_some_and(|word| word == "through");
     let write = if through { WriteMode::Through } else { WriteMode::Back };
     let mut session =

@@ -1,7 +1,7 @@
-# The installer in the tarball; pack.sh puts lifecycle.sh before it.
+# The installer of the tarball. pack.sh prepends lifecycle.sh to this file.
 # shellcheck shell=sh
 
-# The files of an installation, one a line, relative to the root.
+# The list of installed files, one per line, relative to the root directory.
 LIST=usr/share/havre/files
 
 refuse() {
@@ -16,7 +16,7 @@ delete_listed() {
 copy_files() {
     [ -f $LIST ] || refuse "run the install.sh of an unpacked tarball"
     usr/bin/havre --version || refuse "the program does not run on this machine: build it here"
-    # All are copied before one is replaced, so that a full disk leaves the old installation whole.
+    # Copy all files before replacing any, so that a full disk leaves the old installation intact.
     trap 'sed "s/$/.new/" $LIST | delete_listed' EXIT
     while read -r file; do
         if [ -x "$file" ]; then mode=755; else mode=644; fi

@@ -1,13 +1,13 @@
-# What happens on a machine when Havre is installed, updated, removed or purged. pack.sh puts this
-# text at the head of the scripts of the .deb, the .rpm and the tarball, so it uses no helper of a
-# distribution. Every function may run twice, and in a root that was not booted.
+# The functions that run when Havre is installed, updated, removed or purged. pack.sh prepends this
+# file to the scripts of the .deb, the .rpm and the tarball, so it uses no distribution-specific
+# helpers. Every function must be safe to run twice, and to run in a chroot without systemd.
 # shellcheck shell=sh
 set -eu
 
 UNITS="havre.service havre-witness.service"
 STATE=/var/lib/havre
 PAGES=/usr/share/doc/havre/docs/user
-# Digests (settings_of) of the units that were copied by hand before there were packages.
+# Digests (see settings_of) of the unit files that were installed by hand before packages existed.
 EARLIER_UNITS="28c1d981fa11ff66 fda1904f35c0d7ec ce7d9dc681f4d2a3 133a531cb5cde2f2"
 OWN_WITNESS=/etc/systemd/system/havre-witness.service
 
@@ -31,7 +31,8 @@ settings_of() {
     tr -d '\r' <"$1" | grep '^[[:blank:]]*[[:alpha:][]' | sha256sum | cut -c 1-16
 }
 
-# A unit in /etc hides the package's, and so would keep every later change from the machine.
+# Replaces an unmodified unit file in /etc with the package's unit. A file in /etc overrides the
+# package's unit, so later updates of the unit would otherwise have no effect.
 adopt_unit() {
     copy=/etc/systemd/system/$1
     if [ -L "$copy" ] || ! [ -s "$copy" ]; then return; fi
@@ -50,13 +51,13 @@ adopt_unit() {
     esac
 }
 
-# Whether these unit files say where the witness's state is, or whose.
+# Succeeds if these unit files set the witness's command, state directory or user.
 place_the_witness() {
     grep -Eqs '^(ExecStart|StateDirectory|User|DynamicUser)=' "$@"
 }
 
-# The unit of 0.1.0 has a directory of its own, on which an administrator's settings may count, and
-# a witness that shares its machine with a node.
+# The witness's unit from 0.1.0 uses a separate state directory. Succeeds if the witness must keep
+# that unit, because the machine is also a node or an administrator's settings may rely on the unit.
 witness_needs_its_unit() {
     [ -d /var/lib/havre-witness/witness ] &&
         { [ -d $STATE/cluster ] || place_the_witness $OWN_WITNESS.d/*.conf; }
@@ -72,12 +73,12 @@ make_witness_user() {
     systemd-sysusers havre.conf
 }
 
-# As `gives_mounts` in src/platform.rs.
+# Succeeds on Linux 6.9 or newer, like `gives_mounts` in src/daemon/platform.rs.
 kernel_gives_mounts() {
     printf '6.9\n%s\n' "$(uname -r)" | sort -C -V
 }
 
-# Prints why a running unit must be left to the administrator; nothing if it may be restarted.
+# Prints why a running unit must not be restarted automatically, or nothing if a restart is safe.
 obstacle_to_restart() {
     if [ -x /usr/sbin/policy-rc.d ]; then
         /usr/sbin/policy-rc.d "${1%.service}" restart >&2 || [ $? != 101 ] || {
@@ -100,7 +101,7 @@ restart_if_harmless() {
     if [ -n "$obstacle" ]; then
         say "$1 still runs the old program: $obstacle. Move the applications to the other" \
             "node, then run \`systemctl restart $1\` ($PAGES/updates.md)"
-    # One job, never a stop and a start: by that the daemon knows to leave its applications.
+    # Use one restart job, not a stop and a start, so that the daemon leaves applications running.
     elif systemctl restart "$1"; then
         say "$1 runs the new program"
     else
@@ -125,7 +126,7 @@ after_installation() {
     fi
 }
 
-# The holder of the mounts outlives every daemon, by design.
+# Kills the descriptor store, the process that keeps mounts alive. By design it outlives the daemon.
 end_holder() {
     group=/sys/fs/cgroup/system.slice/havre.service/cgroup.procs
     members=$(cat $group 2>/dev/null) || return 0
@@ -152,7 +153,7 @@ before_removal() {
         exit 1
     fi
     if is_booted; then end_holder; fi
-    # Packet filters of farms live as long as this mount.
+    # The packet filters of farms stay attached for as long as this mount exists.
     if grep -qs " $STATE/bpf bpf " /proc/mounts; then umount --lazy $STATE/bpf; fi
     for unit in $UNITS; do rm -f /etc/systemd/system/*.wants/"$unit"; done
 }
@@ -172,10 +173,10 @@ purge() {
             continue
         fi
         say "deleting keys, accounts, modules and logs in $state; replicated data stay"
-        # It may be a mount point or a link, and other disks may be mounted in it.
+        # The directory may be a mount point or a link, and other disks may be mounted inside it.
         find "$state/" -xdev -mindepth 1 -delete || say "delete the rest of $state yourself"
         rmdir "$state" 2>/dev/null || true
     done
-    # The link that systemd made for the witness of 0.1.0.
+    # Remove the dangling link that systemd created for the witness of 0.1.0.
     [ -e /var/lib/havre-witness ] || rm -f /var/lib/havre-witness
 }

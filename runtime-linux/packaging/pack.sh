@@ -1,18 +1,18 @@
 #!/bin/sh
-# `cargo xtask dist`: lays out one tree of files, and has dpkg-deb, rpmbuild and tar pack it.
-# The zip for Windows has a tree of its own: runtime-windows/packaging/zip.sh.
+# Implements `cargo xtask dist`. Lays out one tree of files and packs it with dpkg-deb, rpmbuild and
+# tar. The zip for Windows has a separate tree: see runtime-windows/packaging/zip.sh.
 # Sources: deb-control(5), deb-postinst(5), deb-prerm(5), deb-postrm(5); RPM's spec file format.
 set -eu
 umask 022
 
 USAGE="usage: cargo xtask dist [OPTIONS] [deb] [rpm] [tar] [zip]
-Builds Havre with the profile dist, and packs it in all formats of Linux or those named.
+Builds Havre with the dist profile, and packs it in the named formats (default: all Linux formats).
 zip is for Windows.
   --out DIR        where packages and SHA256SUMS go [target/packages]
-  --revision N     the number of this packing of the version; a higher one is an update [1]
-  --programs DIR   build nothing: pack havre and havre-sim of this folder; the zip takes its
-                   havre.exe, and its havre packs the modules
-  --fast           compress little and keep no names of functions, for tests
+  --revision N     the package revision; a higher revision of a version is an update [1]
+  --programs DIR   do not build, and pack havre and havre-sim from DIR; for the zip, pack
+                   DIR/havre.exe and use DIR/havre to package the modules
+  --fast           use light compression and strip all symbols, for tests
 Example: cargo xtask dist --programs target/release deb"
 SUMMARY="high availability for applications on two ordinary servers"
 DESCRIPTION="Havre replicates an application's files to a second server as they are
@@ -59,7 +59,7 @@ read_arguments() {
     case $formats in *rpm*) need rpmbuild "rpm (Fedora: rpm-build), or name other formats" ;; esac
 }
 
-# Writes the standard input to a path below /usr of the tree.
+# Writes standard input to the path $1 below the tree's /usr.
 put() {
     mkdir -p "$tree/usr/${1%/*}"
     cat >"$tree/usr/$1"
@@ -76,7 +76,7 @@ lay_out_programs() {
     done
     put lib/systemd/system/havre-witness.service.d/10-user.conf <"$here/systemd/witness-user.conf"
     put lib/sysusers.d/havre.conf <"$here/systemd/sysusers.conf"
-    # Debian's zsh looks into the first of its folders, Fedora's into the second.
+    # Debian's zsh reads zsh/vendor-completions, and Fedora's reads zsh/site-functions.
     for file in bash-completion/completions/havre fish/vendor_completions.d/havre.fish \
         zsh/vendor-completions/_havre zsh/site-functions/_havre; do
         "$havre" completions "${file%%[-/]*}" >"$work/completions"
@@ -84,7 +84,7 @@ lay_out_programs() {
     done
 }
 
-# Packs the modules of the folder $1 into the folder $2.
+# Packages the modules in the folder $1 into the folder $2.
 lay_out_modules() {
     mkdir -p "$2"
     for module in "$1"/*; do
@@ -93,13 +93,14 @@ lay_out_modules() {
     done
 }
 
-# In the folder $1, pages keep their places of the source tree, so that their links hold.
+# Copies the documentation to the folder $1. Pages keep their relative paths, so that links work.
 lay_out_pages() (
     cd "$sources"
     mkdir -p "$1"
     cp -RL --parents ./*.md docs console/monitoring "$1"
     find modules scenarios fuzz -maxdepth 3 -name README.md -exec cp --parents -t "$1" {} +
-    # An example that somebody has tried holds providers, values and state, with secrets.
+    # Copy only known file types, because running an example leaves Terraform providers, state and
+    # secrets in its folder.
     find examples -name '.*' -prune -o ! -type d \
         -regex '.*\.\(md\|tf\|tftpl\|cfg\|conf\|yml\)' \
         -exec cp -L --parents -t "$1" {} +
@@ -114,13 +115,13 @@ lay_out_documents() (
     gzip -9n "$tree"/usr/share/man/man1/* "$tree/usr/share/doc/havre/NOTICES"
 )
 
-# Writes the script $1: the common functions, then the standard input.
+# Writes the script $1, which consists of lifecycle.sh followed by standard input.
 script() {
     { echo '#!/bin/sh' && cat "$here/lifecycle.sh" -; } >"$1"
     chmod 755 "$1"
 }
 
-# shellcheck disable=SC2016 # $1 is that of the scripts
+# shellcheck disable=SC2016 # $1 is expanded by the generated scripts
 pack_deb() {
     architecture=$(dpkg --print-architecture)
     glibc=$(objdump -p usr/bin/* | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -V | tail -n 1)
@@ -152,8 +153,8 @@ END
     dpkg-deb --root-owner-group -Z$deb_compression -z$level --build . "$work/made" >/dev/null
 }
 
-# rpmbuild finds the libraries that the programs need. A scriptlet's $1 counts the versions that
-# stay installed; %posttrans runs when the files of the old one are gone.
+# rpmbuild finds the library dependencies itself. In a scriptlet, $1 is the number of versions that
+# stay installed. %posttrans runs after the files of the old version have been removed.
 pack_rpm() {
     install -D -m 644 "$sources/LICENSE" usr/share/licenses/havre/LICENSE
     functions=$(sed 's/%/%%/g' "$here/lifecycle.sh")
@@ -212,7 +213,7 @@ mkdir -p -- "$out"
 exe=$programs/havre.exe
 if [ -z "$programs" ]; then
     [ -z "$zip" ] || build_exe
-    # For the zip alone, this build only packs modules.
+    # If only the zip is wanted, this build is needed only to package the modules.
     if [ -n "$formats" ]; then profile=dist; else profile=release; fi
     build --profile $profile
     programs=$target/$profile
@@ -228,7 +229,7 @@ if [ -n "$formats" ]; then
     lay_out_documents
     chmod -R u=rwX,go=rX "$tree"
 fi
-# Both package managers take 1.0~rc1 for older than 1.0.
+# Both package managers sort 1.0~rc1 before 1.0.
 version=$("$havre" --version | cut -d ' ' -f 2 | tr - '~')
 mkdir "$work/made"
 for format in $formats; do

@@ -1,28 +1,30 @@
-//! The intercepting file system: a FUSE mount over a replicated directory that passes every
-//! operation through to the directory beneath, and gives every change to an [`Interceptor`].
+//! The FUSE file system that is mounted over a replicated directory. It passes every operation
+//! through to the backing directory (the real directory under the mount), and gives every change to
+//! an [`Interceptor`].
 //!
 //! ```text
-//! application -> kernel -> /dev/fuse -> FuseSession::turn -> serve    (answers at once)
+//! application -> kernel -> /dev/fuse -> FuseSession::turn -> serve    (replies immediately)
 //!                                            |
 //!                                            +-> prepare -> Interceptor::submit(Operation)
 //!                                               ... ServedFiles::apply ... ServedFiles::reply
 //! ```
 //!
-//! The directory beneath is opened before the mount covers it and is reached through descriptors
-//! ever after. One thread owns a session; nothing here blocks except the system calls on the
-//! directory beneath. The session never touches the mounted path itself: that call would wait for
-//! an answer of the same thread.
+//! The backing directory is opened before it is mounted over, and is accessed only through
+//! descriptors afterwards. One thread owns a session. Nothing here blocks except the system calls
+//! on the backing directory. The session never accesses the mounted path, because that call would
+//! wait for a reply from the same thread.
 //!
-//! Havre is the only writer beneath the mount, so the kernel may keep names, attributes and data
-//! for ever. The kernel opens and closes files without asking, unless direct writes are to be
-//! parallel; POSIX and `flock` locks are its own business.
+//! Havre is the only writer to the backing directory, so the kernel may cache names, attributes and
+//! data indefinitely. The kernel opens and closes files without sending requests, unless parallel
+//! direct writes are enabled. It also handles POSIX and `flock` locks by itself.
 //!
-//! A session can be taken over by another process ([`FuseSession::resume`]) that has the
-//! descriptors of [`FuseSession::parts`]: see [`crate::storage::descriptor_store`].
+//! Another process can take over a session ([`FuseSession::resume`]) if it has the descriptors from
+//! [`FuseSession::parts`]. See [`crate::storage::descriptor_store`].
 //!
-//! Known differences from the directory beneath: docs/user/differences.md.
+//! In this module, a *node* is a FUSE inode, not a server. docs/user/differences.md lists how the
+//! mount behaves differently from the backing directory.
 //!
-//! Sources: Linux `fs/fuse`, `include/uapi/linux/fuse.h`; docs/internals/datapath.md.
+//! Sources: Linux `fs/fuse`, `include/uapi/linux/fuse.h`; docs/internals/replication.md.
 
 mod abi;
 mod action;
@@ -97,12 +99,14 @@ pub use self::{
 };
 use crate::storage::volume::unnamed;
 
-/// Requests that one [`FuseSession::turn`] handles at most.
+/// The maximum number of requests that one [`FuseSession::turn`] handles.
 const TURN_REQUESTS_MAX: u32 = 64;
 /// Length of a receive buffer: the longest write and its headers, rounded up to pages.
 const BUFFER_BYTES: usize = WRITE_BYTES_MAX as usize + 4096;
-/// Modification times that are noted at most; then all are set. All of them may have to wait for a
-/// slow peer at once, and must leave room for the application's changes among the open operations.
+/// The maximum number of deferred modification times. When this limit is reached, all deferred
+/// times are applied. Each time becomes an operation, and all these operations may have to wait for
+/// a slow peer. The limit must therefore be low enough to leave room for the application's own
+/// operations.
 const NOTED_TIMES_MAX: usize = 1024;
 
 /// What one [`FuseSession::turn`] did.
@@ -110,26 +114,28 @@ const NOTED_TIMES_MAX: usize = 1024;
 pub enum TurnOutcome {
     /// No request was waiting.
     Idle,
-    /// So many requests were handled; there may be more.
+    /// This number of requests was handled. More may be waiting.
     Handled(u32),
-    /// The interceptor holds so many operations that no further request is read.
+    /// The interceptor holds so many operations that no further request can be read.
     Full,
     /// The mount is gone.
     Ended,
 }
 
-/// The descriptors that make a session; duplicates let another process take it over.
+/// The descriptors of a session. Another process can take over the session if it has duplicates of
+/// them.
 #[derive(Debug)]
 pub struct SessionDescriptors<F> {
     /// `/dev/fuse`.
     pub device: F,
-    /// The directory beneath the mount.
+    /// The backing directory.
     pub directory: F,
-    /// The node table.
+    /// The memory file that holds the table of FUSE nodes.
     pub table: F,
 }
 
-/// The directory beneath, its nodes, and the replies: what an [`Interceptor`] works with.
+/// The part of a session that an [`Interceptor`] uses: the backing directory, its nodes, and the
+/// means to reply.
 pub struct ServedFiles {
     device: Arc<FuseDevice>,
     tree: InodeTree,
@@ -138,22 +144,23 @@ pub struct ServedFiles {
     unapplied: UnappliedOperations,
     next_ticket: u64,
     applied_count: u64,
-    /// Reply under construction.
+    /// The reply that is being built.
     out: Vec<u8>,
-    /// Bytes of the last read; `data_len` says how many of them are the reply.
+    /// The bytes of the last read. The first `data_len` of them form the reply.
     data: Vec<u8>,
     data_len: Option<usize>,
     buffers: ReceiveBuffers,
     warnings: Vec<String>,
-    /// Whether opens are served, so that direct writes can be parallel.
+    /// Whether the session handles OPEN requests. This is required for parallel direct writes.
     serves_opens: bool,
-    /// Whether the warning about an entry on another file system was given.
-    foreign_told: bool,
+    /// Whether the session has already warned about an entry that is on another file system.
+    foreign_warned: bool,
     notices: NoticeSender,
     room: SpaceWatch,
-    /// Whether the kernel had no further request when it was last asked.
+    /// Whether the last read of `/dev/fuse` found no request.
     lull: bool,
-    /// Set when writing has ended: only the collector of the kernel's cache may still write.
+    /// Set when the session begins to shut down. From then on, only one thread may write: the one
+    /// that writes back the kernel's cache.
     ending: Option<Arc<kept_back::CollectionProgress>>,
 }
 
@@ -162,7 +169,7 @@ pub struct FuseSession {
     directory: PathBuf,
     files: ServedFiles,
     syncs: PendingSyncs,
-    /// Requests that wait until an operation has been applied.
+    /// Requests that must wait until an earlier operation has been applied.
     deferred: VecDeque<Vec<u8>>,
     ended: bool,
 }
@@ -171,8 +178,8 @@ impl FuseSession {
     /// Mounts over `directory`.
     ///
     /// # Errors
-    /// `EBUSY` if a Havre mount is there already, otherwise the kernel's error. Nothing is mounted
-    /// then.
+    /// Returns `EBUSY` if Havre has already mounted there, or the kernel's error. After an error,
+    /// nothing new is mounted.
     pub fn mount(directory: &Path, options: MountOptions) -> Result<Self, Errno> {
         let is_ours = |mounted: MountedFileSystem| is_replicated(&mounted.kind);
         if mounted_at(directory).ok().flatten().is_some_and(is_ours) {
@@ -216,7 +223,7 @@ impl FuseSession {
             buffers: ReceiveBuffers::default(),
             warnings: Vec::new(),
             serves_opens: options.direct == DirectWrites::Parallel,
-            foreign_told: false,
+            foreign_warned: false,
             ending: None,
         };
         Self {
@@ -228,36 +235,39 @@ impl FuseSession {
         }
     }
 
-    /// Tells `keeper` from now on which descriptors must outlive this process.
+    /// Sets the keeper. From now on, the keeper receives every descriptor that must outlive this
+    /// process.
     pub fn set_keeper(&mut self, keeper: Box<dyn DescriptorKeeper>) {
         self.files.keeper = keeper;
     }
 
-    /// Sets the places that the peer does not have: changes then use another name of a file there,
-    /// if it has one.
+    /// Sets the paths that are not replicated. If an excluded file also has a replicated name, its
+    /// changes are reported under that name.
     pub fn exclude(&mut self, excluded: ExcludedEntries) {
         self.files.tree.exclude(excluded);
     }
 
-    /// Sets the length of the longest path that changes may name, in bytes. Default: any.
+    /// Sets the maximum length in bytes of a path in a change. By default there is no limit.
     pub const fn limit_paths(&mut self, bytes: usize) {
         self.files.tree.limit_paths(bytes);
     }
 
-    /// Readable when requests wait: poll it, then call [`turn`](Self::turn).
+    /// Returns a descriptor that is readable when requests are waiting. Poll it, then call
+    /// [`turn`](Self::turn).
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.files.device.fd()
     }
 
-    /// Whether the mount is gone.
+    /// Returns whether the mount is gone.
     pub const fn has_ended(&self) -> bool {
         self.ended
     }
 
-    /// The descriptors to hand to a holder.
+    /// Returns duplicates of the session's descriptors, for the descriptor store.
     ///
     /// # Errors
-    /// Never in practice: the directory is always open.
+    /// Fails only if a descriptor cannot be duplicated. Getting the backing directory cannot fail,
+    /// because it is always open.
     pub fn parts(&mut self) -> Result<SessionDescriptors<OwnedFd>, Errno> {
         let directory = self.files.tree.handle(ROOT)?;
         let copy = |fd: BorrowedFd<'_>| rustix::io::fcntl_dupfd_cloexec(fd, 3);
@@ -268,14 +278,15 @@ impl FuseSession {
         })
     }
 
-    /// What the interceptor works with, between turns.
+    /// Gives access to the files between two calls of [`turn`](Self::turn).
     pub const fn files(&mut self) -> &mut ServedFiles {
         &mut self.files
     }
 
-    /// Handles the requests that wait now, up to a bound, without blocking for more.
+    /// Handles a bounded number of waiting requests, without blocking for more.
     ///
-    /// Call it again after [`ServedFiles::apply`]: requests may have waited for that.
+    /// Call this again after [`ServedFiles::apply`], because deferred requests may now be able to
+    /// proceed.
     pub fn turn(&mut self, interceptor: &mut impl Interceptor) -> TurnOutcome {
         if self.ended {
             return TurnOutcome::Ended;
@@ -309,7 +320,7 @@ impl FuseSession {
                 }
             }
         }
-        handled += self.go_on_syncing(interceptor);
+        handled += self.advance_syncs(interceptor);
         if handled == 0 { TurnOutcome::Idle } else { TurnOutcome::Handled(handled) }
     }
 
@@ -328,7 +339,7 @@ impl FuseSession {
         let header = match RequestHeader::parse(&buffer) {
             Ok(header) if header.len as usize == len && len >= IN_HEADER_BYTES => header,
             _ => {
-                tracing::error!(len, "a request of the kernel has a wrong length");
+                tracing::error!(len, "a FUSE request has the wrong length");
                 self.files.recycle(buffer);
                 return;
             }
@@ -362,7 +373,7 @@ impl FuseSession {
             self.files.answer(header.unique, result);
         }
         self.files.recycle(buffer);
-        self.tell_gone(interceptor);
+        self.report_dropped(interceptor);
     }
 
     fn change(
@@ -371,7 +382,7 @@ impl FuseSession {
         buffer: Vec<u8>,
         interceptor: &mut impl Interceptor,
     ) {
-        // A complete sync covers the modification time too, one of the data alone does not.
+        // `fsync` must make the modification time durable too, whereas `fdatasync` need not.
         if prepare::is_complete_sync(&header, &buffer)
             && let Some(operation) = self.files.prepare_times_before_sync(header.node)
         {
@@ -388,14 +399,15 @@ impl FuseSession {
 }
 
 impl ServedFiles {
-    /// Carries an operation out on the directory beneath.
+    /// Applies an operation to the backing directory.
     pub fn apply(&mut self, mut operation: Operation) -> AppliedOperation {
         let outcome = self.perform(&mut operation);
         self.finish(operation, outcome)
     }
 
-    /// The system call that the interceptor may make itself instead of calling
-    /// [`apply`](Self::apply); then it calls [`applied`](Self::applied). `None`: call `apply`.
+    /// Returns a system call that the interceptor may make itself instead of calling
+    /// [`apply`](Self::apply). The interceptor must then call [`applied`](Self::applied). If this
+    /// returns `None`, the interceptor must call `apply`.
     pub fn raw(&mut self, operation: &Operation) -> Option<DirectCall> {
         match operation.action {
             FileAction::Write { node, offset, .. } => {
@@ -413,7 +425,8 @@ impl ServedFiles {
         }
     }
 
-    /// Takes the result of the system call that [`raw`](Self::raw) named: bytes written, or 0.
+    /// Completes an operation with the result of the system call that [`raw`](Self::raw) returned.
+    /// The result is the number of bytes written, or 0 for a sync.
     pub fn applied(
         &mut self,
         mut operation: Operation,
@@ -446,9 +459,9 @@ impl ServedFiles {
             operation.changes.clear();
         }
         match operation.action {
-            // The kernel reports the time of a cached write only if it differs from the time that
-            // it knows, and a write that fails for lack of space still moves the time of the file
-            // beneath.
+            // In two cases the backing file's mtime changes without a report from the kernel. After
+            // a cached write, the kernel reports a time only if it is new. And a write that fails
+            // for lack of space still updates the mtime.
             FileAction::Write { node, .. }
             | FileAction::Allocate { stretch: FileRange { node, .. }, .. }
                 if outcome.is_err() || self.options.write == WriteMode::Back =>
@@ -466,7 +479,7 @@ impl ServedFiles {
         AppliedOperation { operation, outcome }
     }
 
-    /// Answers the application, which then goes on.
+    /// Sends the reply, which unblocks the application.
     pub fn reply(&mut self, applied: AppliedOperation) {
         let AppliedOperation { operation, outcome } = applied;
         let outcome = match outcome {
@@ -474,7 +487,7 @@ impl ServedFiles {
             other => other,
         };
         self.out.clear();
-        let mut told = None;
+        let mut new_entry = None;
         if let (Some(unique), Ok(ActionOutcome::Count(written, _))) = (operation.unique, &outcome)
             && let Some(stale) = self.stale_content(&operation.action, *written)
         {
@@ -489,7 +502,7 @@ impl ServedFiles {
         let result = outcome.map(|outcome| match outcome {
             ActionOutcome::Done | ActionOutcome::Partly(_) => {}
             ActionOutcome::Entry(node, about) | ActionOutcome::Opened(node, about) => {
-                told = Some(node);
+                new_entry = Some(node);
                 self.put_entry(node, about);
                 if matches!(operation.action, FileAction::Temporary { .. }) {
                     self.out.put64(0);
@@ -498,7 +511,7 @@ impl ServedFiles {
                 }
             }
             ActionOutcome::Attributes(node, about) => {
-                attributes::put_answer(&mut self.out, &self.tree.as_told(node, about));
+                attributes::put_answer(&mut self.out, &self.tree.as_reported(node, about));
             }
             ActionOutcome::Count(count, wide) => {
                 if wide {
@@ -511,7 +524,7 @@ impl ServedFiles {
         });
         if let Some(unique) = operation.unique {
             let delivered = self.answer(unique, result);
-            if let (false, Some(node)) = (delivered, told) {
+            if let (false, Some(node)) = (delivered, new_entry) {
                 self.forget(node, 1);
             }
             if operation.action.moves_names()
@@ -523,34 +536,35 @@ impl ServedFiles {
         self.recycle(operation.buffer);
     }
 
-    /// Warnings about this mount for the administrator; each is returned once.
+    /// Returns new warnings about this mount for the administrator. Each is returned only once.
     pub fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }
 
-    /// Where a file is now, to bind its id on a connection; `None`: it has no known name.
+    /// Returns a file's current location. The peer needs the location to learn which file an ID
+    /// refers to. Returns `None` if the file has no known name.
     pub fn location(&self, id: FileId) -> Option<Location> {
         self.tree.location(self.tree.by_file(id)?)
     }
 
-    /// An open descriptor of a file, for instance to read what a resynchronisation sends.
+    /// Returns an open descriptor of a file, for example to read it for a resync.
     pub fn descriptor(&mut self, id: FileId) -> Option<Arc<OwnedFd>> {
         let node = self.tree.by_file(id)?;
         self.tree.handle(node).ok()
     }
 
-    /// The modification time that a file will get, if one is noted.
+    /// Returns the file's deferred modification time, if it has one.
     pub fn noted_time(&self, id: FileId) -> Option<FileTime> {
         self.tree.modified(self.tree.by_file(id)?)
     }
 
-    /// Whether operations have been submitted and not applied.
+    /// Returns whether any submitted operation has not been applied yet.
     pub fn has_unapplied(&self) -> bool {
         !self.unapplied.is_empty()
     }
 
-    /// Sends an error, the bytes that were read, or `self.out`. Returns false if nobody waits for
-    /// it.
+    /// Sends a reply that contains an error, or the bytes of the last read, or else `self.out`.
+    /// Returns `false` if the reply was not delivered.
     fn answer(&mut self, unique: u64, result: Result<(), Errno>) -> bool {
         let read = self.data_len.take();
         let sent = match (result, read) {
@@ -560,7 +574,7 @@ impl ServedFiles {
         };
         match sent {
             Ok(()) => true,
-            // Nobody waits any more: the mount is going away.
+            // The request is no longer waiting, because the mount is being removed.
             Err(Errno::NOENT | Errno::NODEV | Errno::CONNABORTED) => false,
             Err(error) => {
                 tracing::error!(%error, "writing /dev/fuse failed");
@@ -574,7 +588,7 @@ impl ServedFiles {
     }
 
     fn inode(&mut self, node: u64) -> u64 {
-        // The mapping of numbers is its own inverse.
+        // The mapping between node numbers and inode numbers is its own inverse.
         self.tree.number_of(node)
     }
 }

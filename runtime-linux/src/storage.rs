@@ -1,4 +1,9 @@
-//! TODO
+//! Replicated storage on Linux.
+//!
+//! - [`descriptor_store`]: the helper process that keeps FUSE mounts alive while the daemon
+//!   restarts.
+//! - [`image`]: the sparse image files that back block volumes.
+//! - [`volume`]: the data path that replicates a module's directories to the other node.
 
 pub mod descriptor_store;
 pub mod image;

@@ -1,4 +1,4 @@
-# What install.ps1 and uninstall.ps1 share.
+# Definitions that install.ps1 and uninstall.ps1 share.
 $ErrorActionPreference = 'Stop'
 $Folder = Join-Path $env:ProgramW6432 'Havre'
 $Havre = Join-Path $Folder 'havre.exe'
@@ -10,12 +10,12 @@ function Invoke-Havre {
     if ($LASTEXITCODE -ne 0) { throw "havre $args failed: see above" }
 }
 
-# Goes to the registry itself: [Environment] would replace %SystemRoot% in the other entries.
+# Writes to the registry directly, because [Environment] would expand %SystemRoot% in other entries.
 function Set-HavrePath([string[]] $Entries = @()) {
     $key = 'HKLM:\SYSTEM\CurrentControlSet\Control\Session Manager\Environment'
     $path = (Get-Item $key).GetValue('Path', '', 'DoNotExpandEnvironmentNames')
     $others = @($path -split ';' | Where-Object { $_ -and $_.TrimEnd('\') -ne $Folder })
     Set-ItemProperty $key -Name Path -Type ExpandString -Value (($others + $Entries) -join ';')
-    # Removing a variable, even one that is not there, tells Explorer to read them all again.
+    # Removing any variable, even one that does not exist, makes Explorer reload the environment.
     [Environment]::SetEnvironmentVariable('HAVRE_UNSET', [NullString]::Value, 'Machine')
 }

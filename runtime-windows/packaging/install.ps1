@@ -2,12 +2,12 @@
 .SYNOPSIS
 Installs or updates Havre: files, service, firewall rules, iSCSI initiator service, PATH.
 .DESCRIPTION
-An update restarts a running service, so give `havre evacuate` first. It keeps the firewall rules,
-unless -AllowFrom is given.
+An update restarts a running service, so run `havre evacuate` first. An update keeps the firewall
+rules, unless -AllowFrom is given.
 .PARAMETER AllowFrom
-Addresses and networks that may reach Havre, with commas: nodes, browsers, load balancers.
+Comma-separated addresses and networks that may reach Havre: nodes, browsers, load balancers.
 .PARAMETER Witness
-Makes this machine the witness, and no node: its bundle from `havre cluster init`.
+The witness's bundle from `havre cluster init`. Makes this machine the witness instead of a node.
 .EXAMPLE
 .\install.ps1 -AllowFrom 192.0.2.0/24,198.51.100.7
 #>
@@ -24,7 +24,8 @@ foreach ($name in $Shipped) {
     }
 }
 
-# First, since Windows may refuse an address. The rule names the program, so ports may change.
+# Set up the firewall first, because Windows may reject an address. The rule names the program
+# instead of its ports, so it stays valid when the ports change.
 $from = @($AllowFrom -split '[, ]+' | Where-Object { $_ })
 if (-not $from) { throw '-AllowFrom is empty: name addresses, networks, LocalSubnet or Any' }
 if (-not (Get-NetFirewallRule -Group Havre -ErrorAction SilentlyContinue)) {
@@ -38,8 +39,8 @@ if (-not (Get-NetFirewallRule -Group Havre -ErrorAction SilentlyContinue)) {
 $service = Get-Service Havre -ErrorAction SilentlyContinue
 $wasRunning = $service -and $service.Status -ne 'Stopped'
 if ($PSScriptRoot -ne $Folder) {
-    # The old files stay until all new ones are on their drive. They are then moved and not
-    # overwritten, which Windows allows for a program that still runs.
+    # Keep the old files until all new files have been copied to the target drive. Then move the
+    # old files away instead of overwriting them, because a running program can only be moved.
     $new = Join-Path $Folder "update-$(New-Guid)"
     $old = (New-Item -ItemType Directory -Path (Join-Path $new 'old')).FullName
     $Shipped | ForEach-Object { Copy-Item -LiteralPath (Join-Path $PSScriptRoot $_) $new -Recurse }

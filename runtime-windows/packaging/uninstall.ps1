@@ -1,8 +1,8 @@
 <#
 .SYNOPSIS
-Removes Havre's service, firewall rule, entry in PATH and files. State and disk images stay.
+Removes Havre's service, firewall rule, PATH entry and files. Keeps the state and the disk images.
 .PARAMETER Force
-Although there are virtual disks, whose files only Havre can show.
+Uninstalls even if virtual disks exist. The files on those disks cannot be read without Havre.
 .EXAMPLE
 .\uninstall.ps1
 #>
@@ -13,11 +13,11 @@ param([switch] $Force)
 . (Join-Path $PSScriptRoot 'common.ps1')
 
 if (Test-Path -LiteralPath $Havre) {
-    # Where there is no disk, the command fails.
+    # Ignore errors, because the command fails if there is no disk.
     $disks = & { $ErrorActionPreference = 'Continue'; & $Havre volume list 2>$null }
     if ($disks -and -not $Force) {
         $disks
-        throw 'These disks cannot be read without Havre: copy their files out, then give -Force'
+        throw 'These disks cannot be read without Havre: copy their files out, then use -Force'
     }
     if (Get-Service Havre -ErrorAction SilentlyContinue) {
         Stop-Service Havre

@@ -1,5 +1,6 @@
 # shellcheck shell=sh disable=SC2154
-# The archive for Windows. Read by runtime-linux/packaging/pack.sh, whose variables it uses.
+# Builds the zip archive for Windows. runtime-linux/packaging/pack.sh sources this file and
+# provides the variables that it uses.
 
 WINDOWS=x86_64-pc-windows-gnu
 

@@ -1,4 +1,10 @@
-//! Network cards and their addresses, and where a virtual address goes among them.
+//! Network interfaces and their addresses, and the choice of the interface for a virtual IP
+//! address.
+//!
+//! - `vip`: adds, maintains, announces and removes a module's virtual IPs.
+//! - `ip_helper`: the real network, through Windows' IP Helper library.
+//! - `connections`: lists listening sockets and resets TCP connections.
+//! - `ping`: sends ICMP echo requests.
 
 pub(crate) mod connections;
 mod ip_helper;
@@ -12,11 +18,12 @@ use havre_runtime::system::vip::{DuplicateDetection, same_network};
 
 pub(crate) use self::ip_helper::{IpHelper, changes};
 
-/// What virtual addresses ask of the machine.
-pub(crate) trait NetworkStack: Send + Sync + 'static {
+/// The network operations that virtual IPs need.
+pub trait NetworkStack: Send + Sync + 'static {
     fn read(&self) -> io::Result<NetworkSnapshot>;
 
-    /// The Ethernet address of another host that answers for `addr` on a card. Blocks.
+    /// Checks whether another host answers for `addr` on an interface, and returns that host's
+    /// Ethernet address. The call blocks.
     fn claimant(
         &self,
         nic: u32,
@@ -24,12 +31,13 @@ pub(crate) trait NetworkStack: Send + Sync + 'static {
         look: DuplicateDetection,
     ) -> io::Result<Option<String>>;
 
-    /// Until the next reboot at most. The node's own connections do not come from it.
+    /// Adds an address. The address does not survive a reboot. The node does not use it as the
+    /// source address of its own connections.
     fn add(&self, address: NicAddress) -> io::Result<()>;
 
     fn remove(&self, address: NicAddress) -> io::Result<()>;
 
-    /// Tells the neighbours that the address is here; returns at once.
+    /// Announces to the neighbours that the address is on this node. Returns immediately.
     fn announce(&self, address: NicAddress) -> io::Result<()>;
 
     fn reset_connections(&self, addr: IpAddr) -> io::Result<()>;
@@ -38,31 +46,32 @@ pub(crate) trait NetworkStack: Send + Sync + 'static {
 #[derive(Debug, Clone)]
 pub(crate) struct NetworkInterface {
     pub(crate) index: u32,
-    /// As `ipconfig` shows it, such as "Ethernet 2".
+    /// The name as `ipconfig` shows it, such as "Ethernet 2".
     pub(crate) name: String,
     pub(crate) has_link: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct NicAddress {
+pub struct NicAddress {
     pub(crate) nic: u32,
     pub(crate) addr: IpAddr,
     pub(crate) prefix: u8,
     pub(crate) standing: AddressStanding,
 }
 
-/// What Windows' own search for another holder has found.
+/// The result of Windows' own duplicate address detection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AddressStanding {
-    /// It goes on, or the card has no link: no program can use the address yet.
+    /// The detection is still running, or the interface has no link. No program can use the address
+    /// yet.
     Tentative,
     Duplicate,
     Usable,
 }
 
-/// The machine at one moment.
+/// A snapshot of the machine's interfaces and addresses.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct NetworkSnapshot {
+pub struct NetworkSnapshot {
     pub(crate) nics: Vec<NetworkInterface>,
     pub(crate) addresses: Vec<NicAddress>,
 }
@@ -80,8 +89,9 @@ impl NetworkSnapshot {
         self.nic(index).is_some_and(|nic| nic.has_link)
     }
 
-    /// Another address of this machine, on that card if one is given, whose network contains
-    /// `addr`: the narrowest network, then a card with a link, then the first.
+    /// Returns an address of this machine that is in the same network as `addr`, but is not `addr`
+    /// itself. If `nic` is given, only that interface is searched. The narrowest network is
+    /// preferred, then an interface with a link, then the lowest interface index.
     pub(crate) fn beside(&self, addr: IpAddr, nic: Option<u32>) -> Option<NicAddress> {
         let all = self.addresses.iter().filter(|own| nic.is_none_or(|nic| own.nic == nic));
         let near = all.filter(|own| own.addr != addr && same_network(own.addr, addr, own.prefix));
@@ -93,8 +103,8 @@ impl NetworkSnapshot {
         let beside = self.beside(vip.addr, named);
         let nic = named.or(beside.map(|own| own.nic)).ok_or_else(|| {
             io::Error::other(
-                "no interface has a network that contains it; name one with <interface \
-             name=\"...\"> or give the node an address in that network",
+                "no interface has a network that contains this address; name one with <interface \
+                 name=\"...\"> or give the node an address in that network",
             )
         })?;
         let host = if vip.addr.is_ipv4() { 32 } else { 128 };

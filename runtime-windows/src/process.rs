@@ -1,13 +1,21 @@
-//! Processes: which run, whose they are, when they end. A number is not given to another process
-//! while a handle to its process is open.
+//! Lists, inspects, kills and waits for processes. Windows does not reuse a PID while a handle to
+//! its process is open, and this code relies on that.
+//!
+//! - `job`: job objects, which group the processes of a module.
+//! - `line`: reads the command line of another process.
+//! - `manager`: controls Windows services.
+//! - `probe`: the probes that checkers run.
+//! - `script`: runs a module's scripts.
+//! - `tools`: the small programs that SafeKit's scripts expect, such as `sleep`.
+//! - `watchdog`: fences a module when the daemon dies or hangs.
 
 pub(crate) mod job;
 mod line;
-pub(crate) mod manager;
-pub(crate) mod probe;
+pub mod manager;
+pub mod probe;
 pub(crate) mod script;
-pub(crate) mod tools;
-pub(crate) mod watchdog;
+pub mod tools;
+pub mod watchdog;
 
 use std::{
     ffi::c_void,
@@ -40,26 +48,26 @@ use windows_sys::Win32::{
 
 use crate::win32::{bytes_of, check, from_wide, milliseconds, owned};
 
-/// Exit code of what Havre kills.
+/// The exit code of a process that Havre kills.
 pub(crate) const KILLED: u32 = 137;
 const ENDING_LIMIT: Duration = Duration::from_millis(200);
-/// Room for a token's user.
+/// The size, in words, of a buffer that can hold a token's user.
 const TOKEN_WORDS: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct ListedProcess {
     pub(crate) pid: u32,
     parent: u32,
-    /// Of the program's file, with its ending.
+    /// The name of the program's file, including its extension.
     pub(crate) name: String,
 }
 
 pub(crate) fn list() -> io::Result<Vec<ListedProcess>> {
-    // SAFETY: the handle is new.
+    // SAFETY: the handle is new, so nothing else owns it.
     let snapshot = unsafe { owned(CreateToolhelp32Snapshot(TH32CS_SNAPPROCESS, 0)) }?;
     let mut entry = PROCESSENTRY32W::default();
     entry.dwSize = bytes_of(&entry);
-    // SAFETY: the snapshot is open, and the entry says its size.
+    // SAFETY: the snapshot is open, and the entry's size field is set.
     check(unsafe { Process32FirstW(snapshot.as_raw_handle(), &mut entry) })?;
     let mut all = Vec::new();
     loop {
@@ -73,19 +81,20 @@ pub(crate) fn list() -> io::Result<Vec<ListedProcess>> {
 }
 
 #[derive(Debug)]
-pub(crate) struct ProcessHandle {
+pub struct ProcessHandle {
     pub(crate) pid: u32,
     handle: OwnedHandle,
 }
 
 impl ProcessHandle {
-    /// To ask about it and wait for it, which even protected processes allow.
-    pub(crate) fn open(pid: u32) -> io::Result<Self> {
+    /// Opens a process with the rights to query it and to wait for it. Even protected processes
+    /// grant these rights.
+    pub fn open(pid: u32) -> io::Result<Self> {
         Self::open_for(pid, PROCESS_QUERY_LIMITED_INFORMATION | PROCESS_SYNCHRONIZE)
     }
 
     pub(crate) fn open_for(pid: u32, access: PROCESS_ACCESS_RIGHTS) -> io::Result<Self> {
-        // SAFETY: the handle is new.
+        // SAFETY: the handle is new, so nothing else owns it.
         Ok(Self { pid, handle: unsafe { owned(OpenProcess(access, 0, pid)) }? })
     }
 
@@ -93,14 +102,15 @@ impl ProcessHandle {
         ends_within(self, Some(Duration::ZERO))
     }
 
-    /// One fact of the account under which it runs. A number is the first word.
+    /// Returns one item of information from the process's access token. If the item is a number, it
+    /// is in the first word of the result.
     pub(crate) fn token(&self, fact: TOKEN_INFORMATION_CLASS) -> io::Result<Vec<usize>> {
         let (mut token, mut size, mut buffer) = (null_mut(), 0, vec![0usize; TOKEN_WORDS]);
-        // SAFETY: the token's handle is new; the buffer has at least the size that is given.
+        // SAFETY: the token's handle is new, and the buffer has at least the size that is passed.
         unsafe {
             check(OpenProcessToken(self.handle.as_raw_handle(), TOKEN_QUERY, &mut token))?;
             let _open = owned(token)?;
-            // Some facts are given only into a buffer of their very size.
+            // Ask for the size first, because some items require a buffer of exactly their size.
             GetTokenInformation(token, fact, null_mut(), 0, &mut size);
             let size = size.clamp(4, bytes_of(&buffer[..]));
             check(GetTokenInformation(token, fact, buffer.as_mut_ptr().cast(), size, &mut 0))?;
@@ -115,21 +125,23 @@ impl ProcessHandle {
         Some((born.dwHighDateTime, born.dwLowDateTime))
     }
 
-    /// Does not wait for the end.
+    /// Kills the process, without waiting for it to exit.
     pub(crate) fn kill(&self) -> io::Result<()> {
         let killed = Self::open_for(self.pid, PROCESS_TERMINATE).and_then(|process| {
             // SAFETY: the handle is open.
             check(unsafe { TerminateProcess(process.handle.as_raw_handle(), KILLED) })
         });
-        // A process that is ending already refuses, too.
+        // The call also fails if the process is already exiting, which is not an error.
         killed.or_else(|error| ends_within(self, Some(ENDING_LIMIT)).then_some(()).ok_or(error))
     }
 
-    /// Kills it and its descendants; goes on after an error.
+    /// Kills the process and its descendants. Continues after an error, and returns the first
+    /// error.
     pub(crate) fn kill_family(&self) -> io::Result<()> {
         let killed = self.kill();
         let children = list()?.into_iter().filter(|process| process.parent == self.pid);
-        // An older one is the child of an earlier process with this number.
+        // Skip a "child" that is older than this process. Its real parent was an earlier process
+        // with the same PID.
         let is_younger = |child: &Self| self.born().is_some_and(|born| child.born() >= Some(born));
         let children = children.flat_map(|child| Self::open(child.pid)).filter(is_younger);
         children.map(|child| child.kill_family()).fold(killed, Result::and)
@@ -142,19 +154,20 @@ impl AsHandle for ProcessHandle {
     }
 }
 
-pub(crate) fn ends_within(process: &impl AsHandle, limit: Option<Duration>) -> bool {
+pub fn ends_within(process: &impl AsHandle, limit: Option<Duration>) -> bool {
     let process = process.as_handle().as_raw_handle();
     // SAFETY: the handle is open.
     unsafe { WaitForSingleObject(process, milliseconds(limit)) == WAIT_OBJECT_0 }
 }
 
-/// Waits for the end of a child; `None` if it did not come within `limit`.
+/// Waits for a child to exit and returns its exit code. Returns `None` if it is still running after
+/// `limit`.
 pub(crate) fn exit_code(child: &mut Child, limit: Option<Duration>) -> io::Result<Option<i32>> {
     ends_within(child, limit);
     Ok(child.try_wait()?.and_then(|status| status.code()))
 }
 
-/// The end of a process, awaited by Windows' own threads.
+/// Waits asynchronously for a process to exit, using Windows' thread pool.
 pub(crate) struct ProcessEnd {
     registration: HANDLE,
     signal: Arc<Notify>,
@@ -164,12 +177,12 @@ pub(crate) struct ProcessEnd {
 impl ProcessEnd {
     pub(crate) fn of(pid: u32) -> io::Result<Self> {
         unsafe extern "system" fn wake(signal: *mut c_void, _timed_out: bool) {
-            // SAFETY: it lives until the wait is unregistered.
+            // SAFETY: the `Notify` lives until the wait is unregistered.
             unsafe { &*signal.cast::<Notify>() }.notify_one();
         }
         let (process, signal) = (ProcessHandle::open(pid)?, Arc::new(Notify::new()));
         let mut registration = null_mut();
-        // SAFETY: process and signal are kept until `drop` has ended the wait.
+        // SAFETY: the process handle and the signal are kept until `drop` has cancelled the wait.
         check(unsafe {
             RegisterWaitForSingleObject(
                 &mut registration,
@@ -190,13 +203,15 @@ impl ProcessEnd {
 
 impl Drop for ProcessEnd {
     fn drop(&mut self) {
-        // SAFETY: it is registered; with this value the call waits for a `wake` that is under way.
+        // SAFETY: the wait is registered. With `INVALID_HANDLE_VALUE`, the call waits for a running
+        // `wake` to finish.
         unsafe { UnregisterWaitEx(self.registration, INVALID_HANDLE_VALUE) };
     }
 }
 
-/// Lets the calling thread run even while applications take every processor.
+/// Raises the priority of the calling thread, so that it runs even while applications use every
+/// CPU.
 pub(crate) fn raise_thread() {
-    // SAFETY: the handle of the own thread is always valid.
+    // SAFETY: the handle of the current thread is always valid.
     unsafe { SetThreadPriority(GetCurrentThread(), THREAD_PRIORITY_TIME_CRITICAL) };
 }

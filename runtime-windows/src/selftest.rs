@@ -1,5 +1,6 @@
-//! `havre selftest`: tries on this machine what Havre relies on, with the daemon's own code, and
-//! prints one report. It uses no address but 127.0.0.1 and the one that the user names.
+//! `havre selftest`: tests on this machine the Windows features that Havre needs, and prints a
+//! report. The checks use the daemon's own code. They use no address except 127.0.0.1 and the
+//! address that the user gives.
 
 mod directory;
 mod machine;
@@ -15,7 +16,7 @@ use self::report::SelftestReport;
 const WAIT_LIMIT: Duration = Duration::from_secs(120);
 const TICK: Duration = Duration::from_millis(100);
 
-/// The options of `havre selftest`; its help explains each.
+/// The options of `havre selftest`. The command's help explains each of them.
 #[derive(Debug)]
 pub struct SelftestOptions {
     pub dir: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! What the tests of this crate share.
+//! Helpers that the tests of this crate share.
 
 use std::{
     process::{Command, Stdio},
@@ -11,17 +11,18 @@ pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(120);
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < WAIT_LIMIT, "in vain: {what}");
+        assert!(begun.elapsed() < WAIT_LIMIT, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// The last word in the command line of a [`sleeper`].
+/// Returns the last argument on the command line of a [`sleeper`]. A test finds the process by this
+/// argument.
 pub(crate) fn mark(name: &str) -> String {
     format!("sleeper-{name}-{}", std::process::id())
 }
 
-/// A program that runs for longer than any test waits.
+/// Returns a command for a program that runs for longer than any test waits.
 pub(crate) fn sleeper(name: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("a path"));
     command.args(["--ignored", "testing::sleeps", &mark(name)]);
@@ -29,7 +30,7 @@ pub(crate) fn sleeper(name: &str) -> Command {
     command
 }
 
-/// The same as a line of a `.cmd` file.
+/// Returns the command of [`sleeper`] as a line for a `.cmd` file.
 pub(crate) fn sleeper_line(name: &str) -> String {
     let program = std::env::current_exe().expect("a path");
     format!("\"{}\" --ignored testing::sleeps {}", program.display(), mark(name))

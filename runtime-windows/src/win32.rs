@@ -1,9 +1,14 @@
-//! The conventions of Windows' functions: wide strings, ways to fail, handles.
+//! Helpers for the conventions of the Windows API: wide strings, error reporting and handles.
+//!
+//! - `codepage`: decodes the output of console programs.
+//! - `registry`: reads and writes registry values.
+//! - `rights`: restricts access to SYSTEM and administrators.
+//! - `terminal`: hides a password while it is typed.
 
-pub(crate) mod codepage;
+pub mod codepage;
 pub(crate) mod registry;
-pub(crate) mod rights;
-pub(crate) mod terminal;
+pub mod rights;
+pub mod terminal;
 
 use std::{
     ffi::{CStr, OsStr},
@@ -27,43 +32,44 @@ use windows_sys::{
     core::BOOL,
 };
 
-/// UTF-16 with a zero at its end.
+/// Converts text to zero-terminated UTF-16.
 pub(crate) fn wide(text: impl AsRef<OsStr>) -> Vec<u16> {
     text.as_ref().encode_wide().chain([0]).collect()
 }
 
-/// The text up to the first zero.
+/// Converts UTF-16 to a string, up to the first zero.
 pub(crate) fn from_wide(units: &[u16]) -> String {
     String::from_utf16_lossy(units.split(|unit| *unit == 0).next().unwrap_or_default())
 }
 
-/// For a function that returns zero when it fails.
+/// Converts the result of a function that returns zero on failure.
 pub(crate) fn check(result: BOOL) -> io::Result<()> {
     if result == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// For a function that returns the number of its error.
+/// Converts the result of a function that returns an error code.
 pub(crate) fn status(code: u32) -> io::Result<()> {
     if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code.cast_signed())) }
 }
 
-pub(crate) fn is_code(error: &io::Error, code: u32) -> bool {
+pub fn is_code(error: &io::Error, code: u32) -> bool {
     error.raw_os_error() == Some(code.cast_signed())
 }
 
-/// For a function that returns a new handle, or one of the two values that mean failure.
+/// Takes ownership of a handle that a function has returned. Fails if the handle is null or
+/// `INVALID_HANDLE_VALUE`.
 ///
 /// # Safety
-/// Nobody else closes the handle, and `CloseHandle` is the way to close it.
+/// Nothing else may close the handle, and `CloseHandle` must be the correct way to close it.
 pub(crate) unsafe fn owned(handle: HANDLE) -> io::Result<OwnedHandle> {
     if handle.is_null() || handle == INVALID_HANDLE_VALUE {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: it is open, and the caller gives it away.
+    // SAFETY: the handle is open, and the caller has given up ownership of it.
     Ok(unsafe { OwnedHandle::from_raw_handle(handle) })
 }
 
-/// The size of a structure or buffer, as functions want it.
+/// Returns the size of a structure or buffer as the `u32` that Windows functions expect.
 pub(crate) fn bytes_of<T: ?Sized>(value: &T) -> u32 {
     u32::try_from(size_of_val(value)).unwrap_or(u32::MAX)
 }
@@ -72,14 +78,15 @@ pub(crate) fn milliseconds(limit: Option<Duration>) -> u32 {
     limit.and_then(|limit| u32::try_from(limit.as_millis()).ok()).unwrap_or(INFINITE)
 }
 
-/// A function of a system library that not every Windows has. Linking it would keep the whole
-/// program from running there.
+/// Looks up a function of a system library at run time. Use this for functions that some editions
+/// of Windows lack. If the program linked to such a function, it would not start at all on those
+/// editions.
 ///
 /// # Safety
-/// `F` is the type of a pointer to that function.
+/// `F` must be the type of a pointer to that function.
 pub(crate) unsafe fn optional<F: Copy>(library: &str, name: &CStr) -> io::Result<F> {
     let file = wide(library);
-    // SAFETY: both names end in a zero; the library is never unloaded.
+    // SAFETY: both names are zero-terminated, and the library is never unloaded.
     let function = unsafe {
         let module = LoadLibraryExW(file.as_ptr(), null_mut(), LOAD_LIBRARY_SEARCH_SYSTEM32);
         if module.is_null() { None } else { GetProcAddress(module, name.as_ptr().cast()) }
@@ -88,7 +95,7 @@ pub(crate) unsafe fn optional<F: Copy>(library: &str, name: &CStr) -> io::Result
         let text = format!("this Windows has no {} in {library}", name.to_string_lossy());
         return Err(io::Error::new(io::ErrorKind::Unsupported, text));
     };
-    // SAFETY: the caller vouches for the type.
+    // SAFETY: the caller guarantees the type.
     Ok(unsafe { std::mem::transmute_copy(&function) })
 }
 
@@ -98,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_function_is_called_if_it_is_there_and_named_if_not() {
-        // SAFETY: the one that exists has this type.
+        // SAFETY: `GetCurrentProcessId` has this signature, and the other function does not exist.
         let find = |name| unsafe { optional::<extern "system" fn() -> u32>("kernel32.dll", name) };
         assert_eq!(find(c"GetCurrentProcessId").expect("it is there")(), std::process::id());
         assert!(find(c"NoSuchCall").expect_err("it is not").to_string().contains("NoSuchCall"));

@@ -1,5 +1,23 @@
-//! Administration of a running daemon: one HTTP interface on a Unix socket and, over TLS, for the
-//! other nodes; its client; and the health check that load balancers ask.
+//! The daemon's HTTP API, through which a node is administered. The daemon serves it locally on a
+//! Unix socket (a named pipe on Windows), and to the other nodes over TLS.
+//!
+//! **Server**
+//! - [`routes`] defines the requests and their handlers.
+//! - [`configuration`] has the routes that stage and apply a module's configuration.
+//! - `local` is the local socket or pipe, and [`remote`] is the API between nodes.
+//! - [`health`] is the health check that load balancers poll.
+//! - [`port`] opens the daemon's TCP ports, and [`thread`] runs a server on its own thread.
+//!
+//! **Client**
+//! - [`client`] sends requests to a daemon.
+//! - [`distribution`] applies a configuration on all nodes of a module, or on none.
+//! - [`sequence`] decides the order in which several nodes receive a command.
+//! - [`snapshot`] builds support snapshots, without secrets.
+//!
+//! **Shared types**
+//! - `model` has the JSON replies, and `about` describes a node's host and version.
+//! - [`command`] converts module commands to and from their names in paths.
+//! - `samples` has sample states for tests.
 
 mod about;
 pub mod client;

@@ -1,11 +1,11 @@
-//! The iSCSI target of a block volume (RFC 7143), and a small initiator for trying it.
+//! The iSCSI target of a block volume (RFC 7143), and a small initiator for testing it.
 //!
 //! ```text
 //! portal - target - connection -+- login - keys, chap
 //! sockets  no I/O               '- session - tasks - task - scsi - inquiry, modes
 //! ```
-//! Commands come out as [`crate::volume::block::BlockRequest`]s; images and replication are not known here.
-//! See docs/internals/iscsi.md.
+//! The target converts SCSI commands into [`crate::volume::block::BlockRequest`]s. It knows nothing
+//! about images or replication. See docs/internals/iscsi.md.
 
 mod chap;
 mod connection;

@@ -1,4 +1,10 @@
-//! TODO
+//! Secure communication between the members of a cluster (the nodes and the witness).
+//!
+//! - [`cluster`] creates and installs a member's identity: its keys and certificates.
+//! - `expiry` warns before this node's certificate expires.
+//! - [`redacted`] wraps secrets so that they are never printed.
+//! - [`seal`] encrypts and authenticates datagrams, and rejects replays and cloned machines.
+//! - [`transport`] provides the sockets: UDP for datagrams and TLS over TCP for streams.
 
 pub mod cluster;
 pub(crate) mod expiry;

@@ -1,9 +1,25 @@
-//! Modules on this machine: what a technician installed, and what the daemon runs.
+//! Manages the files of the modules on this machine. A *module* is a protected application with its
+//! configuration and scripts.
 //!
-//! `STATE/modules/NAME` is the installed folder (`conf/userconfig.xml`, `bin/`, and `id`, the
-//! number that all nodes share); it may be edited at any time. `havre module config` copies it to
-//! `STATE/active/NAME` ([`lifecycle`]), which the daemon and the scripts use. A copy replaces the
-//! one before as a whole, so that the daemon never sees half a module.
+//! `STATE/modules/NAME` is the *installed* folder, which may be edited at any time. It contains
+//! `conf/userconfig.xml`, `bin/`, and the file `id` with the module id that all nodes share. `havre
+//! module config` copies this folder to the *active* folder, `STATE/active/NAME`, which the daemon
+//! and the scripts use. The active folder is replaced as a whole, so that the daemon never sees a
+//! partly updated module.
+//!
+//! - [`archive`] reads and writes `.safe` packages, which are zip archives.
+//! - `commands` creates the `safekit` and `havre` links that scripts call.
+//! - `draft` previews a configuration change without applying it.
+//! - [`fill`] sets the values of macros at installation.
+//! - `fit` checks a configuration against the machine on which it is to run.
+//! - `folder` copies, compares and replaces whole folders.
+//! - `history` keeps earlier configurations and backups of removed modules.
+//! - `lifecycle` installs, stages, applies and removes modules.
+//! - `places` defines the folders and environment variables of a module's scripts.
+//! - `programs` checks the programs that a configuration names.
+//! - [`release`] handles configurations that were written for another release.
+//! - [`setup`] runs a module's configuration scripts.
+//! - [`shipped`] finds the modules that come with Havre.
 
 pub mod archive;
 mod commands;
@@ -56,15 +72,16 @@ use crate::{
     },
 };
 
-/// The configuration with its macros expanded, in an active module's folder.
+/// The path, within an active folder, of the configuration with its macros expanded.
 const EXPANDED: &str = "conf/safeconf.xml";
-/// Largest number of a module: ports derive from it.
+/// The highest module id. It is limited because port numbers are derived from the id.
 const MODULE_ID_MAX: u16 = 512;
-/// In every signature, so that nodes of two systems never work together in a module, even if each
-/// was configured by itself. Zero on Linux, whose signatures are those of earlier releases.
-const SYSTEM_MARK: u64 = host::either(0, u64::from_be_bytes(*b"Windows "));
+/// A value that is mixed into every signature, and that differs between Linux and Windows. Nodes of
+/// the two systems therefore never work together in one module, even if each was configured
+/// separately. It is zero on Linux, so that Linux signatures match those of earlier releases.
+const SYSTEM_TAG: u64 = host::either(0, u64::from_be_bytes(*b"Windows "));
 
-/// Why a module cannot be installed, applied or run.
+/// The reason why a module cannot be installed, applied or run.
 #[derive(Debug, Error)]
 pub enum ModuleError {
     #[error("{0}")]
@@ -94,33 +111,33 @@ pub enum ModuleError {
     },
     #[error("module name \"{0}\": use letters, digits, - and _ (at most 64)")]
     Name(String),
-    #[error("there is a module \"{0}\", and Windows ignores case: write it so, or choose another")]
+    #[error("module \"{0}\" exists, and Windows ignores case: use that spelling or another name")]
     OtherCase(String),
     #[error("number {id} belongs to module \"{name}\"; choose another with --id, on all nodes")]
     IdTaken {
         id: u16,
-        /// The module that has the number already.
+        /// The module that already has the id.
         name: String,
     },
     #[error("{0}")]
     Package(#[from] PackageError),
-    #[error("there is no macro {name} in its userconfig.xml; there is: {}", list(.known))]
+    #[error("the module's userconfig.xml has no macro {name}; available macros: {}", list(.known))]
     NoMacro {
         name: String,
         /// The macros that the configuration has.
         known: Vec<String>,
     },
-    #[error("no such earlier configuration of module \"{name}\" is kept; kept: {}", list(.known))]
+    #[error("module \"{name}\" has no such earlier configuration; available: {}", list(.known))]
     NothingKept {
         name: String,
-        /// Labels of the kept configurations, newest first.
+        /// The labels of the saved configurations, newest first.
         known: Vec<String>,
     },
-    #[error("module \"{0}\" is configured; first: havre module deconfig -m {0}")]
+    #[error("module \"{0}\" is configured; first run: havre module deconfig -m {0}")]
     Active(String),
     #[error("the module's records cannot be removed: {0}")]
     Records(#[from] StoreError),
-    /// The heartbeat of the node would become too long.
+    /// One more module would make the node's heartbeat too large.
     #[error("this node has {MODULES_MAX} modules already: uninstall one first")]
     TooMany,
     #[error("module number {0}: must be between 1 and {MODULE_ID_MAX}")]
@@ -148,18 +165,18 @@ fn list(names: &[String]) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-/// A `<replicated>` that has a virtual disk on this system.
+/// A `<replicated>` element that is backed by a virtual disk on this system.
 #[derive(Debug)]
 pub struct ConfiguredDisk {
     pub module: InstalledModule,
     pub kind: config::module::ReplicatedKind,
-    /// Its logical unit number.
+    /// The disk's logical unit number.
     pub number: u8,
     pub dir: PathBuf,
     pub image: PathBuf,
 }
 
-/// A module as the daemon runs it, or as it is installed.
+/// A module's parsed configuration, from either its active or its installed folder.
 #[derive(Debug, Clone)]
 pub struct InstalledModule {
     pub id: ModuleId,
@@ -167,17 +184,18 @@ pub struct InstalledModule {
     /// The folder with `conf/` and `bin/`.
     pub dir: PathBuf,
     pub config: ModuleConfig,
-    /// Digest that both nodes must share.
+    /// A digest of the settings that must be equal on all nodes of the module.
     pub signature: u64,
-    /// Digest of every setting; what may change while the module runs is in this one only.
+    /// A digest of all settings. Unlike `signature`, it covers the settings that may change while
+    /// the module runs.
     pub revision: u64,
-    /// Findings that do not keep it from being used.
+    /// The diagnostics that do not prevent the module from being used.
     pub notices: Vec<Diagnostic>,
 }
 
 impl InstalledModule {
-    /// What the core needs of it. Variables for scripts are left out: nothing is decided by them,
-    /// and passwords among them must not get into the input journal.
+    /// Returns the settings that the core needs. The scripts' variables are omitted. No decision
+    /// depends on them, and they may contain passwords, which must not reach the input journal.
     pub fn setup(&self) -> ModuleSetup {
         let mut config = self.config.clone();
         if let Some(user) = &mut config.user {
@@ -187,7 +205,7 @@ impl InstalledModule {
     }
 }
 
-/// The modules of a state directory.
+/// The module folders of a state directory.
 #[derive(Debug, Clone)]
 pub struct ModuleFolders {
     state_dir: PathBuf,
@@ -198,7 +216,7 @@ impl ModuleFolders {
         Self { state_dir: state_dir.to_owned() }
     }
 
-    /// Names and numbers of the installed modules, in order of names.
+    /// Returns the names and ids of the installed modules, sorted by name.
     ///
     /// # Errors
     /// The folder cannot be read.
@@ -206,17 +224,17 @@ impl ModuleFolders {
         numbered(&self.installed_dir())
     }
 
-    /// The modules that the daemon runs, by number.
+    /// Returns the active modules, keyed by id.
     ///
     /// # Errors
-    /// A configuration is wrong, or a folder cannot be read.
+    /// A configuration is invalid, or a folder cannot be read.
     pub fn active(
         &self,
         cluster: &ClusterConfig,
     ) -> Result<BTreeMap<ModuleId, InstalledModule>, ModuleError> {
         let mut modules = BTreeMap::new();
         for (name, id) in numbered(&self.active_dir())? {
-            // Collisions were refused when the module was applied.
+            // Conflicts with other modules were already checked when the module was applied.
             let dir = self.active_dir().join(&name);
             let module = self.read(&dir, &name, id, cluster, &NodeOccupancy::default())?;
             if let Some(other) = modules.insert(id, module) {
@@ -226,14 +244,15 @@ impl ModuleFolders {
         Ok(modules)
     }
 
-    /// The active module of that name, if there is one that can be read.
+    /// Returns the active module `name`, or `None` if it does not exist or cannot be read.
     pub fn active_named(&self, name: &str, cluster: &ClusterConfig) -> Option<InstalledModule> {
         let (_, id) = numbered(&self.active_dir()).ok()?.into_iter().find(|(n, _)| n == name)?;
         let dir = self.active_dir().join(name);
         self.read(&dir, name, id, cluster, &NodeOccupancy::default()).ok()
     }
 
-    /// The installed modules, and whether each is applied as it is.
+    /// Lists the installed modules, and whether each one's active folder matches its installed
+    /// folder.
     ///
     /// # Errors
     /// A folder cannot be read.
@@ -244,7 +263,7 @@ impl ModuleFolders {
             .collect()
     }
 
-    /// Whether the installed folder of a module differs from the one that the daemon runs.
+    /// Returns whether a module's installed folder differs from its active folder.
     ///
     /// # Errors
     /// A folder cannot be read.
@@ -256,8 +275,8 @@ impl ModuleFolders {
         Ok(!folder::differing(&active, &installed)?.is_empty())
     }
 
-    /// Reads a module and checks it against the other modules of the folder `others`, for example
-    /// for an address that both use.
+    /// Reads a module and checks it for conflicts with the modules in the folder `others`. For
+    /// example, two modules must not use the same address.
     fn read_beside(
         &self,
         dir: &Path,
@@ -284,7 +303,8 @@ impl ModuleFolders {
         let mut modules = Vec::new();
         for (other, id) in numbered(others)? {
             if other != name {
-                // Skip others that are wrong: each is reported when it is applied itself.
+                // If another module is invalid, skip it. Its errors are reported when that module
+                // is applied.
                 let dir = others.join(&other);
                 modules.extend(self.read(&dir, &other, id, cluster, &NodeOccupancy::default()));
             }
@@ -341,13 +361,14 @@ impl ModuleFolders {
         let environment = environment(&self.state_dir, name);
         let parsed = config::module::parse_beside(&file, text, cluster, &environment, neighbours)?;
         let (config, notices) = (parsed.value, parsed.notices);
-        let signature = config::signature(cluster, &config) ^ SYSTEM_MARK;
+        let signature = config::signature(cluster, &config) ^ SYSTEM_TAG;
         let revision = config::revision(cluster, &config);
         let (name, dir) = (name.to_owned(), dir.to_owned());
         Ok(InstalledModule { id, name, dir, config, signature, revision, notices })
     }
 
-    /// What scripts read: the configuration with its macros expanded, as `conf/safeconf.xml`.
+    /// Returns the path and content of `conf/safeconf.xml`. Scripts read this file, which is the
+    /// configuration with its macros expanded.
     fn expanded_copy(
         &self,
         dir: &Path,
@@ -406,14 +427,14 @@ fn choose_id(
     }
 }
 
-/// Checks that a module may have that name.
+/// Checks that `name` is a valid module name.
 ///
 /// # Errors
 /// [`ModuleError::Name`]
 pub fn check_name(name: &str) -> Result<(), ModuleError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     let good = !name.is_empty() && name.len() <= 64 && name.chars().all(plain);
-    // A log of that name exists already: that of the node itself.
+    // `node` is reserved, because the node's own log has that name.
     if good && name != crate::events::log::NODE_LOG {
         Ok(())
     } else {
@@ -421,7 +442,7 @@ pub fn check_name(name: &str) -> Result<(), ModuleError> {
     }
 }
 
-/// The modules of a folder with their numbers, in order of names.
+/// Returns the names and ids of the modules in a folder, sorted by name.
 fn numbered(dir: &Path) -> Result<Vec<(String, ModuleId)>, ModuleError> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
@@ -432,7 +453,7 @@ fn numbered(dir: &Path) -> Result<Vec<(String, ModuleId)>, ModuleError> {
     for entry in entries {
         let entry = entry.map_err(failed(dir))?;
         let Ok(name) = entry.file_name().into_string() else { continue };
-        // Half-made copies have names that modules cannot have.
+        // Skip temporary copies, whose names are not valid module names.
         if check_name(&name).is_err() {
             continue;
         }

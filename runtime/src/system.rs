@@ -1,4 +1,15 @@
-//! TODO
+//! Access to the operating system. This code is shared by Linux and Windows. The system-specific
+//! implementations are in `runtime-linux` and `runtime-windows`.
+//!
+//! - [`filter`] reads the counters of the farms' packet filters.
+//! - [`host`] has the paths, program names and commands that differ between the two systems.
+//! - [`plain`] safely reads files whose paths come from a user.
+//! - [`probe`] runs the tests of a module's checkers.
+//! - [`script`] defines the arguments, environment and output handling of a module's scripts.
+//! - [`storage`] tests whether a disk works.
+//! - [`store`] writes small records durably and atomically.
+//! - [`vip`] adds and removes virtual IP addresses.
+//! - [`watchdog`] is the process that fences a module if the daemon hangs or dies.
 
 pub mod filter;
 pub mod host;

@@ -1,6 +1,8 @@
-//! Text on its way to a terminal. Much of it comes from others: an answer to a health check, a
-//! script's output, a file name in a package. A character that would steer the terminal, or that
-//! reorders what a reader sees, is shown as `\u001b` instead, which is also how JSON has it.
+//! Makes text safe to print on a terminal.
+//!
+//! Much of the printed text is untrusted, such as the reply to a health check, a script's output or
+//! a file name in a package. Some characters control the terminal or reorder the displayed text.
+//! They are escaped as in JSON, for example as `\u001b`.
 
 use std::{
     borrow::Cow,
@@ -8,33 +10,33 @@ use std::{
     io::Write as _,
 };
 
-/// Whether a character controls the terminal or reorders the text instead of being seen.
-fn steers(c: char) -> bool {
-    // Line ends of Unicode, and what turns the direction of writing (UAX #9, section 2).
+/// Returns whether a character controls the terminal or reorders text instead of being displayed.
+fn is_unsafe(c: char) -> bool {
+    // These are Unicode's line separators and its bidirectional controls (UAX #9, section 2).
     let hidden = matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}'
         | '\u{2066}'..='\u{2069}');
     c != '\t' && (c.is_control() || hidden)
 }
 
-/// Makes a text safe to show as one line: line ends inside it are escaped, too.
+/// Escapes a text so that it is displayed as one line. Line breaks within the text are escaped too.
 pub fn line(text: &str) -> Cow<'_, str> {
     let text = text.trim_end_matches(['\r', '\n']);
-    if text.contains(steers) { escaped(text, steers).into() } else { text.into() }
+    if text.contains(is_unsafe) { escaped(text, is_unsafe).into() } else { text.into() }
 }
 
-/// Makes a text of several lines safe to show; its line ends stay.
+/// Escapes a text of several lines, keeping its line breaks.
 pub fn lines(text: &str) -> Cow<'_, str> {
-    let steers = |c| c != '\n' && steers(c);
-    if !text.contains(steers) {
+    let is_unsafe = |c| c != '\n' && is_unsafe(c);
+    if !text.contains(is_unsafe) {
         return text.into();
     }
-    escaped(&text.replace("\r\n", "\n"), steers).into()
+    escaped(&text.replace("\r\n", "\n"), is_unsafe).into()
 }
 
-fn escaped(text: &str, steers: impl Fn(char) -> bool) -> String {
+fn escaped(text: &str, is_unsafe: impl Fn(char) -> bool) -> String {
     let mut shown = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        if steers(c) {
+        if is_unsafe(c) {
             write!(shown, "\\u{:04x}", u32::from(c)).expect("writing to a string cannot fail");
         } else {
             shown.push(c);
@@ -43,7 +45,8 @@ fn escaped(text: &str, steers: impl Fn(char) -> bool) -> String {
     shown
 }
 
-/// An error with its causes. A cause that the text before it already contains is left out.
+/// Formats an error with its chain of causes. A cause is omitted if the preceding text already
+/// contains it.
 pub fn told(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -56,12 +59,12 @@ pub fn told(error: &anyhow::Error) -> String {
     lines(&text).into_owned()
 }
 
-/// Prints a text that may come from elsewhere, with control characters made visible.
+/// Prints untrusted text, with its control characters escaped.
 pub fn print(text: &str) -> anyhow::Result<()> {
     print_verbatim(&lines(text))
 }
 
-/// Prints a text of our own. A reader that has gone away (`havre log | head`) is no error.
+/// Prints trusted text without escaping. A closed pipe (`havre log | head`) is not an error.
 pub fn print_verbatim(text: &str) -> anyhow::Result<()> {
     match std::io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
@@ -69,12 +72,12 @@ pub fn print_verbatim(text: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Prints one line like [`print`].
+/// Prints one line, escaped as by [`print`].
 pub fn say(line: impl Display) -> anyhow::Result<()> {
     print(&format!("{line}\n"))
 }
 
-/// A size for people, such as "1.5 GiB".
+/// Formats a size for display, such as "1.5 GiB".
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if count < 1024 {
@@ -96,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_steers_a_terminal_is_shown_and_the_rest_stays() {
+    fn only_control_characters_are_escaped() {
         let evil = "HTTP/1.1 \u{1b}]0;TITLE\u{7}\u{1b}[31m\u{9b}2J\rroot\u{202e}txt.exe";
         let shown = r"HTTP/1.1 \u001b]0;TITLE\u0007\u001b[31m\u009b2J\u000droot\u202etxt.exe";
         assert_eq!((line(evil), lines(evil)), (shown.into(), shown.into()));
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_and_its_causes_are_each_told_once() {
+    fn an_error_and_its_causes_each_appear_once() {
         let cause = std::io::Error::other("no space left");
         let error = anyhow!(cause).context("/x: no space left").context("cannot install");
         assert_eq!(told(&error), "cannot install: /x: no space left");

@@ -1,61 +1,62 @@
-//! Counter-based randomness: every draw is a function of (seed, purpose, which, counter).
+//! Counter-based random numbers. Every draw is a pure function of four values: the seed, a purpose,
+//! an object's ID (such as that of a link or a disk) and a counter.
 //!
-//! A generator that is shared between purposes shifts all later draws when one fault is removed
-//! from a plan, which ruins minimisation. Here, what happens to the 100th message on link 2 stays
-//! the same whatever happens elsewhere.
+//! With one shared generator, removing a fault from a plan would shift all later draws, so a
+//! failing plan could not be minimised. With counter-based draws, the fate of the 100th message on
+//! link 2 does not depend on anything else in the run.
 
 use havre_core::rng::mix;
 
-/// What a draw is for. Two purposes never share draws.
+/// The purpose of a random draw. Each purpose has its own independent sequence of draws.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u64)]
 pub enum DrawPurpose {
     DiskLatency = 1,
-    /// Whether a disk operation fails or goes astray.
+    /// Whether a disk operation fails or is misdirected.
     DiskFault = 2,
-    /// What a power cut leaves of an unsynced write.
+    /// How much of an unsynced write survives a power cut.
     DiskFate = 3,
     /// Which sectors of a torn write reached the medium.
     DiskTear = 4,
     LinkDelay = 5,
     LinkLoss = 6,
     LinkDuplicate = 7,
-    /// Extra delay that makes a message overtake or be overtaken.
+    /// The extra delay that reorders messages.
     LinkReorder = 8,
     StreamDelay = 9,
-    /// Duration of a script, of an address change, of a ping.
+    /// The duration of a script, an address change or a ping.
     Os = 10,
-    /// Clock rate and offset of a host.
+    /// The clock rate and offset of a host.
     Clock = 11,
     /// What the client writes, where and when.
     Load = 12,
-    /// The faults of a plan.
+    /// The faults that a generated plan contains.
     Plan = 13,
-    /// Seed of a node's own generator.
+    /// The seed of a node's own random number generator.
     Node = 14,
-    /// Choices of a fault at the moment at which it fires.
+    /// The random choices that a fault makes when it is injected.
     Fault = 15,
 }
 
-/// A stream of draws for one purpose and one thing (a link, a disk, a host).
+/// A sequence of random draws for one purpose and one object (a link, a disk or a host).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Chance {
     key: u64,
 }
 
 impl Chance {
-    /// The draws of `purpose` for the thing numbered `which`.
+    /// Creates the sequence of draws for `purpose` and the object whose ID is `which`.
     pub const fn new(seed: u64, purpose: DrawPurpose, which: u64) -> Self {
         let tagged = mix(seed ^ mix((purpose as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)));
         Self { key: mix(tagged ^ mix(which.wrapping_add(0x51_7c_c1_b7_27_22_0a_95))) }
     }
 
-    /// The draw with this number.
+    /// Returns the 64 random bits at position `counter` of the sequence.
     pub const fn bits(self, counter: u64) -> u64 {
         mix(self.key.wrapping_add(counter.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
     }
 
-    /// A number in `0..bound`; zero if `bound` is zero.
+    /// Returns a number in `0..bound`, or zero if `bound` is zero.
     pub const fn below(self, counter: u64, bound: u64) -> u64 {
         if bound == 0 {
             return 0;
@@ -63,7 +64,7 @@ impl Chance {
         ((self.bits(counter) as u128 * bound as u128) >> 64) as u64
     }
 
-    /// A number in `low..=high`.
+    /// Returns a number in `low..=high`.
     pub const fn between(self, counter: u64, low: u64, high: u64) -> u64 {
         if high <= low {
             return low;
@@ -71,12 +72,12 @@ impl Chance {
         low + self.below(counter, high - low + 1)
     }
 
-    /// True in `per_million` of a million draws.
+    /// Returns `true` with a probability of `per_million` in a million.
     pub const fn hits(self, counter: u64, per_million: u32) -> bool {
         per_million > 0 && self.below(counter, 1_000_000) < per_million as u64
     }
 
-    /// A sub-stream for the draw with this number.
+    /// Derives an independent sequence from the draw at position `counter`.
     pub const fn child(self, counter: u64) -> Self {
         Self { key: mix(self.bits(counter) ^ 0xd1b5_4a32_d192_ed03) }
     }
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_draw_depends_on_nothing_but_its_own_numbers() {
+    fn a_draw_depends_only_on_seed_purpose_object_and_counter() {
         let link = Chance::new(7, DrawPurpose::LinkLoss, 2);
         assert_eq!(link.bits(100), Chance::new(7, DrawPurpose::LinkLoss, 2).bits(100));
         assert_ne!(link.bits(100), Chance::new(7, DrawPurpose::LinkLoss, 3).bits(100));

@@ -1,4 +1,5 @@
-//! The commands of `havre-sim` that judge many runs, and the exit codes of all.
+//! The `havre-sim` commands that check many runs. This file also defines the exit codes of all
+//! `havre-sim` commands.
 
 pub mod directories;
 pub mod files;
@@ -11,23 +12,25 @@ use crate::{
 
 /// A property was violated.
 pub const VIOLATED: u8 = 1;
-/// Wrong usage, or a file that is no scenario.
+/// The command line is wrong, or a file is not a valid scenario.
 pub const USAGE: u8 = 2;
-/// Nothing wrong was seen, but the file did not test what it says.
+/// No property was violated, but the scenario did not test what it claims to test.
 pub const INCONCLUSIVE: u8 = 3;
-/// The same input ran differently a second time.
+/// Two runs with the same input behaved differently.
 pub const NOT_DETERMINISTIC: u8 = 4;
 /// The simulator or the laboratory itself failed.
 pub const INTERNAL: u8 = 5;
 
-/// Says what is wrong with the command, and returns its exit code.
+/// Prints a usage error and returns the exit code [`USAGE`].
 pub fn usage(message: &str) -> u8 {
     eprintln!("{message}");
     USAGE
 }
 
-/// Does `work` if its results can be written, and publishes them. Returns the exit code: that of
-/// `work`, unless it would hide that results are missing.
+/// Checks that the result files can be written, runs `work`, and then writes the result files.
+///
+/// Normally returns the exit code of `work`. If the results cannot be written, returns
+/// [`INTERNAL`], but the codes [`VIOLATED`] and [`USAGE`] from `work` take precedence.
 pub fn with_results(
     arguments: &RunResultArguments,
     performer: &'static str,

@@ -1,8 +1,10 @@
-//! The direct engine: whole clusters as discrete events at a resolution of 1 us.
+//! The direct engine: a discrete-event simulation of a whole cluster, with a resolution of 1 us.
 //!
-//! Drives the core's machines without sockets, threads or clocks, so that ten minutes of a
-//! cluster's life take a few hundredths of a second. Everything is a function of (plan, seed).
-//! What it leaves out (framing, sessions, tasks) is the other engine's job.
+//! The engine calls the state machines of `havre_core` directly, without sockets, threads or real
+//! clocks. It therefore simulates ten minutes of cluster time in a few hundredths of a second. A
+//! run depends only on its plan (the cluster setup and the faults) and its seed. Framing, sessions
+//! and async tasks are not simulated here, because the [turmoil engine](crate::turmoil) covers
+//! them.
 
 use std::time::Duration;
 
@@ -56,16 +58,16 @@ use farm::FarmClients;
 use machine::{Daemon, SimulatedMachine};
 use queue::EventQueue;
 
-/// The one module of a simulated cluster.
+/// The ID of the module (the protected application) that a simulated cluster runs.
 pub const MODULE: ModuleId = ModuleId(1);
-/// Upper bound on the events of one run; more means that machines answer each other forever.
+/// The maximum number of events in one run. A run that reaches this limit is in a livelock.
 const EVENTS_MAX: u64 = 50_000_000;
-/// Inputs that may wait for a machine; beyond that its kernel drops datagrams.
+/// When a machine's input queue reaches this length, its kernel starts to drop datagrams.
 const INBOX_MAX: usize = 4_096;
-/// Time between two queued inputs of a machine; one that a step slows down takes longer.
+/// The time that a machine takes per queued input, unless a step of the plan has slowed it down.
 const TURN_US: u64 = 3;
 
-/// A run in progress: the cluster, its network, and where the plan stands.
+/// A run in progress: the cluster, its network, and the progress of the plan.
 struct DirectEngine<'p> {
     plan: &'p RunPlan,
     seed: u64,
@@ -77,7 +79,8 @@ struct DirectEngine<'p> {
     machines: Vec<SimulatedMachine>,
     net: Network,
     streams: Streams<VolumeFrame>,
-    /// `None` only while it observes a fact, because it then reads the rest of the run.
+    /// The oracle, which checks the invariants. The field is `None` while the oracle observes a
+    /// fact, because the oracle then borrows the rest of the engine.
     oracle: Option<Box<Oracle>>,
     client: SimulatedClient,
     farm: FarmClients,
@@ -87,19 +90,20 @@ struct DirectEngine<'p> {
     checkers: Vec<CheckerSettings>,
     /// Present if the daemons run in the turmoil engine.
     hosting: Option<hosted::HostedState>,
-    /// Present if verdicts are put to the test.
+    /// Present if the plan tests the cluster's verdict ("is the module protected?") by simulating
+    /// failures.
     trials: Option<trial::VerdictTrials>,
     timely: Option<timely::TimelyVerdict>,
 }
 
-/// Performs `plan`; `seed` decides delays, losses and every other random draw.
+/// Runs `plan`. The `seed` decides delays, losses and all other random draws.
 pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
     let mut direct = DirectEngine::new(plan, seed, options);
     direct.trials = trial::VerdictTrials::of(plan);
     direct.timely = timely::TimelyVerdict::of(plan);
     direct.begin();
     while !direct.ended && direct.step() {
-        direct.time_verdict();
+        direct.check_verdict_timeliness();
         direct.try_verdict();
     }
     direct.try_last_verdict();
@@ -110,8 +114,8 @@ impl<'p> DirectEngine<'p> {
     fn new(plan: &'p RunPlan, seed: u64, options: RunOptions) -> Self {
         let setup = &plan.setup;
         let everybody = setup.everybody();
-        // A mirror needs machines for its two nodes and the witness only: the router and the client
-        // run no daemon.
+        // A mirror needs machines only for its two nodes and the witness, because the router and
+        // the client run no daemon.
         let machines = if setup.farm.is_some() { &everybody[..] } else { &everybody[..3] };
         let machines = machines
             .iter()
@@ -161,11 +165,11 @@ impl<'p> DirectEngine<'p> {
         self.events += 1;
         assert!(self.events < EVENTS_MAX, "a run ends");
         self.hash = mix(self.hash ^ at.as_micros() ^ seq.rotate_left(32));
-        self.happens(event);
+        self.handle_event(event);
         true
     }
 
-    /// Lets everything happen up to this moment.
+    /// Handles all events up to and including the time `until`.
     fn advance(&mut self, until: SimTime) {
         while !self.ended && self.queue.next_at().is_some_and(|at| at <= until) {
             self.step();
@@ -173,7 +177,7 @@ impl<'p> DirectEngine<'p> {
         self.now = self.now.max(until);
     }
 
-    fn happens(&mut self, event: SimulatedEvent) {
+    fn handle_event(&mut self, event: SimulatedEvent) {
         match event {
             SimulatedEvent::Host { host, run, work } => self.host_event(host, run, work),
             SimulatedEvent::Turn { host, run } => self.turn(host, run),
@@ -215,12 +219,12 @@ impl<'p> DirectEngine<'p> {
         }
     }
 
-    /// Schedules an event, at the earliest for now.
+    /// Schedules an event for the time `at`, or for now if that time has passed.
     fn at(&mut self, at: SimTime, event: SimulatedEvent) {
         self.queue.push(at.max(self.now), event);
     }
 
-    /// Schedules work for a machine; it is dropped if the daemon has restarted by then.
+    /// Schedules an input for a machine. The input is dropped if the daemon has restarted by then.
     fn later(&mut self, host: HostId, micros: u64, work: MachineInput) {
         let run = self.machines[host.index()].run;
         let event = SimulatedEvent::Host { host, run, work };
@@ -238,9 +242,9 @@ impl<'p> DirectEngine<'p> {
             return;
         }
         if machine.is_prompt() {
-            return self.deal_with(host, work);
+            return self.process_input(host, work);
         }
-        // One input after the other: none overtakes those that wait.
+        // Queue the input so that it does not overtake inputs that are already waiting.
         let is_datagram = matches!(work, MachineInput::Datagram { .. });
         if !is_datagram || machine.inbox.len() < INBOX_MAX {
             machine.inbox.push_back(work);
@@ -249,8 +253,8 @@ impl<'p> DirectEngine<'p> {
         }
     }
 
-    /// Schedules the next queued input of a machine, unless it is paused or one is scheduled
-    /// already.
+    /// Schedules the processing of a machine's next queued input. Does nothing if the machine is
+    /// paused or if the processing is already scheduled.
     fn turn_later(&mut self, host: HostId) {
         let machine = &mut self.machines[host.index()];
         let run = machine.run;
@@ -272,12 +276,12 @@ impl<'p> DirectEngine<'p> {
             return;
         }
         if let Some(work) = machine.inbox.pop_front() {
-            self.deal_with(host, work);
+            self.process_input(host, work);
         }
         self.turn_later(host);
     }
 
-    fn deal_with(&mut self, host: HostId, work: MachineInput) {
+    fn process_input(&mut self, host: HostId, work: MachineInput) {
         match work {
             MachineInput::Datagram { net, from, message } => {
                 self.receive(host, net, from, *message)
@@ -317,10 +321,11 @@ impl<'p> DirectEngine<'p> {
     }
 
     fn oracle(&self) -> &Oracle {
-        self.oracle.as_deref().expect("nobody asks the oracle while it observes")
+        self.oracle.as_deref().expect("the oracle is not queried while it observes a fact")
     }
 
-    /// Reports what happened: the oracle judges it, triggers may fire, the timeline keeps it.
+    /// Reports a fact. The oracle checks the fact and the timeline records it. If a step of the
+    /// plan is waiting for this fact, the step may fire.
     fn fact(&mut self, fact: Fact) {
         if let Fact::VolumeCommanded(_, VolumeRequest::Probe(_)) = fact {
             return;
@@ -341,7 +346,7 @@ impl<'p> DirectEngine<'p> {
         }
     }
 
-    /// An expectation of the plan did not come true.
+    /// Reports that an expectation of the plan was not met.
     fn violated(&mut self, property: Property, text: String) {
         self.violated_by(None, property, text);
     }

@@ -1,19 +1,23 @@
-//! A simulated disk: what was written is not what survives.
+//! A simulated disk that can lose or tear unflushed writes when the power fails.
 //!
-//! One [`SimDisk`] per node, two faces. *Blocks* are the medium of a module's data: 4 KiB each,
-//! written, read and flushed. *Records* are small files with write, fsync, rename and
-//! directory-fsync semantics ([`records`]), the medium of a node's own durable state.
+//! Each node has one [`SimDisk`], which offers two kinds of storage. *Blocks* hold a module's data.
+//! They are 4 KiB each, and can be written, read and flushed. *Records* are small files that hold
+//! the node's own durable state. They support write, fsync, rename and directory fsync (see
+//! [`records`]).
 //!
-//! The disk is passive: [`SimDisk::submit`] takes an operation and says when it will be ready,
-//! the engine calls [`SimDisk::complete`] at that time. Between the two the operation is in
-//! flight and a power cut may lose, keep or tear it. A completed write is in the cache: reads see
-//! it, a crash of the process keeps it, a power cut may lose, keep or tear it, each write
-//! independently of the others (so writes reach the medium in any order). Only a flush, submitted
-//! after the write was complete, makes it durable.
+//! The disk has no timer of its own. [`SimDisk::submit`] accepts an operation and returns its
+//! completion time, and the engine calls [`SimDisk::complete`] at that time. Between these two
+//! calls the operation is *in flight*, and a power cut may lose, keep or tear it.
 //!
-//! A failed flush drops the dirty mark without the data being durable, as Linux does ("fsyncgate",
-//! 2018). The disk model of turmoil has no such flush, nor misdirected writes, lasting rot, lying
-//! flushes and power cuts inside a write.
+//! A completed write is only in the cache. Reads see the write and it survives a process crash, but
+//! a power cut may still lose, keep or tear it. Each write is affected independently, so writes can
+//! reach the medium in any order. A write becomes durable only through a flush that was submitted
+//! after the write completed.
+//!
+//! If a flush fails, the cached writes are marked as clean although they are not durable. Linux
+//! does the same ("fsyncgate", 2018). The `turmoil` crate has its own disk model, but that model
+//! cannot simulate such a flush. It also lacks misdirected writes, permanent corruption, flushes
+//! that falsely report success, and power cuts during a write.
 
 use std::collections::BTreeMap;
 
@@ -33,63 +37,68 @@ pub use block::Block;
 pub use faults::{DiskArea, DiskError, DiskFaults, DiskHits, DiskTiming};
 use records::Records;
 
-/// Completed writes that wait for a flush at most; beyond it the oldest become durable, as the
-/// kernel's own write-back would make them.
+/// The maximum number of completed writes that are waiting for a flush. Beyond this limit the
+/// oldest writes become durable, as they would through the kernel's background writeback.
 const UNSYNCED_MAX: usize = 4_096;
 
-/// A disk that is slowed down this much gives up its backlog at once when the fault ends.
+/// If a disk is slowed by at least this factor, its pending operations complete immediately when
+/// the fault ends.
 const CRAWL: u32 = 100_000;
 
-/// Names one operation until it is completed.
+/// Identifies an operation until it is completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DiskTicket(pub(crate) u64);
 
-/// Number of a block. Numbers may begin at 0 and at 2^32, with up to 2^20 blocks from each.
+/// The number of a block. There are two ranges of up to 2^20 blocks each, starting at 0 and at
+/// 2^32.
 pub type BlockNumber = u64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiskOp {
-    /// Reads one block; one never written reads as zeros.
+    /// Reads one block. A block that was never written reads as zeros.
     Read(BlockNumber),
     Write(BlockNumber, Block),
-    /// Makes every block write that was complete at submission durable.
+    /// Makes earlier block writes durable. It covers only the writes that had completed when the
+    /// flush was submitted.
     Flush,
-    /// Reads a file; `None` if there is none.
+    /// Reads a file. The result is `None` if the file does not exist.
     ReadFile(String),
     /// Creates or replaces a file's content.
     WriteFile(String, Vec<u8>),
     /// Makes a file's content durable, but not its name.
     SyncFile(String),
-    /// Renames a file, replacing the target; atomic, durable after [`DiskOp::SyncNames`].
+    /// Atomically renames a file, replacing the target. The rename is durable only after
+    /// [`DiskOp::SyncNames`].
     Rename(String, String),
-    /// Removes a file, durable after [`DiskOp::SyncNames`].
+    /// Removes a file. The removal is durable only after [`DiskOp::SyncNames`].
     RemoveFile(String),
     /// Makes creations, renames and removals durable.
     SyncNames,
-    /// Writes and syncs a file of its own in this area, which changes nothing else.
+    /// Tests this area by writing and syncing a scratch file. The probe changes nothing else.
     Probe(DiskArea),
 }
 
-/// How an operation ended.
+/// The result of a disk operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiskDone {
-    /// It was carried out.
+    /// The operation succeeded.
     Ok,
     /// The block that was read.
     Block(Block),
     /// The file that was read.
     File(Option<Vec<u8>>),
-    /// It was not carried out (a failed write may have been, in part).
+    /// The operation failed. A failed write may still have changed some sectors.
     Failed(DiskError),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct InFlight {
     op: DiskOp,
-    /// For a flush: the writes it covers are those with a lower number.
+    /// For a flush: the number of the last completed write that the flush covers.
     covers: u64,
     outcome: Option<DiskError>,
-    /// It began while the disk was slow, and takes its time even if that has ended.
+    /// Whether the operation began while the disk was slow. It then stays slow even after the fault
+    /// ends.
     is_slow: bool,
 }
 
@@ -99,29 +108,30 @@ struct Unsynced {
     number: u64,
     block: BlockNumber,
     content: Block,
-    /// A flush that failed or lied has forgotten it: no later flush makes it durable.
+    /// Set if a flush covered this write, but failed or falsely reported success. No later flush
+    /// makes the write durable.
     forgotten: bool,
 }
 
 /// What a power cut did to writes that were not durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PowerCutResult {
-    /// Writes of which nothing reached the medium.
+    /// The number of writes that did not reach the medium at all.
     pub lost: u32,
-    /// Writes that reached it whole.
+    /// The number of writes that reached the medium completely.
     pub kept: u32,
-    /// Writes of which some sectors reached it.
+    /// The number of writes that reached the medium only in part.
     pub torn: u32,
-    /// How many of these were still in flight.
+    /// How many of the lost, kept and torn writes were still in flight.
     pub in_flight: u32,
 }
 
 #[derive(Debug, Clone)]
 pub struct SimDisk {
     timing: DiskTiming,
-    /// What goes wrong from now on. Changed by the fault plan while the simulation runs.
+    /// The active faults. The plan changes them while the simulation runs.
     pub faults: DiskFaults,
-    /// What went wrong so far.
+    /// The number of operations that faults have affected so far.
     pub hits: DiskHits,
     latency: Chance,
     chance: Chance,
@@ -130,18 +140,20 @@ pub struct SimDisk {
     cached: Area<Block>,
     unsynced: Vec<Unsynced>,
     in_flight: NumberedOperations<InFlight>,
-    /// When the newest operation on a block will be ready: writes to one block do not overtake.
+    /// For each block, the completion time of its latest operation. This keeps the operations on
+    /// one block in order.
     busy_until: Area<SimTime>,
     records: Records,
-    /// Content of the blocks when they were last backed up.
+    /// The contents of the data blocks at the last backup.
     backup: Vec<Block>,
-    /// The state directory has hung since then, so no record may be newer than that backup.
+    /// Whether the state directory has hung since the backup. If so, there may be no record that is
+    /// newer than the backup.
     state_has_hung: bool,
     backed_up_at: SimTime,
     data_written_at: SimTime,
-    /// The whole disk when a snapshot was last taken.
+    /// The state of the whole disk at the last snapshot.
     snapshot: Option<Box<Self>>,
-    /// Operations that are ready, and wait until the disk hangs no more.
+    /// The operations that would have completed by now if the disk were not hanging.
     hung: Vec<DiskTicket>,
     submitted: u64,
     completed_writes: u64,
@@ -149,13 +161,13 @@ pub struct SimDisk {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Submitted {
-    /// To be handed to [`SimDisk::complete`].
+    /// The ticket to pass to [`SimDisk::complete`].
     pub ticket: DiskTicket,
     pub ready: SimTime,
 }
 
 impl SimDisk {
-    /// Makes an empty disk. `which` tells the disks of one simulation apart.
+    /// Creates an empty disk. `which` must be different for each disk of a simulation.
     pub fn new(seed: u64, which: u64, timing: DiskTiming) -> Self {
         Self {
             timing,
@@ -200,13 +212,13 @@ impl SimDisk {
         Submitted { ticket, ready }
     }
 
-    /// How many operations were submitted so far: the counter that event-triggered faults watch.
+    /// Returns the number of operations submitted so far.
     pub const fn submitted(&self) -> u64 {
         self.submitted
     }
 
-    /// Changes what goes wrong. Returns the operations that must be completed now, in order: those
-    /// that hung, and those that a disk which crawled would have kept for minutes.
+    /// Replaces the active faults. Returns, in order, the operations that the caller must complete
+    /// now: those that hung, and those that an extremely slow disk would have delayed for minutes.
     pub fn set_faults(&mut self, faults: DiskFaults) -> Vec<DiskTicket> {
         let before = std::mem::replace(&mut self.faults, faults);
         self.state_has_hung |= faults.state_hangs();
@@ -217,7 +229,8 @@ impl SimDisk {
         self.in_flight.numbers().map(DiskTicket).collect()
     }
 
-    /// Ends an operation. `None`: a crash or a power cut ended it before, or the disk hangs.
+    /// Completes an operation. Returns `None` if the disk hangs, or if a crash or a power cut has
+    /// already ended the operation.
     pub fn complete(&mut self, ticket: DiskTicket) -> Option<DiskDone> {
         if self.faults.hangs && self.faults.of(&self.in_flight.get(ticket.0)?.op).hangs {
             self.hung.push(ticket);
@@ -242,8 +255,8 @@ impl SimDisk {
         })
     }
 
-    /// The process that uses the disk dies. Completed writes stay in the cache; of those in flight,
-    /// some are carried out.
+    /// Simulates a crash of the process that uses the disk. Completed writes stay in the cache.
+    /// Each write in flight is either performed or dropped, at random.
     pub fn process_crash(&mut self) {
         for (number, InFlight { op, outcome, .. }) in self.in_flight.drain() {
             if outcome.is_some() || self.fate.bits(number) & 1 == 0 {
@@ -260,13 +273,14 @@ impl SimDisk {
         self.busy_until.clear();
     }
 
-    /// Makes the records durable as they are, as a daemon or witness does before it reads them.
+    /// Makes the current file names of the records durable. A daemon or witness does this before it
+    /// reads its records.
     pub fn settle_records(&mut self) {
         self.records.perform(DiskOp::SyncNames, self.faults.lying_flush);
     }
 
-    /// The power fails: every write that is not durable is lost, kept or torn, independently of the
-    /// others.
+    /// Simulates a power cut. Each write that is not durable is lost, kept or torn, independently
+    /// of the other writes.
     pub fn power_cut(&mut self) -> PowerCutResult {
         let mut cut = PowerCutResult::default();
         let mut fates: Vec<Unsynced> = std::mem::take(&mut self.unsynced);
@@ -303,7 +317,7 @@ impl SimDisk {
         cut
     }
 
-    /// The whole disk is replaced by an empty one.
+    /// Replaces the whole disk with an empty disk.
     pub fn replace(&mut self) {
         self.durable.clear();
         self.cached.clear();
@@ -313,18 +327,23 @@ impl SimDisk {
         self.records = Records::default();
     }
 
-    /// Keeps an image of the data, as a snapshot of a running machine does.
+    /// Backs up the durable data blocks. This models a snapshot of the data disk, taken while the
+    /// machine runs.
     pub fn back_up(&mut self, now: SimTime) {
         self.backed_up_at = now;
         self.backup = self.durable.first().to_vec();
         self.state_has_hung = self.faults.state_hangs();
     }
 
-    /// Replaces the data by that image, or by nothing; the records and the mark log stay. A backup
-    /// that no record can reveal is not put back, because nothing is promised for it.
+    /// Replaces the data with the backup, or erases the data if `from_backup` is `false`. The
+    /// records and the write-intent log stay unchanged.
+    ///
+    /// In some cases the node's records would not reveal that a backup was restored. Havre gives no
+    /// guarantee then, so this function does nothing.
     pub fn put_back(&mut self, from_backup: bool) {
-        // The label and its note are the last blocks of their ranges. They are renewed at least
-        // every 5 s while data change.
+        // The label identifies a copy of the data, and is the last block of the data range. The
+        // node keeps a note of the label in the last block of the second range. While the data
+        // change, the label and the note are renewed at least every 5 s.
         let edition = |blocks: &[Block]| blocks.last().map(|block| block.0[0]);
         let has_noted_label = edition(&self.backup) >= edition(self.durable.second());
         let is_of_last_seconds = self.data_written_at <= self.backed_up_at.plus_micros(5_000_000);
@@ -336,7 +355,8 @@ impl SimDisk {
         self.cached.replace_first(data);
     }
 
-    /// Keeps an image of the whole disk, as a snapshot of a running machine without its memory.
+    /// Takes a snapshot of the whole disk. This models a hypervisor's snapshot of a running machine
+    /// that does not include the machine's memory.
     pub fn take_snapshot(&mut self) {
         self.snapshot = None;
         let mut image = self.clone();
@@ -344,7 +364,7 @@ impl SimDisk {
         self.snapshot = Some(Box::new(image));
     }
 
-    /// Replaces data and records by that image, if there is one.
+    /// Restores the data and the records from the snapshot, if there is one.
     pub fn revert(&mut self) {
         let Some(image) = self.snapshot.as_deref() else { return };
         self.durable.clone_from(&image.durable);
@@ -352,38 +372,38 @@ impl SimDisk {
         self.records.clone_from(&image.records);
     }
 
-    /// What a read of this block would see now.
+    /// Returns the content that a read of this block would see now.
     pub fn peek(&self, block: BlockNumber) -> Block {
         self.cached.get(block)
     }
 
-    /// What would be left of this block if every unsynced write were lost.
+    /// Returns the content that this block would have if every unsynced write were lost.
     pub fn durable(&self, block: BlockNumber) -> Block {
         self.durable.get(block)
     }
 
-    /// The file a reader would see now.
+    /// Returns the content that a read of this file would see now.
     pub fn peek_file(&self, name: &str) -> Option<&[u8]> {
         self.records.peek(name)
     }
 
-    /// Whether an operation that is in flight is a storage probe, which changes nothing.
+    /// Returns whether an operation in flight is a storage probe, which changes no data.
     pub fn is_probe(&self, ticket: DiskTicket) -> bool {
         self.in_flight.get(ticket.0).is_some_and(|flight| matches!(flight.op, DiskOp::Probe(_)))
     }
 
-    /// Whether an operation is in flight that began while the disk was slow.
+    /// Returns whether any operation in flight began while the disk was slow.
     pub fn lags(&self) -> bool {
         self.in_flight.values().any(|flight| flight.is_slow)
     }
 
-    /// Block writes that are in flight.
+    /// Returns the number of block writes in flight.
     pub fn writes_in_flight(&self) -> usize {
         self.in_flight.values().filter(|f| matches!(f.op, DiskOp::Write(..))).count()
     }
 
-    /// Spoils a block on the medium and in the cache, for good. The caller sees to it that it is
-    /// not the last good copy.
+    /// Permanently corrupts a block on the medium and in the cache. The caller must ensure that
+    /// another good copy of the block exists.
     pub fn rot(&mut self, block: BlockNumber, which: u64) {
         let spoiled = self.peek(block).rotten(which);
         *self.durable.at(block) = spoiled;
@@ -391,7 +411,7 @@ impl SimDisk {
         self.hits.rotten += 1;
     }
 
-    /// Spoils a file's content, for good; whether there was one.
+    /// Permanently corrupts a file's content. Returns `false` if the file is missing or empty.
     pub fn rot_file(&mut self, name: &str, which: u64) -> bool {
         let hit = self.records.rot(name, which);
         self.hits.rotten += u64::from(hit);
@@ -416,7 +436,8 @@ impl SimDisk {
     fn write(&mut self, ticket: DiskTicket, block: BlockNumber, content: Block) {
         let mut target = block;
         if self.chance.child(ticket.0).hits(1, self.faults.misdirect_ppm) {
-            // The write goes to a neighbour: the target keeps its old content, silently.
+            // Misdirect the write to the neighbouring block. The intended block silently keeps its
+            // old content.
             target = block ^ 1;
             self.hits.misdirected += 1;
         }
@@ -449,7 +470,7 @@ impl SimDisk {
         for write in self.unsynced.iter().filter(|w| w.number <= covers && !w.forgotten) {
             newest.insert(write.block, write.number);
         }
-        // A write that an earlier flush forgot is overwritten for good by a later one.
+        // Drop a forgotten write only if a later write to the same block is now durable.
         self.unsynced.retain(|write| newest.get(&write.block).is_none_or(|n| write.number > *n));
     }
 

@@ -1,4 +1,6 @@
-//! What a run may be expected to show, and how it is written in scenarios.
+//! The expectations that a scenario can state, and their names in scenario files. There are three
+//! kinds: properties that must always hold, events that must occur in some run, and conditions that
+//! must be true at a given time.
 
 use std::{fmt, str::FromStr};
 
@@ -6,7 +8,7 @@ use havre_core::status::{Phase, State, WaitReason};
 
 use crate::{net::HostId, plan::Selector, syntax::SyntaxError};
 
-/// A property that is judged all the time; [`promise`](Self::promise) says what each means.
+/// A property that is checked throughout a run. [`promise`](Self::promise) describes each property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Property {
     OnePrimary,
@@ -59,7 +61,7 @@ impl Property {
         Self::NoPanic,
     ];
 
-    /// Its name in scenarios and reports.
+    /// Returns the property's name in scenarios and reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::OnePrimary => "one-primary",
@@ -87,47 +89,50 @@ impl Property {
         }
     }
 
-    /// What it promises, in one sentence.
+    /// Describes the property in one sentence.
     pub const fn promise(self) -> &'static str {
         match self {
             Self::OnePrimary => "At most one node runs the application.",
-            Self::OneAddress => "At most one node holds the virtual address.",
+            Self::OneAddress => "At most one node holds the virtual IP address.",
             Self::AckedSurvive => "Acknowledged writes are in the copy of every later primary.",
             Self::NoStaleStart => {
-                "The application never starts on a copy known to be stale, half copied or forked."
+                "The application never starts on a copy known to be stale, inconsistent or \
+                 diverged."
             }
             Self::ReadsCorrect => "Reads see the last acknowledged value or a later one.",
-            Self::CopiesEqual => "A copy that calls itself caught up equals its source.",
-            Self::NoSilentDivergence => "Two copies never go on separately without being reported.",
-            Self::StatusTruthful => "A status never claims what is not so.",
-            Self::Announced => "The address is announced again when a network comes back.",
-            Self::EpochsUnique => "Epochs and generations are never reused and never fall.",
-            Self::ClientsOnce => {
-                "No new client is taken by two nodes of a farm that hear each other."
+            Self::CopiesEqual => "A copy that is reported as in sync equals its source.",
+            Self::NoSilentDivergence => {
+                "Two copies never diverge without the split brain being reported."
             }
+            Self::StatusTruthful => "The status that a node reports matches its real state.",
+            Self::Announced => "The virtual IP is announced again when a network comes back.",
+            Self::EpochsUnique => "Epochs and generations are never reused and never decrease.",
+            Self::ClientsOnce => "Two connected farm nodes never both accept the same new client.",
             Self::ConnectionsStay => {
-                "Connections to a node of a farm are not broken by another node that hears it."
+                "A farm node never resets the client connections of a node that it can reach."
             }
-            Self::OpenWhenReady => {
-                "Clients come to a node of a farm only while its application runs."
-            }
+            Self::OpenWhenReady => "A farm node accepts clients only while its application runs.",
             Self::SharesWhole => {
-                "The buckets of a farm are shared out completely some time after the last fault."
+                "Some time after the last fault, every bucket of a farm has exactly one owner."
             }
             Self::WaitsEnd => "Every wait ends after the faults have ended.",
-            Self::Expected => "What the scenario expects comes true in time, and lasts.",
-            Self::LoopsBounded => "Detections repair no more often than maxloop allows.",
+            Self::Expected => {
+                "The scenario's conditions become true in time and stay true as required."
+            }
+            Self::LoopsBounded => "Checkers trigger no more repairs than maxloop allows.",
             Self::RulesKept => {
-                "A module waits while a rule says so; a shared target makes no healthy one wait."
+                "A module waits while a rule requires it to, unless no node can reach the \
+                 checker's shared target."
             }
             Self::VerdictHolds => {
-                "Once protected, any one machine may die: the service goes on, nothing is lost."
+                "If a module is protected, it survives the loss of any one machine with all data."
             }
             Self::VerdictTimely => {
-                "A broken disk or held commits end the verdict \"protected\" within seconds."
+                "A module is no longer reported as protected within seconds after a disk breaks \
+                 or commits block."
             }
             Self::HealthyServes => {
-                "Beside one sick node, the healthy one serves within a bound, without an operator."
+                "If one node is faulty, the healthy node serves in time without an operator."
             }
             Self::NoPanic => "The code under test does not panic.",
         }
@@ -150,26 +155,27 @@ impl FromStr for Property {
     }
 }
 
-/// Something that should happen in some run, or the scenario did not test what it says.
+/// An event that must occur in at least one run. Otherwise the scenario did not test what it claims
+/// to test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Occurrence {
-    /// The application started on a node other than the one on which it ran before.
+    /// The application started on a node, and had last run on a different node.
     Failover,
-    /// A resynchronisation ended.
+    /// A resync finished.
     Resync,
-    /// A node lost its right to run.
+    /// A node lost its lease.
     Fencing,
     /// A write was torn by a power cut.
     TornWrite,
-    /// A source went on alone.
+    /// A replication source continued standalone, without its peer.
     Standalone,
-    /// A node waited for want of quorum or of up-to-date data.
+    /// A node waited because it lacked quorum or up-to-date data.
     Wait,
-    /// A detection led to an action.
+    /// A checker detected a failure, and the node took a corrective action.
     Repair,
-    /// Too many detections stopped a module.
+    /// A module was stopped because it reached its restart limit (`maxloop`).
     MaxLoop,
-    /// A module that a rule made wait went on.
+    /// A module resumed after a failover rule had made it wait.
     Wakeup,
 }
 
@@ -186,14 +192,14 @@ impl Occurrence {
         Self::Wakeup,
     ];
 
-    /// Its name in scenarios and reports.
+    /// Returns the occurrence's name in scenarios and reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Failover => "failover",
             Self::Resync => "resync",
             Self::Fencing => "fencing",
             Self::TornWrite => "torn-write",
-            Self::Standalone => "solo",
+            Self::Standalone => "solo", // Stored name.
             Self::Wait => "wait",
             Self::Repair => "repair",
             Self::MaxLoop => "maxloop",
@@ -212,15 +218,15 @@ impl FromStr for Occurrence {
     }
 }
 
-/// A condition that is true or false at one moment.
+/// A condition that is either true or false at any given time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// A node shows this state, and this phase if given.
+    /// The node shows this state and, if a phase is given, this phase.
     State(Selector, State, Option<Phase>),
-    /// The application runs on exactly one node, which holds the address, and writes are
-    /// acknowledged there.
+    /// The application runs on exactly one node, which holds the virtual IP and acknowledges
+    /// writes.
     PrimaryServes,
-    /// The application runs nowhere.
+    /// No node runs the application.
     NobodyServes,
     /// The application runs on both nodes.
     BothServe,
@@ -228,7 +234,7 @@ pub enum Condition {
     Runs(Selector),
     /// This node does not run the application.
     Idle(Selector),
-    /// This node holds the address.
+    /// This node holds the virtual IP.
     HoldsAddress(Selector),
     /// Both copies hold the same bytes.
     CopiesIdentical,
@@ -236,27 +242,27 @@ pub enum Condition {
     InSync,
     /// This node waits for this reason.
     Waits(Selector, WaitWord),
-    /// The last order to this node was refused.
+    /// This node refused the last command.
     Refused(Selector),
-    /// The last write of a program on this node was refused.
+    /// A program on this node tried to write, and its last write was refused.
     WriteRefused(Selector),
-    /// This node serves, unless its own record or the witness's forbids it.
+    /// This node serves, unless its own record or the witness's record forbids its promotion.
     ServesIfItMay(Selector),
-    /// Farm: every bucket is taken by exactly one node.
+    /// In a farm, every bucket is served by exactly one node.
     SharesWhole,
-    /// Farm: as `SharesWhole`, and the nodes that are UP Ready have equal shares.
+    /// In a farm, `SharesWhole` holds and the nodes that are UP Ready have equal shares.
     SharesEven,
-    /// Farm: this node takes exactly this many buckets.
+    /// In a farm, this node serves exactly this many buckets.
     Share(Selector, u16),
-    /// Farm: a client's connection is on this node.
+    /// In a farm, this node has at least one client connection.
     Connected(Selector),
     /// The application runs, and was started only once in the whole run.
     NeverStopped(Selector),
 }
 
-/// Reasons to wait that scenarios can name.
+/// The reasons for the WAIT state that a scenario can name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// The names are those of `WaitReason`.
+// The variants have the same names as in `WaitReason`.
 pub enum WaitWord {
     NotUpToDate,
     NeverStarted,
@@ -279,7 +285,7 @@ impl WaitWord {
         ("not-up-to-date", Self::NotUpToDate),
         ("never-started", Self::NeverStarted),
         ("peer-not-ready", Self::PeerNotReady),
-        ("half-copied", Self::InconsistentCopy),
+        ("half-copied", Self::InconsistentCopy), // Stored name.
         ("failover-off", Self::FailoverOff),
         ("no-quorum", Self::NoQuorum),
         ("lease-held", Self::LeaseHeld),
@@ -292,7 +298,7 @@ impl WaitWord {
         ("any", Self::Any),
     ];
 
-    /// Whether this is the word for a reason.
+    /// Returns whether this word matches `reason`.
     pub const fn is_for(self, reason: &WaitReason) -> bool {
         matches!(
             (self, reason),
@@ -319,7 +325,7 @@ impl WaitWord {
 }
 
 impl Selector {
-    /// Its name in scenarios.
+    /// Returns the selector's name in scenarios.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Host(host) => host.name(),
@@ -361,7 +367,7 @@ impl FromStr for Selector {
     }
 }
 
-/// `n1` to `n32`: a node of a farm.
+/// Parses the name of a farm node, `n1` to `n32`.
 fn farm_node(text: &str) -> Option<HostId> {
     let number: u8 = text.strip_prefix('n')?.parse().ok()?;
     (1..=crate::net::NODES_MAX).contains(&number).then(|| HostId::node(number - 1))
@@ -419,9 +425,9 @@ impl FromStr for Condition {
             ["connected"] => Ok(Self::Connected(who)),
             ["share", share] => match share.parse() {
                 Ok(share) if share <= 256 => Ok(Self::Share(who, share)),
-                _ => {
-                    Err(SyntaxError::Invalid(format!("`{share}` is no share; shares are 0 to 256")))
-                }
+                _ => Err(SyntaxError::Invalid(format!(
+                    "`{share}` is not a valid share; shares are 0 to 256"
+                ))),
             },
             ["never", "stopped"] => Ok(Self::NeverStopped(who)),
             ["waits", word] => WaitWord::NAMES
@@ -435,7 +441,7 @@ impl FromStr for Condition {
             [state] => Ok(Self::State(who, state_named(state)?, None)),
             [state, phase] => Ok(Self::State(who, state_named(state)?, Some(phase_named(phase)?))),
             _ => Err(SyntaxError::Invalid(format!(
-                "`{text}` is no condition; see scenarios/README.md"
+                "`{text}` is not a condition; see scenarios/README.md"
             ))),
         }
     }
@@ -447,7 +453,7 @@ fn state_named(text: &str) -> Result<State, SyntaxError> {
         .find(|state| state.to_string() == text)
         .ok_or_else(|| {
             SyntaxError::Invalid(format!(
-                "`{text}` is no state; states: STOP WAIT ALONE PRIM SECOND UP"
+                "`{text}` is not a state; states: STOP WAIT ALONE PRIM SECOND UP"
             ))
         })
 }
@@ -458,7 +464,7 @@ fn phase_named(text: &str) -> Result<Phase, SyntaxError> {
         .find(|phase| phase.to_string() == text)
         .ok_or_else(|| {
             SyntaxError::Invalid(format!(
-                "`{text}` is no colour; colours: NotReady Transient Ready"
+                "`{text}` is not a colour; colours: NotReady Transient Ready"
             ))
         })
 }

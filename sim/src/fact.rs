@@ -1,5 +1,6 @@
-//! What happened in a run: effects that were performed, not states that were claimed. The oracle
-//! judges these, triggers wait for them, the timeline prints them.
+//! The facts of a run. A fact is something that really happened in the simulation, as opposed to a
+//! state that a node claims. The oracle checks facts against the invariants, steps can wait for
+//! facts, and the timeline prints them.
 
 use std::fmt;
 
@@ -18,7 +19,7 @@ use crate::{
 pub enum Fact {
     /// A step of the plan was performed.
     Step {
-        /// Position in the plan.
+        /// The index of the step in the plan.
         index: usize,
         text: String,
     },
@@ -30,64 +31,67 @@ pub enum Fact {
     Started(HostId),
     Paused(HostId),
     Resumed(HostId),
-    /// The flag says whether the script is called with `force`.
+    /// A script started. The flag says whether the script was called with `force`.
     ScriptBegan(HostId, ScriptName, bool),
     ScriptEnded(HostId, ScriptName, &'static str),
     /// The application may be running from now on.
     AppRuns(HostId),
-    /// The application does not run any more, or cannot write any more.
+    /// The application has stopped or can no longer write.
     AppStopped(HostId, &'static str),
-    /// The virtual address was set, which announces it.
+    /// The virtual IP address was set, which also announces it.
     AddressSet(HostId),
-    /// The virtual address was announced again.
+    /// The virtual IP was announced again.
     Announced(HostId),
-    /// The virtual address was removed.
+    /// The virtual IP was removed.
     AddressRemoved(HostId),
-    /// The daemon that renewed the address is gone: the kernel removes the address soon.
+    /// The daemon has died and no longer renews the virtual IP, so the kernel will soon remove the
+    /// address.
     AddressExpires(HostId),
-    /// An administrator gave an order.
+    /// An administrator sent a command.
     Commanded(HostId, ModuleCommand),
-    /// The order was refused.
+    /// The node refused a command.
     Refused(HostId, String),
     /// A node reported an event.
     Event(HostId, Event),
-    /// A data path was given an order.
+    /// A node sent a request to its data path.
     VolumeCommanded(HostId, VolumeRequest),
-    /// A data path reported something to its node.
+    /// A data path reported an event to its node.
     VolumeTold(HostId, VolumeEvent),
     /// A node's record is durable.
     Recorded(HostId, ModuleRecord),
-    /// What the checks of a node remember is durable.
+    /// The record of a node's checks is durable.
     ChecksRecorded(HostId),
-    /// The disk has refused that record.
+    /// The record of a node's checks could not be written.
     ChecksNotRecorded(HostId),
-    /// A subject of checkers works on this host from now on, or fails.
+    /// Something that a checker monitors on this host now works (`true`) or fails (`false`).
     Subject(HostId, String, bool),
     /// The witness's record is durable.
     WitnessRecorded(WitnessRecord),
-    /// The application wrote a block; not acknowledged yet.
+    /// The application wrote to a block. The numbers are the block and the write's tag. The write
+    /// is not acknowledged yet.
     Submitted(HostId, u64, u64),
-    /// The application's barrier returned: these blocks and tags are acknowledged.
+    /// The application's barrier returned, so these writes (block and tag) are acknowledged.
     Acked(HostId, Vec<(u64, u64)>),
-    /// The client read a block; the last number is its newest acknowledged write when the read
-    /// began.
+    /// The client read a block. The last number is a tag. It identifies the newest write to the
+    /// block that was acknowledged before the read began.
     Read(HostId, u64, Block, u64),
-    /// The packet filter has another table.
+    /// The table of the packet filter was changed.
     Filtered(HostId),
-    /// A new client was taken by these nodes.
+    /// These nodes accepted a new client.
     Taken(u32, Vec<HostId>),
-    /// The filter let a client in, but the application does not run.
+    /// The packet filter accepted a client, but the application was not running.
     TurnedAway(u32, HostId),
-    /// A client's connection to the first node was reset by the second one.
+    /// A client's connection to the first node was reset by the second node.
     Reset(u32, HostId, HostId),
-    /// A client's connection ended with the node it was on.
+    /// A client's connection was lost because its node stopped serving.
     Lost(u32, HostId),
-    /// The last fault is over.
+    /// The last fault has ended.
     Calm,
 }
 
 impl Fact {
-    /// The trigger that this fact fires, if any.
+    /// Returns the trigger that matches this fact, if any. A step of the plan can wait for a
+    /// trigger.
     pub const fn trigger(&self) -> Option<Trigger> {
         Some(match self {
             Self::AppRuns(_) => Trigger::Promotion,
@@ -105,7 +109,7 @@ impl Fact {
         })
     }
 
-    /// The host concerned.
+    /// Returns the host on which the fact happened, if any.
     pub fn host(&self) -> Option<HostId> {
         match self {
             Self::PoweredOff(h, _)
@@ -143,7 +147,7 @@ impl Fact {
         }
     }
 
-    /// Whether the timeline for people leaves it out (too frequent).
+    /// Returns whether this kind of fact is so frequent that the human-readable timeline omits it.
     pub const fn is_frequent(&self) -> bool {
         matches!(
             self,
@@ -156,7 +160,7 @@ impl Fact {
         )
     }
 
-    /// Its kind in one word, for JSON Lines.
+    /// Returns the kind of the fact as one word, for the JSON Lines output.
     pub const fn word(&self) -> &'static str {
         match self {
             Self::Step { .. } => "step",
@@ -172,7 +176,7 @@ impl Fact {
             | Self::AddressRemoved(_)
             | Self::AddressExpires(_) => "vip",
             Self::Commanded(..) | Self::Refused(..) => "order",
-            Self::Event(..) => "news",
+            Self::Event(..) => "news", // Stored name.
             Self::VolumeCommanded(..) | Self::VolumeTold(..) => "volume",
             Self::Subject(..) => "subject",
             Self::Recorded(..)
@@ -227,8 +231,8 @@ impl fmt::Display for Fact {
             ),
             Self::ChecksRecorded(_) => f.write_str("durable: what the checks remember"),
             Self::ChecksNotRecorded(_) => f.write_str("not written: what the checks remember"),
-            Self::Subject(_, what, works) => {
-                write!(f, "{what} {}", if *works { "works" } else { "fails" })
+            Self::Subject(_, what, is_working) => {
+                write!(f, "{what} {}", if *is_working { "works" } else { "fails" })
             }
             Self::WitnessRecorded(record) => write!(
                 f,

@@ -1,11 +1,12 @@
-//! A run that violated a promise, explained to a person: the line to look at, and one HTML page.
+//! Explains a run that violated a property. Finds the responsible line of the scenario and renders
+//! an HTML page.
 //!
-//! Everything is read from the recorded facts, so simulator and laboratory share it, and no run is
-//! changed by being explained.
+//! The explanation uses only the recorded facts. The simulator and the laboratory can therefore
+//! share this code, and explaining a run does not change the run.
 //!
-//! - `lanes`: what each machine was, from when to when. `chart` draws it.
-//! - `story`: which facts matter, and their words.
-//! - `page`: the whole page.
+//! - `lanes` computes the state of each machine over time, and `chart` draws these states.
+//! - `story` selects the relevant facts and describes them in words.
+//! - `page` assembles the whole page.
 
 mod chart;
 mod lanes;
@@ -21,22 +22,23 @@ use crate::{
     time::SimTime,
 };
 
-/// What is known of a run that failed.
+/// The information about a failed run.
 #[derive(Debug)]
 pub struct FailedRun<'a> {
     pub scenario: &'a Scenario,
-    /// In the order of time. Empty if the run ended in a panic.
+    /// The facts in time order. Empty if the run ended in a panic.
     pub timeline: &'a [(SimTime, Fact)],
     pub violation: &'a Violation,
-    /// What performed it: `simulator, engine direct, seed 7`.
+    /// Describes what performed the run, for example `simulator, engine direct, seed 7`.
     pub performer: String,
-    /// The command that repeats it.
+    /// The command line that reproduces the run.
     pub repeat: String,
 }
 
 impl FailedRun<'_> {
-    /// The line of the scenario to look at: the expectation that did not come true, or else the
-    /// last thing that was done to the cluster.
+    /// Returns the scenario line that is most relevant to the failure. If an expectation was not
+    /// met, this is the expectation's line. Otherwise it is the line of the last step that acted on
+    /// the cluster.
     pub fn line(&self) -> Option<usize> {
         let mut steps = self.steps().rev();
         let unmet = match self.violation.subject {
@@ -50,23 +52,24 @@ impl FailedRun<'_> {
         }
     }
 
-    /// The page, which needs no other file and no script. `file`: the scenario's, if it has one.
+    /// Renders a self-contained HTML page without scripts. `file` is the path of the scenario file,
+    /// if there is one.
     pub fn page(&self, file: Option<&str>) -> String {
         page::render(self, file).into_string()
     }
 
-    /// What led to the violation, as plain text.
+    /// Returns the facts that led to the violation, as plain text.
     pub fn excerpt(&self) -> String {
         story::excerpt(self)
     }
 
-    /// The facts up to the violation, and those after it.
+    /// Splits the timeline into the facts up to the violation and the facts after it.
     fn around(&self) -> [&[(SimTime, Fact)]; 2] {
         let count = self.timeline.partition_point(|(at, _)| *at <= self.violation.at);
         [&self.timeline[..count], &self.timeline[count..]]
     }
 
-    /// The steps that were begun up to the violation.
+    /// Returns the steps that began up to the time of the violation.
     fn steps(&self) -> impl DoubleEndedIterator<Item = (SimTime, &PlanStep)> {
         self.around()[0].iter().filter_map(|(at, fact)| Some((*at, self.step(fact)?)))
     }
@@ -77,7 +80,8 @@ impl FailedRun<'_> {
     }
 }
 
-/// Whether a step does something to the cluster: a fault, its repair or an order.
+/// Returns whether a step acts on the cluster, by injecting a fault, repairing a fault or sending a
+/// command.
 const fn acts(step: &PlanStep) -> bool {
     !matches!(
         step.action,
@@ -85,7 +89,7 @@ const fn acts(step: &PlanStep) -> bool {
     )
 }
 
-/// A moment in seconds, to the millisecond.
+/// Formats a time in seconds, with three decimals.
 fn seconds(at: SimTime) -> String {
     format!("{}.{:03}", at.as_micros() / 1_000_000, at.as_micros() / 1_000 % 1_000)
 }

@@ -1,6 +1,8 @@
-//! Makes fault plans from seeds. Each seed first draws which kinds of fault are on at all and how
-//! dense they are (swarm testing: Groce et al., "Swarm testing", ISSTA 2012), so that rare
-//! combinations are not drowned by frequent ones.
+//! Generates random fault plans from seeds.
+//!
+//! Each seed first chooses which kinds of fault are enabled and how often they occur, so that
+//! frequent combinations of faults do not crowd out rare combinations. This is swarm testing (Groce
+//! et al., "Swarm testing", ISSTA 2012).
 
 use std::time::Duration;
 
@@ -27,17 +29,17 @@ mod liveness;
 mod reinstall;
 mod sick;
 
-/// Length of the runs of [`ten_minutes`], in microseconds.
+/// The length of a [`ten_minutes`] run, in microseconds.
 const TEN_MINUTES_US: u64 = 600_000_000;
-/// When the first fault may strike: the pair has been formed by then.
+/// The earliest time of the first fault. The mirror pair has formed by then.
 const FIRST_FAULT_US: u64 = 32_000_000;
-/// Seeds with this remainder modulo 16 reinstall modules.
+/// Seeds with this remainder modulo 16 also reinstall modules.
 const REINSTALLS: u64 = 6;
-/// Seeds with this remainder modulo 16 replace data, or put them back from a backup.
+/// Seeds with this remainder modulo 16 also erase a node's data or restore them from a backup.
 const REPLACES: u64 = 2;
-/// Time in which a healed cluster must serve again; some heartbeat timeouts are added.
+/// A healed cluster must serve again within this time plus a few heartbeat timeouts.
 const HEALED_WITHIN: Duration = Duration::from_secs(60);
-/// Quiet time before copies are compared.
+/// The time without writes before the copies are compared.
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// A fault kind that a plan may contain.
@@ -82,8 +84,9 @@ const KINDS: [MirrorPlanFault; 17] = [
     MirrorPlanFault::AtEvent,
 ];
 
-/// Draws numbers in sequence. Only plans are made with it: what the network and the disks do must
-/// not depend on how many numbers a plan took.
+/// A sequential random number generator, used only to generate plans. The network and the disks
+/// draw their numbers separately, so their behaviour does not depend on how many numbers a plan
+/// consumed.
 struct DrawSequence {
     chance: Chance,
     number: u64,
@@ -108,39 +111,40 @@ impl DrawSequence {
     }
 }
 
-/// What happens after the faults.
+/// The order in which the cluster is healed after the faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum HealingOrder {
-    /// Everything is healed.
+pub enum HealingSequence {
+    /// All members are healed at the same time.
     #[default]
     Heal,
-    /// Two members are healed and must serve, if they may, before the third is healed too.
+    /// Two of the three members (two nodes and the witness) are healed first. They must then serve
+    /// the application, if they are allowed to. The third member is healed later.
     Core,
 }
 
-/// What the clusters of fuzzed plans run.
+/// The kind of cluster and faults in generated plans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum ClusterKind {
-    /// Pairs with replicated data.
+    /// Mirror pairs with replicated data.
     #[default]
     Mirror,
-    /// Farms that share an address.
+    /// Farms that share a virtual IP address.
     Farm,
-    /// Pairs that up to three faults strike at steps of the protocol, in every way there is: a seed
-    /// is the number of one way.
+    /// Mirror pairs with up to three faults, each injected at a step of the protocol. The seed
+    /// selects one of all possible combinations.
     Exhaustive,
-    /// Pairs with disks that fail, hang or crawl, starts that fail on one node, and nodes that are
-    /// restored from snapshots.
+    /// Mirror pairs with failing, hanging or very slow disks, starts that fail on one node, and
+    /// nodes that are restored from snapshots.
     Sick,
 }
 
-/// Turns seeds into plans.
+/// The options for generating a plan from a seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PlanRecipe {
-    /// What the cluster runs.
+    /// The kind of cluster and faults.
     pub subject: ClusterKind,
-    /// What happens after the faults, in plans of pairs.
-    pub ending: HealingOrder,
+    /// How the cluster is healed after the faults. Only [`ClusterKind::Mirror`] uses this field.
+    pub ending: HealingSequence,
 }
 
 impl PlanRecipe {
@@ -153,11 +157,11 @@ impl PlanRecipe {
         }
     }
 
-    /// The command-line options that select this recipe.
+    /// Returns the command-line options that select this recipe.
     pub const fn flags(self) -> &'static str {
         match (self.subject, self.ending) {
-            (ClusterKind::Mirror, HealingOrder::Heal) => "",
-            (ClusterKind::Mirror, HealingOrder::Core) => " --liveness",
+            (ClusterKind::Mirror, HealingSequence::Heal) => "",
+            (ClusterKind::Mirror, HealingSequence::Core) => " --liveness",
             (ClusterKind::Farm, _) => " --kind farm",
             (ClusterKind::Exhaustive, _) => " --kind exhaustive",
             (ClusterKind::Sick, _) => " --kind sick",
@@ -166,14 +170,14 @@ impl PlanRecipe {
 }
 
 pub fn plan(seed: u64) -> RunPlan {
-    plan_ending(seed, HealingOrder::Heal)
+    plan_ending(seed, HealingSequence::Heal)
 }
 
-/// The plan of a seed with this ending.
-pub fn plan_ending(seed: u64, ending: HealingOrder) -> RunPlan {
+/// Generates the mirror plan of a seed, with the given way of healing the cluster.
+pub fn plan_ending(seed: u64, ending: HealingSequence) -> RunPlan {
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 0), number: 0 };
     let mut setup = setup(&mut draw);
-    if ending == HealingOrder::Heal {
+    if ending == HealingSequence::Heal {
         setup.policy = policy_of(seed);
     }
     let mut steps = pair_steps();
@@ -182,14 +186,14 @@ pub fn plan_ending(seed: u64, ending: HealingOrder) -> RunPlan {
         family.rounds(FIRST_FAULT_US, &setup, &mut draw, &mut steps)
     } else {
         let kinds = swarm_of(&KINDS, &mut draw);
-        // Short and dense, or long and sparse.
+        // Choose between a short run with frequent faults and a long run with rare faults.
         let long = draw.one_in(4);
         let (length_us, gap_us) = if long {
             (draw.between(200, 600) * 1_000_000, draw.between(2_000, 20_000) * 1_000)
         } else {
             (draw.between(10, 60) * 1_000_000, draw.between(100, 2_000) * 1_000)
         };
-        strike(&kinds, length_us, gap_us, &setup, &mut draw, &mut steps) + gap_us
+        add_faults(&kinds, length_us, gap_us, &setup, &mut draw, &mut steps) + gap_us
     };
     if seed % 16 == REINSTALLS {
         reinstall::add(seed, &setup, FIRST_FAULT_US, over, &mut steps);
@@ -198,7 +202,7 @@ pub fn plan_ending(seed: u64, ending: HealingOrder) -> RunPlan {
         disks::add(seed, &setup, FIRST_FAULT_US, over, &mut steps);
     }
     let mut at = last_at(&steps).max(over);
-    if ending == HealingOrder::Core {
+    if ending == HealingSequence::Core {
         liveness::core_first(at, &setup, &mut draw, &mut steps);
         at = 0;
     }
@@ -206,21 +210,21 @@ pub fn plan_ending(seed: u64, ending: HealingOrder) -> RunPlan {
     whole(format!("seed {seed}"), setup, steps)
 }
 
-/// Ten minutes of an ordinary pair and its witness, with a fault of any kind every ten seconds:
-/// what the engine's speed is measured with.
+/// Generates the plan that is used to measure the engine's speed. A default pair and its witness
+/// run for ten minutes. About every ten seconds there is a fault, which may be of any kind.
 pub fn ten_minutes(seed: u64) -> RunPlan {
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 3), number: 0 };
     let setup = ClusterSetup::default();
     let mut steps = pair_steps();
     let gap_us = 10_000_000;
     let length_us = TEN_MINUTES_US - FIRST_FAULT_US - gap_us * 3;
-    let at = strike(&KINDS, length_us, gap_us, &setup, &mut draw, &mut steps);
+    let at = add_faults(&KINDS, length_us, gap_us, &setup, &mut draw, &mut steps);
     finish(last_at(&steps).max(at), &setup, &mut steps);
     whole(format!("ten minutes {seed}"), setup, steps)
 }
 
-/// Adds faults of these kinds, about one every `gap_us`. Returns when the last one strikes.
-fn strike(
+/// Adds faults of these kinds, about one every `gap_us`. Returns the time of the last fault.
+fn add_faults(
     kinds: &[MirrorPlanFault],
     length_us: u64,
     gap_us: u64,
@@ -239,9 +243,11 @@ fn strike(
     at
 }
 
-/// The quorum policy in the plan of a seed: the lease, except for two seeds of sixteen.
+/// Returns the quorum policy for the plan of a seed. It is `lease`, except for two seeds in
+/// sixteen.
 ///
-/// It is not drawn, because a draw would change the plans of all other seeds.
+/// The policy is not drawn at random, because an additional draw would change the plans of all
+/// seeds.
 const fn policy_of(seed: u64) -> Policy {
     match seed % 16 {
         9 => Policy::None,
@@ -250,8 +256,9 @@ const fn policy_of(seed: u64) -> Policy {
     }
 }
 
-/// What a cut network may break without a witness: both nodes serve, and what one of them
-/// acknowledged meanwhile is kept aside (docs/user/guarantees.md).
+/// The properties that a network partition may violate if there is no witness. Both nodes then
+/// serve. Afterwards, the writes that one node acknowledged during the partition are quarantined
+/// (docs/user/guarantees.md).
 const BROKEN_BY_SPLITS: [Property; 4] =
     [Property::OnePrimary, Property::OneAddress, Property::AckedSurvive, Property::ReadsCorrect];
 
@@ -324,7 +331,7 @@ fn setup(draw: &mut DrawSequence) -> ClusterSetup {
     }
 }
 
-/// A random part of these kinds of fault.
+/// Returns a random subset of `kinds`.
 fn swarm_of<K: Copy>(kinds: &[K], draw: &mut DrawSequence) -> Vec<K> {
     let share = draw.pick(&[2, 2, 3, 5]);
     kinds.iter().copied().filter(|_| draw.one_in(share)).collect()
@@ -344,7 +351,7 @@ fn any_member(draw: &mut DrawSequence) -> Selector {
     if draw.one_in(4) { Selector::Host(HostId::W) } else { any_node(draw) }
 }
 
-/// Adds a fault, and its end if it has one.
+/// Adds a fault, and the step that ends the fault if it needs one.
 fn fault(
     kind: MirrorPlanFault,
     at: u64,
@@ -353,7 +360,8 @@ fn fault(
     steps: &mut Vec<PlanStep>,
 ) {
     let timeout = crate::time::micros(setup.timeout) / 1_000;
-    // About as long as the heartbeat timeout: shorter, equal and longer spans are all interesting.
+    // Choose a duration near the heartbeat timeout. The cluster reacts differently to a fault that
+    // is shorter than the timeout, as long as it, or longer.
     let span = draw.millis(timeout / 10, timeout * 4);
     let back_after = Some(draw.millis(50, timeout * 5));
     let mut push = |at: u64, action| {
@@ -460,7 +468,8 @@ fn more_faults(
             push(now, PlanAction::Command { who: any_node(draw), command });
         }
         _ => {
-            // A step that waits for an event is armed by the step before it, which needs a time.
+            // A step that waits for an event is armed by the previous step, so add a timed step
+            // first.
             push(now, PlanAction::Load(true));
             let (when, action) = at_event(draw);
             push(when, action);
@@ -468,7 +477,7 @@ fn more_faults(
     }
 }
 
-/// A power cut or a crash right after something happened in the protocol.
+/// Generates a power cut or a crash that fires right after a protocol event.
 fn at_event(draw: &mut DrawSequence) -> (When, PlanAction) {
     let trigger = draw.pick(&[
         Trigger::Promotion,
@@ -492,8 +501,8 @@ fn at_event(draw: &mut DrawSequence) -> (When, PlanAction) {
     (When::Event { trigger, nth, delay }, action)
 }
 
-/// When the last timed step fires. The cluster is healed after that, or the step would strike it
-/// while it recovers.
+/// Returns the time of the last timed step. The cluster must be healed after that time, so that the
+/// step does not disturb its recovery.
 fn last_at(steps: &[PlanStep]) -> u64 {
     let times = steps.iter().filter_map(|step| match step.when {
         When::At(at) => Some(at.as_micros()),
@@ -502,8 +511,8 @@ fn last_at(steps: &[PlanStep]) -> u64 {
     times.max().unwrap_or(0)
 }
 
-/// Heals everything at `at`, or with 0 right after the step before, and expects the cluster to be
-/// in sync again.
+/// Adds the steps that heal all faults and expect the pair to be in sync again. Healing starts at
+/// the time `at`, or right after the previous step if `at` is 0.
 fn finish(at: u64, setup: &ClusterSetup, steps: &mut Vec<PlanStep>) {
     let then = |span, action| PlanStep { when: When::After(span), action, line: None };
     let within = HEALED_WITHIN + setup.timeout * 4;

@@ -1,8 +1,14 @@
-//! Runs the shipped data path of directories, `havre_replication`, on simulated file systems.
+//! Runs the production code for directory replication, `havre_replication`, on simulated file
+//! systems.
 //!
-//! A [`script::FileScript`] says what the application does and what happens to the pair. After each
-//! step two things must hold: copies that are in sync are equal, and a resync of exactly the
-//! durable dirty sets would make them equal. [`search`] enumerates scripts or draws them.
+//! A [`script::FileScript`] lists the application's file operations and the faults of the mirror
+//! pair. Two invariants are checked after each step:
+//!
+//! 1. Copies that are in sync are equal.
+//! 2. A resync would make the copies equal, even if it copied only the items that are durably
+//!    marked as dirty.
+//!
+//! [`search`] enumerates scripts or generates them at random.
 
 mod application;
 pub mod fs;

@@ -1,4 +1,4 @@
-//! Runs plans with many seeds and judges the reports together.
+//! Runs a plan with many seeds, and combines the reports into one result.
 
 pub mod progress;
 
@@ -15,7 +15,7 @@ use crate::{
     turmoil,
 };
 
-/// Performs one run; a panic of the code under test is a violation like any other.
+/// Performs one run. A panic in the code under test is reported as a violation.
 pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
     let run = match engine {
         Engine::Direct => direct::run,
@@ -34,34 +34,35 @@ pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -
     })
 }
 
-/// The judgement of a scenario over all its runs.
+/// The result of a scenario over all its runs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ScenarioResult {
-    /// As the file says.
+    /// The runs met all expectations of the scenario.
     Passed,
-    /// A property that had to hold did not, in this run.
+    /// A run violated a property that had to hold.
     Violated {
-        /// The sub-seed.
+        /// The seed of that run.
         seed: u64,
         violation: Violation,
     },
-    /// Nothing wrong was seen, but the file did not test what it says.
+    /// No property was violated, but the scenario did not test what it claims to test.
     Inconclusive(String),
 }
 
-/// The seed of run `number` of a scenario.
+/// Derives the seed of a scenario's run `number` from the base seed.
 pub fn sub_seed(base: u64, number: u32) -> u64 {
     Chance::new(base, DrawPurpose::Plan, 1).bits(u64::from(number)) >> 16
 }
 
-/// Runs a scenario with `runs` sub-seeds.
+/// Runs a scenario `runs` times, with seeds derived from `base`.
 pub fn run_scenario(engine: Engine, scenario: &Scenario, base: u64, runs: u32) -> ScenarioResult {
     let plan = &scenario.plan;
     let seeds = (0..runs).map(|number| sub_seed(base, number));
     judge(plan, seeds.map(|seed| perform(engine, plan, seed, RunOptions::default())))
 }
 
-/// Judges the runs of a plan together, up to the first violation that the plan does not expect.
+/// Combines the reports of a plan's runs into one result. Stops at the first violation that the
+/// plan does not expect.
 pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> ScenarioResult {
     let mut seen: Vec<Occurrence> = Vec::new();
     let mut violated: Vec<Property> = Vec::new();
@@ -73,7 +74,7 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
         }
         seen.extend(report.seen.iter().filter(|s| !seen.contains(s)).copied().collect::<Vec<_>>());
         violated.extend(report.violated());
-        // A step must hit something in some run.
+        // Each step must have an effect in at least one run.
         let these = report.idle_steps;
         idle = Some(match idle {
             None => these,
@@ -82,7 +83,7 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
     }
     if let Some(missing) = plan.expect.violated.iter().find(|p| !violated.contains(p)) {
         return ScenarioResult::Inconclusive(format!(
-            "no run violates {missing}, as the file expects"
+            "the file expects a violation of {missing}, but no run violates it"
         ));
     }
     if let Some(missing) = plan.expect.sometimes.iter().find(|s| !seen.contains(s)) {
@@ -92,7 +93,7 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
         let step = &plan.steps[*step];
         let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
         let text = crate::scenario::step_text(step);
-        return ScenarioResult::Inconclusive(format!("{line}{text} hit nothing"));
+        return ScenarioResult::Inconclusive(format!("{line}{text} had no effect in any run"));
     }
     ScenarioResult::Passed
 }

@@ -1,7 +1,8 @@
-//! Replays the input journal of a real node and shows what the node did, as for a simulated run.
+//! Replays the input journal of a real node, and prints what the node did in the format of a
+//! simulated run.
 //!
-//! The same state machine takes the same inputs; nothing is sent and nothing is performed. Times
-//! are the node's, in UTC.
+//! The replay feeds the recorded inputs to the same state machine that the node ran. It sends
+//! nothing and performs no effects. Times come from the node's clock and are shown in UTC.
 
 mod time;
 
@@ -23,25 +24,26 @@ use serde_json::json;
 pub use self::time::{JournalWindow, WrittenTime, stamp};
 use crate::{fact::Fact, net::HostId};
 
-/// Facts need a host, but a journal has only one: lines show the name of the module instead.
+/// A placeholder for the host that every fact must name. A journal covers only one node, so the
+/// output shows the module's name instead of the host.
 const NODE: HostId = HostId::A;
 
-/// How a replayed run is shown.
+/// The output options of a replay.
 #[derive(Debug, Clone, Default)]
 pub struct ReplayFormat {
     pub window: JournalWindow,
-    /// One JSON object per line.
+    /// Whether to print one JSON object per line.
     pub jsonl: bool,
-    /// Shows every input and order too.
+    /// Whether to print every input and effect as well.
     pub all: bool,
 }
 
-/// Replays a journal and writes what happened.
+/// Replays a journal and writes what happened to `out`.
 ///
 /// # Errors
-/// `out` cannot be written to.
+/// Fails if writing to `out` fails.
 pub fn show(files: &[Vec<u8>], form: &ReplayFormat, out: &mut dyn Write) -> io::Result<Replay> {
-    let mut teller = ReplayPrinter { form, out, records: BTreeMap::new(), peers: BTreeMap::new() };
+    let mut printer = ReplayPrinter { form, out, records: BTreeMap::new(), peers: BTreeMap::new() };
     let (mut window, mut inside) = (form.window.clone(), false);
     let mut written = Ok(());
     let replay = replay::<Node>(files, |at, node, shown| {
@@ -51,40 +53,42 @@ pub fn show(files: &[Vec<u8>], form: &ReplayFormat, out: &mut dyn Write) -> io::
         window.begins(at.unix_us);
         let was_inside = std::mem::replace(&mut inside, window.has(at.unix_us));
         written = match &shown {
-            // The lines that follow make sense only with the states before them.
+            // Print the current states first, because the following lines depend on them.
             ReplayEvent::Opened { continues } => {
                 if !continues {
-                    teller.records.clear();
+                    printer.records.clear();
                 }
                 if inside && !(*continues && was_inside) {
-                    teller.states((at, node))
+                    printer.states((at, node))
                 } else {
                     Ok(())
                 }
             }
-            _ if inside && !was_inside => teller.states((at, node)),
+            _ if inside && !was_inside => printer.states((at, node)),
             _ => Ok(()),
         }
-        .and_then(|()| teller.tell((at, node), inside, &shown));
+        .and_then(|()| printer.tell((at, node), inside, &shown));
     });
     written.map(|()| replay)
 }
 
-/// A moment, and the node as it was then; `None` if another version wrote this part.
-type Here<'a> = (JournalMoment, Option<&'a Node>);
+/// A time in the journal, and the node's state at that time. The state is `None` if another version
+/// of Havre wrote this part of the journal.
+type ReplayPoint<'a> = (JournalMoment, Option<&'a Node>);
 
 struct ReplayPrinter<'a> {
     form: &'a ReplayFormat,
     out: &'a mut dyn Write,
-    /// Records that are being written.
+    /// The records whose writes have not completed yet.
     records: BTreeMap<OpId, Record>,
-    /// The last known states of the peers' modules, where another version wrote the journal.
+    /// The last known states of the peers' modules. They are needed only for parts of the journal
+    /// that another version of Havre wrote.
     peers: BTreeMap<(NodeId, ModuleId), (State, Phase)>,
 }
 
 impl ReplayPrinter<'_> {
-    /// Writes the state of each module at this moment.
-    fn states(&mut self, here: Here<'_>) -> io::Result<()> {
+    /// Writes the state of each module at this time.
+    fn states(&mut self, here: ReplayPoint<'_>) -> io::Result<()> {
         let Some(status) = here.1.map(|node| node.status(here.0.now)) else { return Ok(()) };
         for module in status.modules {
             let text = format!("is {} {} on {}", module.state, module.phase, status.name);
@@ -95,7 +99,7 @@ impl ReplayPrinter<'_> {
 
     fn tell(
         &mut self,
-        here: Here<'_>,
+        here: ReplayPoint<'_>,
         inside: bool,
         shown: &ReplayEvent<'_, NodeInput, Effect>,
     ) -> io::Result<()> {
@@ -118,28 +122,28 @@ impl ReplayPrinter<'_> {
                         self.records.insert(*op, record.clone());
                     }
                     if inside {
-                        self.either(here, "order", fact_of_command(command), &command)?;
+                        self.either(here, "order", fact_of_effect(command), &command)?;
                     }
                 }
             }
             ReplayEvent::Broke(text) => {
                 if inside {
-                    self.line(here, None, "crash", &format!("the daemon ends: {text}"))?;
+                    self.line(here, None, "crash", &format!("the daemon exits: {text}"))?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Shows an input of a node of another version. What that node did is not known, so the states
-    /// that its peers report are shown too.
-    fn heard(&mut self, here: Here<'_>, input: &NodeInput) -> io::Result<()> {
+    /// Prints an input that another version of Havre recorded. The node's reaction to such an input
+    /// cannot be replayed, so the states that the peers report are printed too.
+    fn heard(&mut self, here: ReplayPoint<'_>, input: &NodeInput) -> io::Result<()> {
         if let NodeInput::Received { from, message: Message::Heartbeat(heartbeat), .. } = input {
-            for beat in &heartbeat.modules {
-                let state = (beat.state, beat.phase);
-                if self.peers.insert((*from, beat.module), state) != Some(state) {
-                    let text = format!("is {} {} on {from}", beat.state, beat.phase);
-                    self.line(here, Some(beat.module), "state", &text)?;
+            for summary in &heartbeat.modules {
+                let state = (summary.state, summary.phase);
+                if self.peers.insert((*from, summary.module), state) != Some(state) {
+                    let text = format!("is {} {} on {from}", summary.state, summary.phase);
+                    self.line(here, Some(summary.module), "state", &text)?;
                 }
             }
             return Ok(());
@@ -148,10 +152,11 @@ impl ReplayPrinter<'_> {
         self.either(here, "input", fact, &Some(input))
     }
 
-    /// Writes a fact. Without one, the raw input or order is written if everything is to be shown.
+    /// Writes a fact. If there is no fact, writes the raw input or effect, but only with the option
+    /// `all`.
     fn either(
         &mut self,
-        here: Here<'_>,
+        here: ReplayPoint<'_>,
         word: &str,
         fact: Option<(Option<ModuleId>, Fact)>,
         raw: &dyn std::fmt::Debug,
@@ -167,7 +172,7 @@ impl ReplayPrinter<'_> {
 
     fn line(
         &mut self,
-        here: Here<'_>,
+        here: ReplayPoint<'_>,
         module: Option<ModuleId>,
         word: &str,
         text: &str,
@@ -185,7 +190,7 @@ impl ReplayPrinter<'_> {
         writeln!(self.out, "{}  {name:<8} {text}", stamp(at.unix_us))
     }
 
-    /// The simulator's fact for an input, if there is one.
+    /// Converts an input to the corresponding simulator fact, if there is one.
     fn fact_of(&mut self, input: &NodeInput) -> Option<(Option<ModuleId>, Fact)> {
         Some(match input {
             NodeInput::Booted { .. } => (None, Fact::Started(NODE)),
@@ -210,8 +215,8 @@ impl ReplayPrinter<'_> {
     }
 }
 
-/// The simulator's fact for an order, if there is one.
-fn fact_of_command(command: &Effect) -> Option<(Option<ModuleId>, Fact)> {
+/// Converts an effect to the corresponding simulator fact, if there is one.
+fn fact_of_effect(command: &Effect) -> Option<(Option<ModuleId>, Fact)> {
     Some(match command {
         Effect::Notify(event) => (event.module, Fact::Event(NODE, event.clone())),
         Effect::Volume { module, request, .. } => {

@@ -1,4 +1,5 @@
-//! One file per property; each judges performed effects in true time.
+//! The invariants that the oracle checks, one per file. Each invariant examines what really
+//! happened, in the simulation's true time, and not what the nodes believe.
 
 use crate::{expect::Property, fact::Fact, oracle::InvariantContext};
 
@@ -18,15 +19,16 @@ mod shares_whole;
 mod stale_start;
 mod status;
 
-/// A property that is judged fact by fact.
+/// A property that is checked after each fact of a run.
 pub trait Invariant {
     fn property(&self) -> Property;
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>);
-    /// The run is over. `settled`: the plan left the cluster time to recover from the last fault.
+    /// Called at the end of the run. `settled` is `true` if the plan gave the cluster time to
+    /// recover from the last fault.
     fn finish(&mut self, _settled: bool, _cx: &mut InvariantContext<'_>) {}
 }
 
-/// Every property of a mirror, or of a farm, that is judged fact by fact.
+/// Returns all invariants for a farm, or for a mirror if `farm` is `false`.
 pub fn all(farm: bool) -> Vec<Box<dyn Invariant>> {
     if farm {
         return vec![

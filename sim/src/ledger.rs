@@ -1,10 +1,10 @@
-//! What the client wrote, and what of it was acknowledged.
+//! Records the simulated client's writes and acknowledgements, so that lost writes can be detected.
 
 use havre_core::effect::ModuleCommand;
 
 use crate::{disk::Block, fact::Fact, net::HostId, oracle::ViolationSubject, time::SimTime};
 
-/// What is wrong with the content of a block. A tag is the number of a write.
+/// An error in the content of a block. A *tag* is the number that identifies a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WrongContent {
     #[error("block {block} holds write {tag}, but write {acked} was acknowledged")]
@@ -22,22 +22,23 @@ impl WrongContent {
     }
 }
 
-/// Writes and acknowledgements of a run. Tags are unique and grow with the order in which the
-/// one client submitted its writes.
+/// The writes and acknowledgements of a run. Each write has a unique tag, and tags increase in the
+/// order in which the client submitted the writes.
 #[derive(Debug, Clone)]
 pub struct WriteLedger {
     /// The newest acknowledged tag of each block.
     acked: Vec<u64>,
-    /// The block of each tag; tag 0 is the initial content.
+    /// For each tag, the block that the write went to. Tag 0 stands for the initial content.
     blocks: Vec<u64>,
     acked_count: u64,
     last_ack: Option<(SimTime, HostId)>,
-    /// An administrator ordered a node to go on with the copy that it has.
+    /// For each node, whether an administrator has forced it to become primary with its current
+    /// copy.
     commanded: [bool; 2],
 }
 
 impl WriteLedger {
-    /// All blocks are zero at first.
+    /// Creates a ledger for `blocks` blocks, which are all zero initially.
     pub fn new(blocks: u64) -> Self {
         Self {
             acked: vec![0; blocks as usize],
@@ -69,8 +70,8 @@ impl WriteLedger {
                 }
                 _ => {}
             },
-            // A copy that may lack writes waits for the other node, unless an administrator accepts
-            // the loss. After that, no earlier write counts as acknowledged.
+            // A node whose copy may lack writes waits for its peer, unless an administrator accepts
+            // the loss with `prim`. After such a start, no earlier write counts as acknowledged.
             Fact::AppRuns(host)
                 if host.index() < 2 && std::mem::take(&mut self.commanded[host.index()]) =>
             {
@@ -80,7 +81,7 @@ impl WriteLedger {
         }
     }
 
-    /// The next tag to be given out.
+    /// Returns the tag for the next write.
     pub fn next_tag(&self) -> u64 {
         self.blocks.len() as u64
     }
@@ -89,28 +90,29 @@ impl WriteLedger {
         self.acked.len() as u64
     }
 
-    /// Transactions acknowledged so far.
+    /// Returns the number of transactions acknowledged so far.
     pub const fn acked_count(&self) -> u64 {
         self.acked_count
     }
 
-    /// The last acknowledgement.
+    /// Returns the time and the host of the last acknowledgement.
     pub const fn last_ack(&self) -> Option<(SimTime, HostId)> {
         self.last_ack
     }
 
-    /// The newest acknowledged tag of a block.
+    /// Returns the newest acknowledged tag of a block.
     pub fn acked(&self, block: u64) -> u64 {
         self.acked[block as usize]
     }
 
-    /// What is wrong with this content of a block, if anything: every sector must be the last
-    /// acknowledged write of that block or a later one.
+    /// Checks the content of a block, and returns the error if there is one. Every sector must come
+    /// from the block's last acknowledged write or from a later write.
     pub fn judge(&self, block: u64, content: &Block) -> Option<WrongContent> {
         self.judge_from(self.acked(block), block, content)
     }
 
-    /// The same, for a reader that asked when `acked` was the newest acknowledged write.
+    /// Like [`Self::judge`], but for a read that began earlier. `acked` was the newest acknowledged
+    /// write at that time.
     pub fn judge_from(&self, acked: u64, block: u64, content: &Block) -> Option<WrongContent> {
         for tag in content.0 {
             if tag < acked {

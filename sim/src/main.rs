@@ -1,7 +1,9 @@
-//! Command line of the simulator: `havre-sim run | fuzz | files | replay | shrink | explain`.
+//! The command line of the simulator: `havre-sim run | fuzz | files | replay | shrink | explain |
+//! digest | bench`.
 //!
-//! Exit codes: 0 as expected, 1 a property was violated, 2 wrong usage or scenario, 3
-//! inconclusive, 4 not deterministic, 5 failure of the simulator itself.
+//! Exit codes: 0 if the runs went as expected, 1 if a property was violated, 2 for wrong usage or
+//! an invalid scenario, 3 if the result is inconclusive, 4 if a run was not deterministic, and 5 if
+//! the simulator itself failed.
 
 use std::{
     io::Write,
@@ -22,7 +24,7 @@ use havre_sim::{
     },
     digest::{self, Renamed, Renaming},
     expect::Property,
-    faults::{self, ClusterKind, HealingOrder, PlanRecipe},
+    faults::{self, ClusterKind, HealingSequence, PlanRecipe},
     fuzz,
     incident::{self, JournalWindow, ReplayFormat, WrittenTime, stamp},
     plan::RunPlan,
@@ -43,23 +45,23 @@ Examples:
   havre-sim replay --journal node1.zip --around \"2026-12-18 14:32\"
   havre-sim replay --journal /var/lib/havre --from 14:30 --until 14:35 --all
 
-A journal is replayed by the havre-sim of the version that wrote it. At the end is said whether the
-machine did what the daemon did; if it did not, the exit code is 4.";
+Replay a journal with the version of havre-sim that matches the daemon which wrote it. The last line
+says whether the replay matches what the daemon did. If it does not, the exit code is 4.";
 
 const DIGEST_EXAMPLES: &str = "\
 Examples:
   havre-sim digest --seeds 2000 >before       with the build before the change
   havre-sim digest --seeds 2000 | diff before -
-  havre-sim digest scenarios --renamed Wish=RequestedRole >before";
+  havre-sim digest scenarios --renamed OldName=NewName >before";
 
-/// Sub-seeds per scenario whose digests are printed.
+/// `digest` runs each scenario with this many seeds.
 const DIGEST_RUNS: u32 = 3;
 
-/// Simulates clusters under faults and judges what happens.
+/// Simulates Havre clusters under faults and checks their behaviour.
 #[derive(Parser)]
 #[command(name = "havre-sim", version)]
 struct SimulatorArguments {
-    /// What the clusters of seeds run.
+    /// The kind of cluster and faults to use when a plan is generated from a seed.
     #[arg(long, value_enum, default_value = "mirror", global = true)]
     kind: ClusterKind,
     #[command(subcommand)]
@@ -68,101 +70,107 @@ struct SimulatorArguments {
 
 #[derive(Subcommand)]
 enum SimulatorCommand {
-    /// Runs scenario files, or every one below a folder.
+    /// Runs scenario files, or all scenario files below a directory.
     #[command(after_help = RUN_EXAMPLES)]
     Run {
-        /// Files or folders.
+        /// The scenario files or directories.
         #[arg(required = true)]
         paths: Vec<PathBuf>,
-        /// The engine.
+        /// The simulation engine.
         #[arg(long, value_enum, default_value = "direct")]
         engine: Engine,
-        /// Sub-seeds per file, instead of what the file says.
+        /// The number of runs per file, instead of the number in the file.
         #[arg(long)]
         runs: Option<u32>,
-        /// Seed of the first sub-seed.
+        /// The base seed, from which the seed of each run is derived.
         #[arg(long, default_value_t = 1)]
         seed: u64,
         #[command(flatten)]
         reports: RunResultArguments,
     },
-    /// Runs fault plans drawn from seeds.
+    /// Runs random fault plans that are generated from seeds.
     Fuzz {
-        /// Number of seeds.
+        /// The number of seeds.
         #[arg(long, conflicts_with = "budget")]
         seeds: Option<u64>,
-        /// Time to spend, such as `90s` or `5min`.
+        /// The time to spend, such as `90s` or `5min`.
         #[arg(long)]
         budget: Option<String>,
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         first_seed: u64,
-        /// The engine.
+        /// The simulation engine.
         #[arg(long, value_enum, default_value = "direct")]
         engine: Engine,
-        /// Heals only two of the three members at first: they must serve, if they may.
+        /// At first, heals only two of the three members (two nodes and the witness). They must
+        /// then serve the application, if they are allowed to.
         #[arg(long)]
         liveness: bool,
-        /// Goes on after a violation.
+        /// Continues after a violation.
         #[arg(long)]
         keep_going: bool,
-        /// Folder for the scenario of a shrunk failure.
+        /// The directory in which to save a failing plan, shrunk and written as a scenario.
         #[arg(long, default_value = ".")]
         export: PathBuf,
         #[command(flatten)]
         reports: RunResultArguments,
     },
-    /// Runs the data path of directories on simulated file systems.
+    /// Tests directory replication on simulated file systems.
     #[command(subcommand)]
     Files(DirectoriesCommand),
-    /// Runs one seed twice and shows its timeline; or repeats what a real node did.
+    /// Shows the timeline of one seed, or replays the journal of a real node.
+    ///
+    /// A seed is run twice, to check that the run is deterministic.
     #[command(after_help = REPLAY_EXAMPLES)]
     Replay {
         /// The seed.
         #[arg(long, required_unless_present = "journal")]
         seed: Option<u64>,
-        /// A scenario file; without it the fault plan of the seed.
+        /// The scenario file to run. Without it, the fault plan is generated from the seed.
         #[arg(long)]
         scenario: Option<PathBuf>,
-        /// The engine.
+        /// The simulation engine.
         #[arg(long, value_enum, default_value = "direct")]
         engine: Engine,
-        /// Heals only two of the three members at first: they must serve, if they may.
+        /// At first, heals only two of the three members (two nodes and the witness). They must
+        /// then serve the application, if they are allowed to.
         #[arg(long)]
         liveness: bool,
-        /// One JSON object per line.
+        /// Prints one JSON object per line.
         #[arg(long)]
         jsonl: bool,
-        /// Every write, acknowledgement and read too; of a journal every input and order.
+        /// Also shows every write, acknowledgement and read. For a journal, shows every input and
+        /// effect.
         #[arg(long)]
         all: bool,
-        /// The input journal of a daemon instead of a seed: a state directory, or what
-        /// `havre snapshot` made, packed or unpacked.
+        /// Replays a daemon's input journal instead of a seed. The path is a state directory, or
+        /// the output of `havre snapshot` (packed or unpacked).
         #[arg(long, value_name = "PATH", conflicts_with_all = ["seed", "scenario"])]
         journal: Option<PathBuf>,
-        /// Shows what a journal has from this time on, in UTC: `2026-12-18 14:32:05` or `14:32`.
+        /// Shows the journal from this time on, in UTC: `2026-12-18 14:32:05` or `14:32`.
         #[arg(long, value_name = "TIME", requires = "journal")]
         from: Option<WrittenTime>,
-        /// Shows what a journal has until this time.
+        /// Shows the journal up to this time.
         #[arg(long, value_name = "TIME", requires = "journal")]
         until: Option<WrittenTime>,
-        /// Shows what a journal has from a minute before this time until a minute after it.
+        /// Shows the journal from one minute before this time to one minute after it.
         #[arg(long, value_name = "TIME", requires = "journal")]
         #[arg(conflicts_with_all = ["from", "until"])]
         around: Option<WrittenTime>,
     },
-    /// Makes the fault plan of a failing seed small, and prints it as a scenario.
+    /// Minimises the fault plan of a failing seed, and prints it as a scenario.
     Shrink {
         /// The seed.
         #[arg(long)]
         seed: u64,
-        /// The engine.
+        /// The simulation engine.
         #[arg(long, value_enum, default_value = "direct")]
         engine: Engine,
-        /// Heals only two of the three members at first: they must serve, if they may.
+        /// At first, heals only two of the three members (two nodes and the witness). They must
+        /// then serve the application, if they are allowed to.
         #[arg(long)]
         liveness: bool,
-        /// Runs to spend.
+        /// The maximum number of runs to spend on shrinking.
         #[arg(long, default_value_t = 2_000)]
         runs: u32,
     },
@@ -171,44 +179,46 @@ enum SimulatorCommand {
         /// The seed.
         #[arg(long)]
         seed: u64,
-        /// Heals only two of the three members at first: they must serve, if they may.
+        /// At first, heals only two of the three members (two nodes and the witness). They must
+        /// then serve the application, if they are allowed to.
         #[arg(long)]
         liveness: bool,
     },
-    /// Prints a digest of each run's timeline: equal in two builds that do the same.
+    /// Prints a digest of each run's timeline, to compare the behaviour of two builds.
     #[command(after_help = DIGEST_EXAMPLES)]
     Digest {
-        /// Scenario files or folders, each with three sub-seeds, instead of seeds.
+        /// Scenario files or directories to use instead of seeds. Each scenario runs three times.
         paths: Vec<PathBuf>,
-        /// Number of seeds.
+        /// The number of seeds.
         #[arg(long, default_value_t = 100, conflicts_with = "paths")]
         seeds: u64,
         /// The first seed.
         #[arg(long, default_value_t = 1, conflicts_with = "paths")]
         first_seed: u64,
-        /// The engine.
+        /// The simulation engine.
         #[arg(long, value_enum, default_value = "direct")]
         engine: Engine,
-        /// A word of the timeline that the other build calls something else.
+        /// A word in the timeline, and the word that the other build uses instead.
         #[arg(long, value_name = "OLD=NEW")]
         renamed: Vec<Renaming>,
     },
-    /// Measures the direct engine: ten minutes of a pair and its witness, with faults.
+    /// Measures the direct engine's speed on ten-minute runs of a mirror with faults.
     Bench {
-        /// Runs.
+        /// The number of runs.
         #[arg(long, default_value_t = 100)]
         runs: u64,
     },
 }
 
-/// Where a fault plan comes from: a scenario file, or else a recipe for seeds.
+/// The source of a fault plan: the scenario file if there is one, and otherwise the recipe.
 struct PlanSource<'a> {
     file: Option<&'a Path>,
     recipe: PlanRecipe,
 }
 
 fn main() -> ExitCode {
-    // A panic inside a run is caught and reported as a violation: its text is enough.
+    // Silence the default panic output, because a panic inside a run is caught and reported as a
+    // violation.
     std::panic::set_hook(Box::new(|_| {}));
     let arguments = match SimulatorArguments::try_parse() {
         Ok(arguments) => arguments,
@@ -283,22 +293,15 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
         SimulatorCommand::Bench { runs } => bench(runs),
         SimulatorCommand::Explain { seed, liveness } => {
             let plan = recipe(liveness).plan(seed);
-            print!(
-                "{}",
-                scenario::export(
-                    &plan,
-                    "The fault plan of one seed.",
-                    20,
-                    &origin(Engine::Direct, seed)
-                )
-            );
+            let origin = origin(Engine::Direct, seed);
+            print!("{}", scenario::export(&plan, "The fault plan of one seed.", 20, &origin));
             0
         }
     }
 }
 
-const fn ending(liveness: bool) -> HealingOrder {
-    if liveness { HealingOrder::Core } else { HealingOrder::Heal }
+const fn ending(liveness: bool) -> HealingSequence {
+    if liveness { HealingSequence::Core } else { HealingSequence::Heal }
 }
 
 fn read_scenario(path: &Path) -> anyhow::Result<Scenario> {
@@ -335,15 +338,15 @@ fn replay(
         println!("{command}");
     }
     if fuzz::perform(engine, &plan, seed, options) != report {
-        eprintln!("the same seed ran differently a second time");
+        eprintln!("a second run with the same seed gave a different result");
         return NOT_DETERMINISTIC;
     }
     let wrong = |p: &Property| !plan.expect.violated.contains(p);
     if report.violated().iter().any(wrong) { VIOLATED } else { 0 }
 }
 
-/// Replays what a daemon did. The verdict goes to standard error, so that it does not disturb JSON
-/// Lines.
+/// Replays a daemon's journal. The summary goes to standard error, so that it does not mix with
+/// JSON Lines output.
 fn replay_journal(path: &Path, form: &ReplayFormat) -> u8 {
     let shown = path.display();
     let files = match havre_runtime::node::journal::read(path) {
@@ -354,7 +357,7 @@ fn replay_journal(path: &Path, form: &ReplayFormat) -> u8 {
     let replay = match incident::show(&files, form, &mut out).and_then(|r| out.flush().map(|()| r))
     {
         Ok(replay) => replay,
-        // The reader, such as `head`, has seen enough.
+        // The reading program, such as `head`, has closed the pipe.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return 0,
         Err(error) => {
             eprintln!("{error}");
@@ -364,10 +367,10 @@ fn replay_journal(path: &Path, form: &ReplayFormat) -> u8 {
     for (after, unread) in &replay.unread {
         let place =
             after.map_or("the beginning".into(), |at| format!("after {}", stamp(at.unix_us)));
-        eprintln!("not replayed, {place}: {unread}");
+        eprintln!("a part of the journal was not replayed ({place}): {unread}");
     }
     let Some((first, last)) = replay.span else {
-        return usage(&format!("{shown}: nothing that can be replayed"));
+        return usage(&format!("{shown} contains nothing that can be replayed"));
     };
     let (steps, first, last) = (replay.steps, stamp(first.unix_us), stamp(last.unix_us));
     eprintln!("{steps} steps from {first} to {last}");
@@ -376,7 +379,7 @@ fn replay_journal(path: &Path, form: &ReplayFormat) -> u8 {
         eprintln!("DIFFERENT from what the daemon did, first at {at}: {}", difference.what);
         return NOT_DETERMINISTIC;
     }
-    eprintln!("the machine did what the daemon did");
+    eprintln!("the replay matches what the daemon did");
     if replay.unread.is_empty() { 0 } else { INCONCLUSIVE }
 }
 

@@ -1,8 +1,9 @@
 //! The simulated network: directed links with loss, delay, duplication, reordering and cuts.
 //!
-//! A message's fate depends only on (seed, link, number of the message on that link), never on
-//! other faults. Every link counts what its faults hit: a cut that dropped nothing proves nothing.
-//! The reliable streams of the data paths run over the same links ([`stream`]).
+//! The random fate of a message depends only on the seed, the link, and the message's sequence
+//! number on that link. It never depends on other faults. Every link counts the messages that its
+//! faults affected, because a cut that dropped nothing has tested nothing. The reliable replication
+//! streams run over the same links (see [`stream`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -20,38 +21,39 @@ pub mod stream;
 pub struct HostId(pub u8);
 
 impl HostId {
-    /// First data node.
+    /// The first data node.
     pub const A: Self = Self(0);
-    /// Second data node.
+    /// The second data node.
     pub const B: Self = Self(1);
     /// The witness.
     pub const W: Self = Self(2);
-    /// The host that answers pings, such as a router.
+    /// The router, or any host that replies to pings.
     pub const R: Self = Self(3);
     /// The client.
     pub const C: Self = Self(4);
-    /// Data nodes of a mirror.
+    /// The data nodes of a mirror.
     pub const DATA: [Self; 2] = [Self::A, Self::B];
     /// All hosts in the simulation of a mirror.
     pub const ALL: [Self; HOSTS] = [Self::A, Self::B, Self::W, Self::R, Self::C];
 
-    /// The n-th node of a farm, from 0 on. The first two are the nodes of a mirror; the others are
-    /// numbered after the witness, the router and the client.
+    /// Returns the farm node with this index, counted from 0. The first two nodes have the same IDs
+    /// as a mirror's nodes. The next three IDs belong to the witness, the router and the client, so
+    /// further nodes skip them.
     pub const fn node(number: u8) -> Self {
         if number < 2 { Self(number) } else { Self(number + 3) }
     }
 
-    /// Position in arrays.
+    /// Returns the host's index in arrays.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 
-    /// The other data node.
+    /// Returns the other data node of a mirror.
     pub const fn other(self) -> Self {
         if self.0 == 0 { Self::B } else { Self::A }
     }
 
-    /// Name in scenarios and timelines.
+    /// Returns the host's name in scenarios and timelines.
     pub const fn name(self) -> &'static str {
         NAMES[if self.index() < NAMES.len() { self.index() } else { 4 }]
     }
@@ -69,25 +71,26 @@ const NAMES: [&str; HOSTS + NODES_MAX as usize - 2] = [
     "n27", "n28", "n29", "n30", "n31", "n32",
 ];
 
-/// Hosts in the simulation of a mirror.
+/// The number of hosts in the simulation of a mirror.
 pub const HOSTS: usize = 5;
-/// Most nodes of a simulated farm.
+/// The maximum number of nodes in a simulated farm.
 pub const NODES_MAX: u8 = 32;
-/// Most networks in a simulation.
+/// The maximum number of networks in a simulation.
 pub const NETS_MAX: usize = 2;
 
-/// What one direction of a link does to messages.
+/// The delay and error rates of one direction of a link. Scenarios call these its *weather*.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkConditions {
-    /// Shortest and longest delay, in microseconds.
+    /// The minimum and maximum delay, in microseconds.
     pub delay_us: (u64, u64),
     /// Messages lost, per million.
     pub loss_ppm: u32,
     /// Messages delivered twice, per million.
     pub duplicate_ppm: u32,
-    /// Messages that are held back far longer than others, per million.
+    /// Messages that are reordered, per million. Such a message gets an extra delay, so that others
+    /// overtake it.
     pub reorder_ppm: u32,
-    /// How long these are held back, in microseconds.
+    /// The maximum extra delay of such messages, in microseconds.
     pub reorder_us: u64,
 }
 
@@ -103,18 +106,18 @@ impl Default for LinkConditions {
     }
 }
 
-/// What happened to the messages of one direction so far.
+/// Counts what has happened to the messages in one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LinkHits {
     /// Messages handed to the link.
     pub sent: u64,
     /// Messages dropped because the link was cut.
     pub cut: u64,
-    /// Messages lost by chance.
+    /// Messages lost at random.
     pub lost: u64,
     /// Messages delivered twice.
     pub duplicated: u64,
-    /// Messages held back.
+    /// Messages that got an extra delay.
     pub reordered: u64,
 }
 
@@ -124,7 +127,7 @@ struct SimulatedLink {
     cut: bool,
     weather: LinkConditions,
     hits: LinkHits,
-    /// When the last message left that was not lost.
+    /// The send time of the last message that was not lost.
     passed_at: SimTime,
     /// Whether the last message was lost.
     lost: bool,
@@ -141,11 +144,12 @@ pub struct Network {
     links: Vec<SimulatedLink>,
 }
 
-/// When a message arrives: never, once or twice.
+/// The arrival times of a message. A message may arrive once, twice or not at all.
 pub type Arrivals = [Option<SimTime>; 2];
 
 impl Network {
-    /// Makes a network in which every host has a link to every other one, all with this weather.
+    /// Creates a network with a link between every pair of hosts. All links start with the
+    /// conditions `weather`.
     pub fn new(seed: u64, weather: LinkConditions, hosts: usize) -> Self {
         let links = (0..(NETS_MAX * hosts * hosts) as u64)
             .map(|which| SimulatedLink {
@@ -167,7 +171,7 @@ impl Network {
         (usize::from(net) * self.hosts + from.index()) * self.hosts + to.index()
     }
 
-    /// Hands a message to a link and says when it arrives.
+    /// Sends a message over a link, and returns its arrival times.
     pub fn send(&mut self, now: SimTime, net: u8, from: HostId, to: HostId) -> Arrivals {
         let slot = self.slot(net, from, to);
         let link = &mut self.links[slot];
@@ -202,13 +206,15 @@ impl Network {
         [first, None]
     }
 
-    /// When the last message that was not lost left in this direction, if others were lost since.
+    /// If the latest message in this direction was lost, returns the send time of the last message
+    /// that was not lost.
     pub fn lost_since(&self, net: u8, from: HostId, to: HostId) -> Option<SimTime> {
         let link = &self.links[self.slot(net, from, to)];
         link.lost.then_some(link.passed_at)
     }
 
-    /// Whether a message that arrives now gets through; a message that does not is counted.
+    /// Returns whether a message that is due now is delivered. If the link is cut, counts the
+    /// message as dropped.
     pub fn arrives(&mut self, net: u8, from: HostId, to: HostId) -> bool {
         let slot = self.slot(net, from, to);
         let link = &mut self.links[slot];
@@ -216,7 +222,7 @@ impl Network {
         !link.cut
     }
 
-    /// Whether messages pass in this direction.
+    /// Returns whether this direction is not cut.
     pub fn is_open(&self, net: u8, from: HostId, to: HostId) -> bool {
         !self.links[self.slot(net, from, to)].cut
     }
@@ -236,12 +242,12 @@ impl Network {
         self.links[self.slot(net, from, to)].weather
     }
 
-    /// What happened so far in one direction.
+    /// Returns the counters of one direction.
     pub fn hits(&self, net: u8, from: HostId, to: HostId) -> LinkHits {
         self.links[self.slot(net, from, to)].hits
     }
 
-    /// Heals everything.
+    /// Heals all cuts.
     pub fn heal_all(&mut self) {
         for link in &mut self.links {
             link.cut = false;

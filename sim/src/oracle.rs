@@ -1,4 +1,5 @@
-//! Judges a run by what was performed. Each property is one file in [`crate::invariants`].
+//! The oracle, which checks the facts of a run against the properties that must hold. Each property
+//! is implemented in one file of [`crate::invariants`].
 
 use std::time::Duration;
 
@@ -15,25 +16,25 @@ use crate::{
     time::SimTime,
 };
 
-/// A property that did not hold.
+/// A violation of a property.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// When it was noticed.
+    /// The time at which the violation was detected.
     pub at: SimTime,
     pub property: Property,
-    /// What was seen.
+    /// A description of what was observed.
     pub text: String,
     pub subject: Option<ViolationSubject>,
 }
 
 impl Violation {
-    /// A violation without a subject.
+    /// Creates a violation without a subject.
     pub const fn new(at: SimTime, property: Property, text: String) -> Self {
         Self { at, property, text, subject: None }
     }
 }
 
-/// What a violation is about, so that a report can highlight it.
+/// The step, write or client that a violation concerns. Reports highlight it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ViolationSubject {
     /// The step with this index, whose condition was not met.
@@ -43,38 +44,39 @@ pub enum ViolationSubject {
     Client(u32),
 }
 
-/// What invariants may look at besides facts.
+/// The cluster state that invariants can inspect in addition to the facts.
 pub trait ObservedCluster {
-    /// What a read of the local copy would see.
+    /// Returns the content of a block in the host's local copy.
     fn content(&self, host: HostId, block: u64) -> Block;
-    /// Whether the machine has power and is not paused.
+    /// Returns whether the machine has power and is not paused.
     fn is_live(&self, host: HostId) -> bool;
-    /// Whether it is live and takes no longer than usual for what it does.
+    /// Returns whether the machine is live and processes its inputs without delay.
     fn is_prompt(&self, host: HostId) -> bool;
-    /// Whether its disk still works on something that a fault has slowed down.
+    /// Returns whether the host's disk is still working on an operation that a fault has slowed
+    /// down.
     fn disk_lags(&self, _host: HostId) -> bool {
         false
     }
-    /// The status that the module reports, if the daemon runs.
+    /// Returns the status that the module reports, or `None` if the daemon is not running.
     fn module(&self, host: HostId) -> Option<ModuleStatus>;
-    /// The buckets in which a node of a farm takes new clients now.
+    /// Returns the buckets in which a farm node currently accepts new clients.
     fn taken(&self, _host: HostId) -> BucketSet {
         BucketSet::EMPTY
     }
-    /// For how long two nodes have heard each other without disturbance.
+    /// Returns how long two nodes have been connected without disturbance.
     fn joined_for(&self, _one: HostId, _other: HostId) -> Duration {
         Duration::ZERO
     }
-    /// The durable record.
+    /// Returns the module's record on the host's disk.
     fn record(&self, host: HostId) -> Option<ModuleRecord>;
 }
 
-/// What an invariant is given with each fact.
+/// The context that an invariant receives with each fact.
 pub struct InvariantContext<'a> {
-    /// True time, not the clock of a machine.
+    /// The simulation's true time, as opposed to any machine's clock.
     pub now: SimTime,
     pub world: &'a dyn ObservedCluster,
-    /// What was written and acknowledged.
+    /// The writes and acknowledgements so far.
     pub ledger: &'a WriteLedger,
     pub setup: &'a ClusterSetup,
     pub found: &'a mut Vec<Violation>,
@@ -95,7 +97,7 @@ impl InvariantContext<'_> {
     }
 }
 
-/// The judge of one run.
+/// Checks the properties of one run and collects their violations.
 pub struct Oracle {
     setup: ClusterSetup,
     invariants: Vec<Box<dyn Invariant>>,
@@ -106,7 +108,7 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    /// Judges only these properties.
+    /// Creates an oracle that checks only these properties.
     pub fn new(setup: &ClusterSetup, properties: &[Property]) -> Self {
         Self {
             setup: setup.clone(),
@@ -121,12 +123,12 @@ impl Oracle {
         }
     }
 
-    /// An oracle that goes on with this ledger, and judges nothing.
-    pub(crate) fn bookkeeper(&self) -> Self {
+    /// Returns a new oracle that has a copy of this oracle's ledger but checks no properties.
+    pub(crate) fn with_ledger_only(&self) -> Self {
         Self { ledger: self.ledger.clone(), ..Self::new(&self.setup, &[]) }
     }
 
-    /// What was written and acknowledged so far.
+    /// Returns the writes and acknowledgements so far.
     pub const fn ledger(&self) -> &WriteLedger {
         &self.ledger
     }
@@ -141,7 +143,8 @@ impl Oracle {
         }
     }
 
-    /// The run is over. `settled`: the plan left the cluster time to recover from the last fault.
+    /// Performs the checks at the end of a run. `settled` is `true` if the plan gave the cluster
+    /// time to recover from the last fault.
     pub fn finish(&mut self, now: SimTime, settled: bool, world: &dyn ObservedCluster) {
         let Self { setup, invariants, ledger, violations, .. } = self;
         let mut cx = InvariantContext { now, world, ledger, setup, found: violations };
@@ -150,7 +153,7 @@ impl Oracle {
         }
     }
 
-    /// Reports a violation that the engine noticed itself.
+    /// Records a violation that the engine itself detected.
     pub fn report(&mut self, violation: Violation) {
         self.violations.push(violation);
     }
@@ -159,7 +162,7 @@ impl Oracle {
         &self.violations
     }
 
-    /// What happened at least once.
+    /// Returns the kinds of event that have occurred at least once.
     pub fn seen(&self) -> &[Occurrence] {
         &self.seen
     }

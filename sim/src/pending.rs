@@ -1,6 +1,8 @@
-//! Operations under way, by number. A sorted queue is enough: numbers are given out in ascending
-//! order, few operations are under way at a time, and they end in almost the order in which they
-//! began.
+//! A map of pending operations, keyed by their sequence numbers.
+//!
+//! The map is simply a sorted queue. That is fast enough, because numbers are assigned in ascending
+//! order and few operations are pending at a time. Operations also finish in almost the order in
+//! which they began.
 
 use std::collections::VecDeque;
 
@@ -16,7 +18,7 @@ impl<T> Default for NumberedOperations<T> {
 }
 
 impl<T> NumberedOperations<T> {
-    /// Adds an item, whose number must be the highest so far.
+    /// Adds an item. Its number must be higher than all numbers in the map.
     pub(crate) fn insert(&mut self, number: u64, item: T) {
         let last = self.items.back().map(|(last, _)| *last);
         assert!(last.is_none_or(|last| last < number), "numbers are given out in order");
@@ -38,17 +40,17 @@ impl<T> NumberedOperations<T> {
         self.items.get_mut(index).map(|(_, item)| item)
     }
 
-    /// The numbers of everything, in ascending order.
+    /// Returns all numbers in ascending order.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
         self.items.iter().map(|(number, _)| *number)
     }
 
-    /// Everything, in the order in which it began.
+    /// Returns all items, oldest first.
     pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
         self.items.iter().map(|(_, item)| item)
     }
 
-    /// Takes everything out, in the order in which it began.
+    /// Removes and returns all items, oldest first.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = (u64, T)> + use<T> {
         std::mem::take(&mut self.items).into_iter()
     }
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_removed_is_gone_and_the_rest_keeps_its_order() {
+    fn removing_an_item_keeps_the_other_items_in_order() {
         let mut pending = NumberedOperations::default();
         for number in [2, 5, 9] {
             pending.insert(number, number * 10);

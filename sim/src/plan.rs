@@ -1,6 +1,6 @@
-//! What happens in a run, independent of the engine that performs it: the cluster, its weather, a
-//! timeline of steps, and what is expected. Scenario files and fuzz seeds both become a
-//! [`RunPlan`].
+//! The plan of a run: the cluster setup, the network conditions, a timeline of steps, and the
+//! expectations. A plan does not depend on the engine that runs it. Scenario files and fuzzing
+//! seeds are both converted into a [`RunPlan`].
 
 use std::time::Duration;
 
@@ -18,88 +18,90 @@ use crate::{
     time::SimTime,
 };
 
-/// Which node may run when all heartbeats are lost.
+/// The quorum policy, which decides which node may run the application when all heartbeats are
+/// lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
-    /// Heartbeats only.
+    /// There is no arbiter, so a node may run whenever its peer sends no heartbeats.
     None,
-    /// A node that reaches host `r` may run.
+    /// A node may run if it can ping the router (host `r`).
     Ping,
-    /// The node with the witness's lease may run.
+    /// The node that holds the witness's lease may run.
     Lease,
 }
 
-/// `defaultprim` of the module.
+/// The module's preferred primary (`defaultprim`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PreferredHost {
-    /// A node that runs stays primary.
+    /// The node that is running the application stays primary.
     Alone,
     Node(HostId),
     /// The node that was primary last.
     Last,
 }
 
-/// How the cluster begins.
+/// The initial state of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// Daemons run, modules never ran.
+    /// The daemons are running, but the module has never been started.
     Blank,
-    /// `prim` on a, then `start` on b as soon as a serves.
+    /// The plan runs `prim` on node `a`. As soon as that node serves, the plan runs `start` on node
+    /// `b`.
     Pair,
-    /// `start` on every node of a farm, until all are UP.
+    /// The plan runs `start` on every node of a farm, and waits until all nodes are UP.
     Farm,
 }
 
-/// The module and the machines.
+/// The configuration of the simulated module and machines.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterSetup {
     pub policy: Policy,
-    /// When a barrier of the application returns.
+    /// The condition under which an application's barrier (such as `fsync`) returns.
     pub contract: BarrierAcknowledgement,
-    /// Silence after which the peer counts as lost.
+    /// If no heartbeat arrives for this long, the peer counts as lost.
     pub timeout: Duration,
-    /// Period of heartbeats.
+    /// The interval between heartbeats.
     pub pulse: Duration,
-    /// Whether the time limits of `<rfs>` and `<user>` are the product's defaults, not short ones.
+    /// Whether `<rfs>` and `<user>` use Havre's default timeouts instead of shortened timeouts.
     pub product_limits: bool,
-    /// Whether a secondary takes over by itself.
+    /// Whether the secondary takes over automatically.
     pub failover: bool,
-    /// `defaultprim`.
+    /// The preferred primary (`defaultprim`).
     pub preferred: PreferredHost,
-    /// Networks between the nodes, 1 or 2.
+    /// The number of networks between the nodes, 1 or 2.
     pub nets: u8,
     pub start: Start,
-    /// Weather of every link unless a step changes it.
+    /// The delay and error rates of every link, unless a step changes them.
     pub weather: LinkConditions,
-    /// Durations of disk operations.
+    /// The durations of disk operations.
     pub disk: DiskTiming,
-    /// Clock rate of each host, in millionths fast or slow.
+    /// The clock drift of each host, in parts per million. A negative value means a slow clock.
     pub drift_ppm: [i32; crate::net::HOSTS],
-    /// Shortest and longest duration of a script, in microseconds.
+    /// The minimum and maximum duration of a script, in microseconds.
     pub script_us: (u64, u64),
     pub load: ClientLoad,
-    /// What checks the application.
+    /// The checkers and failover rules that monitor the application.
     pub checks: ChecksConfig,
-    pub watchdog: WatchdogSetup,
-    /// Present if the module is a farm; settings that concern data have no effect then.
+    pub restart_limit: RestartLimitSetup,
+    /// Present if the module is a farm. The settings for replicated data then have no effect.
     pub farm: Option<FarmSetup>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WatchdogSetup {
-    /// `maxloop`.
+pub struct RestartLimitSetup {
+    /// The attribute `maxloop`.
     pub maxloop: u32,
-    /// `loop_interval`.
+    /// The attribute `loop_interval`.
     pub interval: Duration,
-    /// `maxloop_retry`.
+    /// The attribute `maxloop_retry`.
     pub retry: Option<Duration>,
-    /// `onstartfailure`.
+    /// The attribute `onstartfailure`.
     pub on_start_failure: StartFailure,
-    /// `automatic_reboot`.
+    /// The attribute `automatic_reboot`.
     pub reboot: bool,
 }
 
-impl Default for WatchdogSetup {
+impl Default for RestartLimitSetup {
     fn default() -> Self {
         Self {
             maxloop: 3,
@@ -111,16 +113,16 @@ impl Default for WatchdogSetup {
     }
 }
 
-/// The module as a farm.
+/// The additional settings of a farm.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FarmSetup {
     pub nodes: u8,
-    /// Heartbeat periods of silence after which the leader counts as lost; for a follower it is
-    /// `timeout`.
+    /// The leader counts as lost after it has missed this many heartbeat periods. A follower counts
+    /// as lost after [`ClusterSetup::timeout`] instead.
     pub leader_pulses: u32,
-    /// Mean pause between new clients.
+    /// The mean interval between new clients.
     pub clients_every: Duration,
-    /// Powers of the first nodes; the others have 1.
+    /// The powers (load weights) of the first nodes. The remaining nodes have the power 1.
     pub powers: Vec<u32>,
 }
 
@@ -136,7 +138,7 @@ impl Default for FarmSetup {
 }
 
 impl ClusterSetup {
-    /// The nodes that run the module.
+    /// Returns the nodes that run the module.
     pub fn nodes(&self) -> Vec<HostId> {
         self.farm.as_ref().map_or_else(
             || HostId::DATA.to_vec(),
@@ -144,7 +146,7 @@ impl ClusterSetup {
         )
     }
 
-    /// The hosts on which a daemon runs, in the order in which they start.
+    /// Returns the hosts that run a daemon, in the order in which the daemons start.
     pub fn daemons(&self) -> Vec<HostId> {
         let witness = self.farm.is_none().then_some(HostId::W);
         witness.into_iter().chain(self.nodes()).collect()
@@ -157,12 +159,13 @@ impl ClusterSetup {
         all
     }
 
-    /// Clock rate of a host, in millionths fast or slow.
+    /// Returns the clock drift of a host, in parts per million.
     pub fn drift_of(&self, host: HostId) -> i32 {
         self.drift_ppm.get(host.index()).copied().unwrap_or(0)
     }
 
-    /// Silence after which the leader of a farm counts as lost.
+    /// Returns the heartbeat timeout for the leader of a farm. If no heartbeat arrives for this
+    /// long, the leader counts as lost.
     pub fn leader_timeout(&self) -> Duration {
         self.farm.as_ref().map_or(self.timeout, |farm| self.pulse * farm.leader_pulses)
     }
@@ -170,17 +173,19 @@ impl ClusterSetup {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientLoad {
-    /// Mean pause between transactions; zero: no load.
+    /// The mean interval between transactions. Zero disables the load.
     pub every: Duration,
-    /// Size of the replicated data in blocks of 4 KiB.
+    /// The size of the replicated data, in blocks of 4 KiB.
     pub blocks: u64,
-    /// Blocks that are marked, compared and copied together.
+    /// The number of blocks in a region. Data are marked as dirty and resynchronised one region at
+    /// a time.
     pub region_blocks: u64,
-    /// Writes in one transaction at most; a barrier ends it.
+    /// The maximum number of writes in one transaction. Each transaction ends with a barrier.
     pub writes_max: u64,
     /// Transactions that only read, per million.
     pub reads_ppm: u32,
-    /// Writes go to a window of this many blocks, which moves on; 0: to any block.
+    /// If not 0, all writes go to a moving window of this many blocks. If 0, writes go to any
+    /// block.
     pub hot_blocks: u64,
 }
 
@@ -215,23 +220,24 @@ impl Default for ClusterSetup {
             script_us: (20_000, 120_000),
             load: ClientLoad::default(),
             checks: ChecksConfig::default(),
-            watchdog: WatchdogSetup::default(),
+            restart_limit: RestartLimitSetup::default(),
             farm: None,
         }
     }
 }
 
-/// Hosts that a step concerns; roles are looked up when it fires.
+/// Selects the hosts that a step applies to. Roles are resolved when the step fires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector {
     Host(HostId),
-    /// The data node whose application runs.
+    /// The data node that runs the application.
     Primary,
-    /// The other data node.
+    /// The peer of the primary.
     Secondary,
     /// The data node that is being resynchronised.
     SyncTarget,
-    /// All members and the router, without those on the other side of a cut.
+    /// All nodes, the witness and the router. In a cut such as `a | others`, this excludes the
+    /// hosts named on the other side.
     Others,
     /// Both data nodes, or all nodes of a farm.
     Nodes,
@@ -242,121 +248,122 @@ pub enum Selector {
 /// When a step fires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum When {
-    /// At this moment.
+    /// At this absolute time.
     At(SimTime),
-    /// This long after the step before it.
+    /// This long after the previous step.
     After(Duration),
-    /// Some time after the n-th event of a kind, counted from the step before it.
+    /// The step waits until an event has occurred `nth` times since the previous step, and then
+    /// waits for `delay`.
     Event {
         trigger: Trigger,
-        /// 1: the first one after the step before it.
+        /// The occurrence to wait for, where 1 is the first occurrence after the previous step.
         nth: u64,
         delay: Duration,
     },
 }
 
-/// What a step may wait for.
+/// An event that a step can wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Trigger {
     /// A node begins to start the application.
     Promotion,
-    /// A copy begins to be resynchronised.
+    /// A resync begins.
     ResyncStarts,
-    /// A copy is caught up.
+    /// A resync finishes.
     ResyncEnds,
     /// The client's write is acknowledged.
     Ack,
     /// The application writes a block.
     Write,
-    /// A virtual address is set.
+    /// A virtual IP address is set.
     AddressSet,
-    /// A virtual address is removed.
+    /// A virtual IP address is removed.
     AddressRemoved,
-    /// A node loses the right to run.
+    /// A node loses its lease.
     LeaseLost,
     /// A stop script of the primary begins.
     StopScript,
     /// A node makes a record durable.
     Record,
-    /// A source goes on without its target.
+    /// A replication source continues standalone, without its target.
     Standalone,
 }
 
 /// What a step does to a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskStep {
-    /// From now on the disk behaves like this.
+    /// The disk has these faults from now on.
     Faults(DiskFaults),
-    /// A block is spoiled whose other copy is good.
+    /// Corrupts one block. The block is chosen so that the other node has a good copy of it.
     Rot,
-    /// The disk is replaced by an empty one (only while the host is off).
+    /// Replaces the disk with an empty disk. Works only while the host is off.
     Replace,
-    /// The data are not there when the host boots, and everything else is: their file system is not
-    /// mounted, or new (only while the host is off).
+    /// Erases the data but keeps everything else. At the next boot, the data's file system then
+    /// looks new or unmounted. Works only while the host is off.
     Empty,
-    /// An image of the data is made.
+    /// Makes a backup of the data.
     BackUp,
-    /// The data are put back from that image (only while the host is off).
+    /// Restores the data from the backup. Works only while the host is off.
     PutBack,
-    /// An image of the whole disk is made, records included.
+    /// Takes a snapshot of the whole disk, including the records.
     Snapshot,
-    /// The whole disk is put back from that image (only while the host is off).
+    /// Restores the whole disk from the snapshot. Works only while the host is off.
     Revert,
 }
 
-/// What a script does on demand.
+/// A fault that a step injects into a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScriptFault {
-    /// It does not end.
+    /// The script never exits.
     Hang,
-    /// It ends with an error.
+    /// The script exits with an error.
     Fail,
 }
 
-/// What happens to a subject of checkers.
+/// A change to something that a checker monitors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckStep {
     Fails,
     Works,
-    /// Another module's application is started again.
+    /// The application of the monitored module is restarted.
     Again,
-    /// Its state cannot be found out.
+    /// The checker cannot determine the state.
     Silent,
 }
 
-/// A command of an administrator about checks.
+/// An administrator's command that concerns checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckCommand {
-    /// `set -r`.
+    /// Sets the state of a resource (`set -r`).
     Set(ResourceName, ResourceState),
-    /// `errd`, `checker`, `failover`, `boot`: on or off.
+    /// Switches `errd`, `checker`, `failover` or `boot` on or off.
     Switch(MaintenanceSwitch, bool),
 }
 
-/// Which scripts a [`PlanAction::Script`] concerns.
+/// The scripts that a [`PlanAction::Script`] affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScriptKind {
-    /// `start_prim`.
+    /// The script `start_prim`, or `start_both` in a farm.
     Start,
-    /// `stop_prim`.
+    /// The script `stop_prim`, or `stop_both` in a farm.
     Stop,
     Prestart,
     StartSec,
 }
 
-/// What happens in a step.
+/// The action of a step.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PlanAction {
     /// Messages from one side to the other are dropped.
     Cut {
         from: Selector,
         to: Selector,
-        /// Cuts the other direction too.
+        /// Whether the opposite direction is cut too.
         both: bool,
-        /// On this network only; `None`: on all.
+        /// The network to cut, or `None` for all networks.
         net: Option<u8>,
     },
-    /// Messages pass again.
+    /// Cut links carry messages again.
     Heal {
         from: Selector,
         /// Both directions between `from` and `to` are healed.
@@ -369,73 +376,76 @@ pub enum PlanAction {
     /// The power fails.
     PowerCut {
         who: Selector,
-        /// Not now but inside the next disk write.
+        /// If set, the power fails during the next disk operation instead of immediately.
         in_write: bool,
-        /// Power returns after this long.
+        /// The time after which the power returns, or `None` if it stays off.
         back_after: Option<Duration>,
     },
-    /// Power returns.
+    /// The power returns.
     PowerOn(Selector),
-    /// The daemon dies (SIGKILL); its service manager restarts it.
+    /// The daemon is killed (SIGKILL).
     Crash {
         who: Selector,
-        /// Restarted after this long; `None`: by a later `power_on`.
+        /// The time after which the service manager restarts the daemon. If `None`, a later
+        /// `power_on` step restarts it.
         back_after: Option<Duration>,
     },
-    /// From its next boot on a machine has another configuration of the module than the others, or
-    /// again the same one.
+    /// Changes the module configuration that a machine uses from its next boot on.
     Configuration {
         who: Selector,
-        /// Whether it is another one.
+        /// If `true`, the configuration differs from that of the other nodes. If `false`, it
+        /// matches again.
         other: bool,
     },
-    /// The module is removed from a running node, if it is stopped there, and installed again.
+    /// The module is removed from a running node and installed again. This has no effect unless the
+    /// module is stopped on that node.
     Reinstall(Selector),
-    /// A copy of a node's machine boots at another address. Only the turmoil engine runs it.
+    /// A clone of a node's machine boots with a different address. Only the turmoil engine runs
+    /// clones.
     Clone {
         who: Selector,
-        /// On the copy, the node's host name resolves to the copy itself.
+        /// Whether the clone resolves the node's host name to its own address.
         has_taken_name: bool,
-        /// Switched off after this long; `None`: never.
+        /// The time after which the clone is switched off, or `None` if it keeps running.
         span: Option<Duration>,
     },
-    /// The machine stands still (a paused virtual machine, SIGSTOP of everything).
+    /// The whole machine freezes, like a paused virtual machine.
     Pause {
         who: Selector,
-        /// For this long; `None`: until `resume`.
+        /// The duration of the pause. If `None`, the pause lasts until a `resume` step.
         span: Option<Duration>,
     },
-    /// A paused machine goes on.
+    /// A paused machine resumes.
     Resume(Selector),
-    /// The node takes this much longer for every input.
+    /// The node takes `lag` longer to process each input.
     Slow {
         who: Selector,
         lag: Duration,
-        /// For this long.
+        /// The duration of the slowdown, or `None` if it does not end automatically.
         span: Option<Duration>,
     },
     /// The clock of a host runs fast or slow from now on.
     Drift {
         who: Selector,
-        /// Millionths by which it is fast, or slow if negative.
+        /// The drift in parts per million. A negative value makes the clock slow.
         ppm: i32,
     },
-    /// The weather of links changes.
+    /// The delay and error rates of links change.
     Weather {
         from: Selector,
         /// Both directions between `from` and `to` change.
         to: Selector,
         weather: LinkConditions,
-        /// On this network only; `None`: on all.
+        /// The network to change, or `None` for all networks.
         net: Option<u8>,
-        /// For this long, then back to the setup's.
+        /// The time after which the links return to the conditions of the cluster setup.
         span: Option<Duration>,
     },
-    /// A disk misbehaves.
+    /// A disk gets a fault, or its content is saved or replaced.
     Disk {
         who: Selector,
         fault: DiskStep,
-        /// For this long, then healthy.
+        /// The time after which the disk is healthy again.
         span: Option<Duration>,
     },
     /// Scripts hang or fail.
@@ -443,74 +453,76 @@ pub enum PlanAction {
         who: Selector,
         kind: ScriptKind,
         fault: ScriptFault,
-        /// How many scripts it concerns.
+        /// The number of script calls that the fault affects.
         times: u32,
     },
-    /// A subject of checkers changes.
+    /// Something that a checker monitors changes its state.
     Check {
         who: Selector,
-        /// Name of the resource.
+        /// The name of the checker's resource.
         what: String,
         to: CheckStep,
     },
-    /// A failure detector outside Havre gives an order (`-i`).
+    /// An external failure detector sends a command (`-i`).
     CommandBy { who: Selector, command: ModuleCommand },
-    /// An administrator sets a resource or switches checks.
+    /// An administrator sets a resource, or switches checks on or off.
     Ask { who: Selector, what: CheckCommand },
-    /// An administrator gives an order.
+    /// An administrator sends a command.
     Command { who: Selector, command: ModuleCommand },
-    /// A program on the host writes a block, whether the host holds the address or not.
+    /// A program on the host writes a block, even if the host does not hold the virtual IP.
     Write(Selector),
-    /// The client begins or stops to work.
+    /// The client starts (`true`) or stops (`false`) sending transactions.
     Load(bool),
-    /// All of this must become true in time.
+    /// All conditions must become true together, within the time `within`.
     Expect {
         conditions: Vec<Condition>,
         within: Duration,
-        /// The property that is violated otherwise.
+        /// The property that is reported as violated if the conditions are not met.
         property: Property,
     },
-    /// All of this must hold for that long.
+    /// All conditions must stay true for `span`.
     Hold {
         conditions: Vec<Condition>,
-        /// Counted from the moment at which the step fires.
+        /// The duration, counted from the time at which the step fires.
         span: Duration,
     },
-    /// Every fault is over, every machine runs, every module is started.
+    /// Ends every fault, powers on every machine, and starts every module.
     Calm,
-    /// The plan left the cluster time to recover from the last fault: copies are compared at the
-    /// end.
+    /// Declares that the cluster has had time to recover from the last fault. This enables the
+    /// final checks, such as the comparison of the copies.
     Settled,
     /// The run ends.
     End,
 }
 
-/// One line of the timeline.
+/// One step of a plan's timeline.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanStep {
     pub when: When,
     pub action: PlanAction,
-    /// Line of the scenario file, for messages.
+    /// The step's line in the scenario file, for messages.
     pub line: Option<usize>,
 }
 
-/// What must be true.
+/// The expectations of a plan.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Expectations {
-    /// Properties checked all the time.
+    /// The properties that must hold throughout every run.
     pub always: Vec<Property>,
-    /// Properties that this run must violate (counter-examples of weak policies).
+    /// The properties that some run must violate. They demonstrate the limits of weak quorum
+    /// policies.
     pub violated: Vec<Property>,
-    /// What must become true after the faults.
+    /// The conditions that must become true after the faults.
     pub healed: Vec<Condition>,
-    /// Time after the last step in which that must happen.
+    /// The `healed` conditions must become true within this time after the last step.
     pub healed_within: Duration,
-    /// What must have happened at least once over all runs, or the verdict is inconclusive.
+    /// The events that must occur in at least one run. Otherwise the result is inconclusive.
     pub sometimes: Vec<Occurrence>,
 }
 
 impl RunPlan {
-    /// Whether data are replaced in this run: only then do copies have labels, which cost time.
+    /// Returns whether the plan erases or restores a node's data. Only such runs give each copy a
+    /// label (an identifier on its disk), because labels slow the simulation down.
     pub fn replaces_data(&self) -> bool {
         let replaces = |fault: &DiskStep| matches!(fault, DiskStep::Empty | DiskStep::PutBack);
         self.steps
@@ -520,7 +532,7 @@ impl RunPlan {
 }
 
 impl Expectations {
-    /// Every property that is judged: those that must hold and those that must not.
+    /// Returns all properties that are checked, whether they must hold or must be violated.
     pub fn judged(&self) -> Vec<Property> {
         self.always.iter().chain(&self.violated).copied().collect()
     }
@@ -529,16 +541,17 @@ impl Expectations {
 /// Everything that determines a run, except its seed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RunPlan {
-    /// Name for messages.
+    /// The name of the plan, for messages.
     pub name: String,
     pub setup: ClusterSetup,
-    /// What happens, in order.
+    /// The steps, in order.
     pub steps: Vec<PlanStep>,
     pub expect: Expectations,
-    /// The run ends at this moment at the latest.
+    /// The latest time at which the run ends.
     pub ends: SimTime,
-    /// Whether a step that still waits for its event may fire after the healing. Scenarios need
-    /// that, because a fault that hit nothing proves nothing; in fuzzed plans it would break what
-    /// has just been healed.
+    /// If a step is still waiting for its event when the cluster is healed, this flag decides
+    /// whether the step may still fire. Scenarios set the flag, because a fault that never fires
+    /// has tested nothing. Fuzzed plans do not, because the late fault would disturb the final
+    /// recovery.
     pub every_fault_must_hit: bool,
 }

@@ -1,9 +1,10 @@
-//! Connects a machine of the direct engine with its daemon in the turmoil engine.
+//! Connects a machine of the direct engine to its daemon in the turmoil engine.
 //!
-//! The machine (power, clock, disk, scripts, addresses, links) stays in the direct engine; the
-//! daemon runs as tasks on a turmoil host. The daemon puts its requests on the *desk*, which the
-//! direct engine reads after every tick. Answers go through the channels of the port and wake the
-//! daemon in the next tick. One port serves one run of one daemon.
+//! The direct engine simulates the machine (power, clock, disk, scripts, addresses and links),
+//! while the daemon runs as async tasks on a turmoil host. The daemon queues its requests in a
+//! [`DaemonPort`], and the direct engine reads that queue after every tick. Replies travel through
+//! the port's channels and wake the daemon in the next tick. Each start of a daemon gets a new
+//! port.
 
 use std::{
     cell::{Cell, RefCell},
@@ -32,89 +33,90 @@ use crate::{
     volume::{CallAnswer, CallId, VolumeConfig, VolumeInput},
 };
 
-/// A record on its way to the disk.
+/// A record that is waiting to be written to the disk.
 #[derive(Debug, Clone)]
 pub(crate) enum SavedRecord {
     Node(Record),
     Witness(WitnessRecord),
 }
 
-/// A request of a daemon to its machine, or news for the direct engine.
+/// A request from a daemon to its machine, or an event that the daemon reports to the direct
+/// engine.
 #[derive(Debug, Clone)]
 pub(crate) enum DaemonRequest {
-    /// A datagram left: the network draws whether and when it arrives.
+    /// The daemon sent a datagram. The simulated network decides whether and when it arrives.
     Sent { net: u8, to: HostId, number: u64 },
-    /// The datagram with this number came through turmoil's network, which neither delays nor loses
-    /// it.
+    /// The datagram with this number has arrived through turmoil's own network, which neither
+    /// delays nor loses datagrams.
     Came { net: u8, from: HostId, number: u64, bytes: Vec<u8> },
     /// Make a record durable.
     Persist { op: OpId, record: SavedRecord },
     /// Run a script.
     Script { op: OpId, call: ScriptCall },
-    /// Kill what scripts started.
+    /// Kill the processes that scripts started.
     KillScripts { op: OpId },
-    /// An order about addresses.
+    /// Change the virtual IP addresses.
     Address { op: OpId, request: AddressRequest },
-    /// An order about the packet filter.
+    /// Change the packet filter.
     Filter { op: OpId, request: FilterRequest },
     /// Ping the router.
     Ping { op: OpId, limit_us: u64 },
-    /// Let a checker look once.
+    /// Run one probe for a checker.
     Probe { op: OpId, checker: CheckerId, limit_us: Option<u64> },
-    /// Begin to watch for a checker.
+    /// Start watching the subject of a checker.
     Watch(CheckerId),
-    /// End that watch.
+    /// Stop watching the subject of a checker.
     Unwatch(CheckerId),
-    /// The machine is to be rebooted.
+    /// Reboot the machine.
     Reboot,
-    /// Set the deadline of the guard process; `None`: none.
+    /// Set the deadline of the watchdog process, or clear it with `None`.
     Watchdog(Option<Instant>),
     /// The node reported an event.
     Event(Event),
-    /// The data path was given an order.
+    /// The node sent a request to its data path.
     Commanded(VolumeRequest),
-    /// The data path serves.
+    /// The data path has started to serve the application.
     Serves,
-    /// The data path told its node something.
+    /// The data path reported an event to its node.
     Told(VolumeEvent),
-    /// An operation of the data path on the disk.
+    /// Perform a disk operation for the data path.
     Disk { id: u64, op: DiskOp },
-    /// The data path answers the application.
+    /// The data path replied to a call of the application.
     Called { id: CallId, answer: CallAnswer },
-    /// The node answers the administrator.
+    /// The node replied to an administrator's command.
     Answered(Answer),
-    /// Ask whether a stream may be opened.
+    /// Request permission to open a stream to the host `to`.
     Knock { stream: u64, to: HostId },
-    /// A segment of a stream, or its end, came over the wire.
+    /// A segment of a stream, or the end of the stream, has arrived through turmoil's network.
     Segment { stream: u64, from: HostId },
-    /// The stream is over.
+    /// The daemon has closed the stream.
     Left { stream: u64 },
 }
 
-/// What the simulated network allows on a stream.
+/// The simulated network's decision about a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Permit {
     /// One segment may pass, or the stream may be opened.
     Pass,
-    /// The kernel gives the stream up.
+    /// The kernel abandons the stream.
     Broken,
 }
 
-/// What a daemon begins with.
+/// The initial state of a daemon.
 #[derive(Debug, Clone)]
 pub(crate) struct DaemonStart {
-    /// A node's configuration; the witness has none.
+    /// The configuration of a node, or `None` for the witness.
     pub(crate) node: Option<(NodeConfig, VolumeConfig)>,
-    /// Seed of the daemon.
+    /// The seed of the daemon's random numbers.
     pub(crate) secret: u64,
     pub(crate) incarnation: Incarnation,
-    /// Durable records of a node.
+    /// The durable records of a node.
     pub(crate) saved: SavedState,
-    /// Durable record of the witness.
+    /// The durable record of the witness.
     pub(crate) witness: Option<WitnessRecord>,
 }
 
-/// The daemon's ends of the channels; taken once.
+/// The daemon's ends of the port's channels.
 pub(crate) struct DaemonChannels {
     pub(crate) datagrams: mpsc::UnboundedReceiver<Datagram>,
     pub(crate) commands: mpsc::UnboundedReceiver<Command>,
@@ -123,7 +125,7 @@ pub(crate) struct DaemonChannels {
     pub(crate) filter: mpsc::UnboundedReceiver<FilterEvent>,
 }
 
-/// Wakes a task at a moment of the machine's clock.
+/// A timer that wakes a task at a given time of the machine's clock.
 #[derive(Debug, Default)]
 pub(crate) struct MachineAlarm {
     deadline: Cell<Option<Instant>>,
@@ -131,7 +133,7 @@ pub(crate) struct MachineAlarm {
 }
 
 impl MachineAlarm {
-    /// When it is set to.
+    /// Returns the deadline of the timer, if it is set.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.deadline.get()
     }
@@ -141,22 +143,24 @@ impl MachineAlarm {
         self.wake.notify_one();
     }
 
-    /// Waits until it rings; early is harmless.
+    /// Sets the deadline and waits until the timer fires. The caller must tolerate an early
+    /// wake-up.
     pub(crate) async fn wait(&self, until: Option<Instant>) {
         self.deadline.set(until);
         self.wake.notified().await;
     }
 }
 
-/// Connects one run of a daemon with its machine.
+/// Connects one daemon process with its machine.
 pub(crate) struct DaemonPort {
     pub(crate) host: HostId,
     pub(crate) run: u32,
     pub(crate) birth: DaemonStart,
-    /// A flush failed since the machine started: outlives the daemon, not the power.
+    /// Whether a flush has failed since boot. The flag survives a daemon restart, but not a power
+    /// cut.
     pub(crate) distrusts_cache: Cell<bool>,
     clock: Cell<Instant>,
-    desk: RefCell<Vec<DaemonRequest>>,
+    pending_requests: RefCell<Vec<DaemonRequest>>,
     pub(crate) node_alarm: MachineAlarm,
     pub(crate) volume_alarm: MachineAlarm,
     last_op: Cell<u64>,
@@ -173,7 +177,7 @@ pub(crate) struct DaemonPort {
 }
 
 impl DaemonPort {
-    /// Makes the port of a daemon that starts now.
+    /// Creates the port for a daemon that starts now.
     pub(crate) fn new(
         host: HostId,
         run: u32,
@@ -199,7 +203,7 @@ impl DaemonPort {
             birth,
             distrusts_cache: Cell::new(distrusts_cache),
             clock: Cell::new(now),
-            desk: RefCell::default(),
+            pending_requests: RefCell::default(),
             node_alarm: MachineAlarm::default(),
             volume_alarm: MachineAlarm::default(),
             last_op: Cell::new(0),
@@ -216,72 +220,74 @@ impl DaemonPort {
         })
     }
 
-    // The daemon's side.
+    // The following methods are called by the daemon.
 
-    /// The machine's clock.
+    /// Returns the time of the machine's clock.
     pub(crate) fn now(&self) -> Instant {
         self.clock.get()
     }
 
-    /// The daemon's ends of the channels.
+    /// Takes the daemon's ends of the channels. This may be called only once.
     pub(crate) fn take_ends(&self) -> DaemonChannels {
         self.ends.borrow_mut().take().expect("a daemon starts once per port")
     }
 
-    /// Shows the node's state to the oracle.
+    /// Makes the node's state available to the oracle.
     pub(crate) fn show(&self, node: Rc<RefCell<Node>>) {
         *self.node.borrow_mut() = Some(node);
     }
 
-    /// Puts a request on the desk.
-    pub(crate) fn wish(&self, wish: DaemonRequest) {
-        self.desk.borrow_mut().push(wish);
+    /// Queues a request for the direct engine.
+    pub(crate) fn queue_request(&self, request: DaemonRequest) {
+        self.pending_requests.borrow_mut().push(request);
     }
 
-    /// Puts a request on the desk and waits until the machine has carried it out.
-    pub(crate) async fn perform(&self, wish: impl FnOnce(OpId) -> DaemonRequest) -> Outcome {
-        let (op, ended) = self.expect_end();
-        self.wish(wish(op));
+    /// Queues a request, and waits until the machine has performed it.
+    pub(crate) async fn perform(&self, request: impl FnOnce(OpId) -> DaemonRequest) -> Outcome {
+        let (op, ended) = self.register_request();
+        self.queue_request(request(op));
         ended.await.unwrap_or_else(|_| Outcome::Failed("the machine is gone".into()))
     }
 
-    /// Numbers a request; its outcome comes through the receiver.
-    pub(crate) fn expect_end(&self) -> (OpId, oneshot::Receiver<Outcome>) {
+    /// Allocates an ID for a request, and returns it with a receiver for the request's outcome.
+    pub(crate) fn register_request(&self) -> (OpId, oneshot::Receiver<Outcome>) {
         let op = OpId(self.last_op.get() + 1);
         self.last_op.set(op.0);
-        let (tell, ended) = oneshot::channel();
-        self.waiting.borrow_mut().insert(op, tell);
+        let (sender, ended) = oneshot::channel();
+        self.waiting.borrow_mut().insert(op, sender);
         (op, ended)
     }
 
-    /// Numbers a stream; what the network allows on it comes through the receiver.
+    /// Allocates an ID for a stream, and returns it with a receiver for the network's decisions
+    /// about that stream.
     pub(crate) fn stream(&self) -> (u64, mpsc::UnboundedReceiver<Permit>) {
         let stream = self.last_stream.get() + 1;
         self.last_stream.set(stream);
-        let (tell, permits) = mpsc::unbounded_channel();
-        self.streams.borrow_mut().insert(stream, tell);
+        let (sender, permits) = mpsc::unbounded_channel();
+        self.streams.borrow_mut().insert(stream, sender);
         (stream, permits)
     }
 
-    /// A stream is over.
+    /// Unregisters a stream that the daemon has closed.
     pub(crate) fn leave(&self, stream: u64) {
         self.streams.borrow_mut().remove(&stream);
-        self.wish(DaemonRequest::Left { stream });
+        self.queue_request(DaemonRequest::Left { stream });
     }
 
-    // The direct engine's side. An answer for which the daemon does not wait any more is dropped.
+    // The following methods are called by the direct engine. If the daemon is no longer waiting for
+    // a reply, they drop that reply.
 
     pub(crate) fn set_clock(&self, now: Instant) {
         self.clock.set(now);
     }
 
-    pub(crate) fn take_wishes(&self) -> Vec<DaemonRequest> {
-        std::mem::take(&mut self.desk.borrow_mut())
+    pub(crate) fn take_requests(&self) -> Vec<DaemonRequest> {
+        std::mem::take(&mut self.pending_requests.borrow_mut())
     }
 
     pub(crate) fn completed(&self, op: OpId, outcome: Outcome) {
-        if let Some(tell) = self.waiting.borrow_mut().remove(&op) {
-            let _ = tell.send(outcome);
+        if let Some(sender) = self.waiting.borrow_mut().remove(&op) {
+            let _ = sender.send(outcome);
         }
     }
 
@@ -306,8 +312,8 @@ impl DaemonPort {
     }
 
     pub(crate) fn permit(&self, stream: u64, permit: Permit) {
-        if let Some(tell) = self.streams.borrow().get(&stream) {
-            let _ = tell.send(permit);
+        if let Some(sender) = self.streams.borrow().get(&stream) {
+            let _ = sender.send(permit);
         }
     }
 

@@ -1,4 +1,5 @@
-//! Runs as text: a timeline for people, JSON Lines for programs. Equal runs print equal bytes.
+//! Formats a run as text: a timeline for people, or JSON Lines for programs. Identical runs produce
+//! identical output.
 
 use std::fmt::Write as _;
 
@@ -6,16 +7,16 @@ use serde_json::json;
 
 use crate::{fact::Fact, oracle::Violation, run::RunReport, time::SimTime};
 
-/// Timeline lines shown before a violation.
+/// The number of timeline lines shown before a violation.
 const CONTEXT_LINES: usize = 40;
 
-/// One line for people.
+/// Formats one fact as a line of the timeline.
 fn line(at: SimTime, fact: &Fact) -> String {
     let host = fact.host().map_or("-", crate::net::HostId::name);
     format!("{:>14}  {host:<2} {fact}\n", at.to_string())
 }
 
-/// The whole timeline for people; `all` includes every write, acknowledgement and read.
+/// Formats the whole timeline. If `all` is set, it includes every write, acknowledgement and read.
 pub fn timeline(report: &RunReport, all: bool) -> String {
     let mut out = String::new();
     for (at, fact) in &report.timeline {
@@ -29,7 +30,7 @@ pub fn timeline(report: &RunReport, all: bool) -> String {
     out
 }
 
-/// The timeline as JSON Lines.
+/// Formats the timeline as JSON Lines.
 pub fn jsonl(report: &RunReport) -> String {
     let mut out = String::new();
     for (at, fact) in &report.timeline {
@@ -50,13 +51,13 @@ pub fn jsonl(report: &RunReport) -> String {
     out
 }
 
-/// One violation for people.
+/// Formats one violation as a line of the timeline.
 pub fn violation_line(violation: &Violation) -> String {
     let Violation { at, property, text, .. } = violation;
     format!("{:>14}  !! {property}: {text}\n", at.to_string())
 }
 
-/// The lines that lead to the first violation.
+/// Formats the first violation and the timeline lines that precede it.
 pub fn excerpt(report: &RunReport) -> String {
     let Some(violation) = report.violations.first() else { return String::new() };
     let before: Vec<&(SimTime, Fact)> = report

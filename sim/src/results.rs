@@ -1,6 +1,7 @@
-//! Results of runs for a CI server: a JUnit file, and annotations for GitHub Actions.
+//! Publishes test results for a CI server, as a JUnit file and as annotations for GitHub Actions.
 //!
-//! A command turns what it ran into [`TestCase`]s; what it prints and its exit code stay its own.
+//! A command describes each thing that it ran as a [`TestCase`]. Publishing does not replace the
+//! command's own output or exit code.
 
 mod github;
 mod junit;
@@ -15,65 +16,67 @@ use std::{
 
 pub use runs::{CaseSubject, RunResultArguments, RunResults, shell_word};
 
-/// So much of an existing file is read to see whether it is a report.
+/// To decide whether an existing file is a JUnit report, this many bytes of it are read.
 const HEAD_BYTES: u64 = 1024;
 
-/// One thing that was tried: a scenario file, a seed, a fault.
+/// The result of one test, such as a scenario file, a seed or a fault.
 #[derive(Clone, Debug)]
 pub struct TestCase {
-    /// Cases of one suite are shown together.
+    /// The name of the suite. Cases of the same suite are shown together.
     pub suite: String,
     pub name: String,
-    /// The file to look at, as the user named it.
+    /// The file that the case refers to, with its path as the user gave it.
     pub file: Option<String>,
-    /// The line of that file, from 1.
+    /// The relevant line of that file, counted from 1.
     pub line: Option<u32>,
     pub took: Duration,
     pub outcome: TestOutcome,
-    /// What happened, at length. Of a long text the end is kept.
+    /// The detailed output. If it is too long, only its end is kept.
     pub output: String,
 }
 
-/// What came of a case. The first line of a text is its summary.
+/// The outcome of a test case. The first line of each text serves as its summary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TestOutcome {
     Passed,
-    /// It was not tried, or did not test what it says.
+    /// The case was not run, or did not test what it claims to test.
     Skipped(String),
-    /// A promise was violated.
+    /// A property was violated.
     Failed(String),
     /// The test itself could not be performed.
     Broken(String),
 }
 
-// No documentation comment: clap would show it as the description of the command.
+// This is not a doc comment, because clap would show it as the description of the command.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct ResultArguments {
     /// Write the results to this file as JUnit XML.
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
-    /// Print annotations for GitHub Actions; on by itself where GITHUB_ACTIONS is `true`.
+    /// Print annotations for GitHub Actions. This is the default if GITHUB_ACTIONS is `true`.
     #[arg(long)]
     pub github: bool,
 }
 
 impl ResultArguments {
-    /// Makes sure before a run that its results can be written.
+    /// Checks, before a run, that its results can be written.
     ///
-    /// Until [`publish`](Self::publish) the file says that the run did not end, so that a run
-    /// which is killed does not leave the passes of the one before.
+    /// Writes a placeholder report, which says that the run did not finish.
+    /// [`publish`](Self::publish) replaces the placeholder later. If the run is killed, the
+    /// previous run's passing report is therefore not left in place.
     ///
     /// # Errors
-    /// The file cannot be written, or holds something else than a report and is left alone.
+    /// Fails if the file cannot be written. Also fails if the file exists and is not a JUnit
+    /// report. Such a file is left unchanged.
     pub fn prepare(&self) -> io::Result<()> {
         let Some(path) = &self.junit else { return Ok(()) };
         reserve(path).map_err(|error| unwritable(path, &error))
     }
 
-    /// Prints the annotations and writes the file.
+    /// Prints the annotations and writes the JUnit file.
     ///
     /// # Errors
-    /// Either cannot be written; the other is tried all the same.
+    /// Fails if the annotations or the file cannot be written. Both are attempted in any case.
     pub fn publish(&self, cases: &[TestCase]) -> io::Result<()> {
         let printed = if self.annotates() {
             io::stdout().write_all(github::annotations(cases).as_bytes())
@@ -87,17 +90,19 @@ impl ResultArguments {
     }
 
     fn annotates(&self) -> bool {
-        self.github || github::runs_this()
+        self.github || github::is_in_workflow()
     }
 }
 
 fn reserve(path: &Path) -> io::Result<()> {
     match fs::metadata(path) {
-        // `--junit *.toml`, with the name forgotten, must not cost a scenario.
+        // Protect other files. If the user forgets the report's name and types `--junit *.toml`,
+        // the first scenario must not be overwritten.
         Ok(found) if found.is_file() && found.len() > 0 && !is_report(path)? => {
-            return Err(io::Error::other("it exists and is no JUnit report"));
+            return Err(io::Error::other("it exists and is not a JUnit report"));
         }
-        // A pipe or a terminal would pass on two documents.
+        // Write no placeholder to a pipe or a terminal, because the reader would receive two
+        // documents.
         Ok(found) if !found.is_file() && !found.is_dir() => return Ok(()),
         Ok(_) => {}
         Err(_) => path.parent().map_or(Ok(()), fs::create_dir_all)?,

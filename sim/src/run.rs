@@ -1,4 +1,4 @@
-//! Which engine performs a run, with which options, and what the run showed.
+//! The choice of engine, the options of a run, and the report that a run produces.
 
 use crate::{
     expect::{Occurrence, Property},
@@ -7,17 +7,17 @@ use crate::{
     time::SimTime,
 };
 
-/// What performs a run.
+/// The engine that performs a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Engine {
-    /// Discrete events, drives the core alone.
+    /// A fast discrete-event simulation of the core's state machines.
     Direct,
-    /// The production agent on turmoil hosts.
+    /// The production agent, running on hosts that the turmoil library simulates.
     Turmoil,
 }
 
 impl Engine {
-    /// Its name on the command line.
+    /// Returns the engine's name on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Direct => "direct",
@@ -25,8 +25,9 @@ impl Engine {
         }
     }
 
-    /// How many runs of a scenario are tried first; the rest follows if they leave it inconclusive.
-    /// Turmoil is slow: a run takes hundreds of times as long as in the direct engine.
+    /// Returns how many of a scenario's `runs` to try first. The full number is run only if this
+    /// first batch is inconclusive. The turmoil engine starts with fewer runs, because each run
+    /// takes hundreds of times as long as in the direct engine.
     pub const fn runs_first(self, runs: u32) -> u32 {
         match self {
             Self::Turmoil if runs > 3 => 3,
@@ -35,39 +36,39 @@ impl Engine {
     }
 }
 
-/// How a run is performed.
+/// The options of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RunOptions {
-    /// Keep the timeline.
+    /// Whether to record the timeline.
     pub record: bool,
-    /// End at the first violation.
+    /// Whether to end the run at the first violation.
     pub stop_at_violation: bool,
 }
 
-/// What a run showed.
+/// The result of one run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RunReport {
     pub seed: u64,
-    /// Properties that did not hold.
+    /// The violations of properties.
     pub violations: Vec<Violation>,
-    /// What happened at least once.
+    /// The kinds of event that occurred at least once.
     pub seen: Vec<Occurrence>,
-    /// Steps whose fault hit nothing, by position.
+    /// The indices of the steps that had no effect.
     pub idle_steps: Vec<usize>,
-    /// Transactions acknowledged.
+    /// The number of acknowledged transactions.
     pub acked: u64,
-    /// Events performed.
+    /// The number of events that the engine handled.
     pub events: u64,
-    /// Digest of all events: equal for equal runs.
+    /// A hash of all events. Identical runs have the same hash.
     pub hash: u64,
-    /// When the run ended.
+    /// The time at which the run ended.
     pub ended: SimTime,
-    /// What happened, if it was recorded.
+    /// The facts of the run. Empty unless [`RunOptions::record`] was set.
     pub timeline: Vec<(SimTime, Fact)>,
 }
 
 impl RunReport {
-    /// For a run that ended in a panic.
+    /// Returns an empty report, as the basis for the report of a run that panicked.
     pub const fn empty() -> Self {
         Self {
             seed: 0,
@@ -82,7 +83,7 @@ impl RunReport {
         }
     }
 
-    /// The properties that did not hold, each once.
+    /// Returns the violated properties, without duplicates.
     pub fn violated(&self) -> Vec<Property> {
         let mut properties: Vec<Property> = self.violations.iter().map(|v| v.property).collect();
         properties.sort_unstable();

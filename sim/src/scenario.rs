@@ -1,6 +1,7 @@
-//! Scenario files: TOML with strict keys in, a [`RunPlan`] out; and plans back to TOML.
+//! Parses a TOML scenario file into a [`RunPlan`], and exports plans as scenario files.
 //!
-//! The format is documented in scenarios/README.md. Every error names file, line and column.
+//! The format is documented in scenarios/README.md. Unknown keys are errors, and every error names
+//! the file, the line and the column.
 
 use std::{
     ops::Range,
@@ -32,26 +33,28 @@ pub use step::parse_span;
 pub(crate) use text::action_text;
 pub use text::{export, step_text};
 
-/// Version of the format.
+/// The version of the scenario file format.
 const FORMAT: u64 = 1;
-/// Sub-seeds of a scenario that names no number.
+/// The number of runs of a scenario that does not specify a number.
 const RUNS_DEFAULT: u32 = 20;
-/// Time allowed after the last step, and for each step that waits for an event.
+/// Extra time that a run is given after its last step. The run gets the same time again for each
+/// step that waits for an event.
 const MARGIN: Duration = Duration::from_secs(120);
 
-/// A scenario file, read and checked.
+/// A parsed and validated scenario file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scenario {
-    /// What happens and what must be true.
+    /// The setup, the steps and the expectations.
     pub plan: RunPlan,
     pub about: String,
-    /// Number of runs: the same timeline, other delays, losses and draws.
+    /// The number of runs. All have the same steps, but different random delays and losses.
     pub runs: u32,
-    /// Line of the first `healed` condition, whose step is not in the file.
+    /// The line of the first `healed` condition. It is stored here because the step that checks
+    /// these conditions is generated, and so has no line.
     pub healed_line: Option<usize>,
 }
 
-/// Why a file is no scenario.
+/// An error in a scenario file, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}:{column}: {message}")]
 pub struct ScenarioError {
@@ -81,7 +84,7 @@ struct RawFile {
     module: RawModule,
     #[serde(default)]
     #[serde(rename = "guard")]
-    watchdog: checks::RawGuard,
+    restart_limit: checks::RawRestartLimit,
     #[serde(default)]
     rules: checks::RawRules,
     #[serde(default)]
@@ -100,7 +103,7 @@ struct RawFile {
     #[serde(default)]
     sim: RawSim,
     #[serde(default)]
-    #[expect(dead_code, reason = "for people: where an exported file came from")]
+    #[expect(dead_code, reason = "tells readers where an exported file came from")]
     origin: Option<toml::Table>,
 }
 
@@ -192,10 +195,10 @@ struct RawSim {
     runs: Option<u32>,
 }
 
-/// The scenario files of a path: itself, or every one below it if it is a folder.
+/// Appends `path` to `into`, or all scenario files below `path` if it is a directory.
 ///
 /// # Errors
-/// A folder cannot be read.
+/// Fails if a directory cannot be read.
 pub fn files_below(path: &Path, into: &mut Vec<PathBuf>) -> std::io::Result<()> {
     if !path.is_dir() {
         into.push(path.to_owned());
@@ -212,45 +215,46 @@ pub fn files_below(path: &Path, into: &mut Vec<PathBuf>) -> std::io::Result<()> 
     Ok(())
 }
 
-/// The text of a scenario file, in whichever encoding an editor saved it.
+/// Reads the text of a scenario file, in whichever encoding an editor saved it.
 ///
 /// # Errors
-/// The file cannot be read, or is not text: the error says where, and what to do.
+/// Fails if the file cannot be read or is not text. The error gives the position and the remedy.
 pub fn read(path: &Path) -> std::io::Result<String> {
     let text = havre_core::config::text::decode(path, std::fs::read(path)?);
     let text = text.map_err(std::io::Error::other)?;
     Ok(text.strip_prefix('\u{feff}').map_or(text.clone(), str::to_owned))
 }
 
-/// Reads and checks a scenario file.
+/// Reads and validates a scenario file.
 ///
 /// # Errors
-/// It cannot be read, or a [`ScenarioError`].
+/// Fails if the file cannot be read, or with a [`ScenarioError`] if it is invalid.
 pub fn load(path: &Path) -> anyhow::Result<Scenario> {
     let name = path.display().to_string();
     let source = read(path).with_context(|| name.clone())?;
     Ok(Scenario::parse(&name, &source)?)
 }
 
-/// A message, and the bytes of the file that it is about.
+/// The byte range of a mistake in the file, and the error message.
 type SpannedError = (Range<usize>, String);
 
-/// Converts a share between 0 and 1 to parts per million.
+/// Converts a fraction between 0 and 1 to parts per million.
 fn ppm(share: f64) -> u32 {
     (share.clamp(0.0, 1.0) * 1_000_000.0).round() as u32
 }
 
-/// Shorter ones keep the simulated nodes busy with heartbeats alone.
+/// The shortest heartbeat timeout. With a shorter timeout, the simulated nodes would do nothing but
+/// handle heartbeats.
 const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 const PULSE_MIN: Duration = Duration::from_millis(1);
 
-/// A share that must lie between 0 and 1, in millionths.
+/// Checks that a fraction is between 0 and 1, and converts it to parts per million.
 fn share(share: f64) -> Result<u32, SyntaxError> {
     if (0.0..=1.0).contains(&share) {
         return Ok(ppm(share));
     }
     Err(SyntaxError::Invalid(format!(
-        "{share} is no share: write a number from 0 to 1, such as 0.3 for 30 %"
+        "{share} is not a fraction: write a number from 0 to 1, such as 0.3 for 30 %"
     )))
 }
 
@@ -276,13 +280,13 @@ fn pair_us(pair: &Spanned<[String; 2]>) -> Result<(u64, u64), SpannedError> {
     };
     let (low, high) = (at(low)?, at(high)?);
     if low > high {
-        return Err((pair.span(), "the first must not be greater than the second".into()));
+        return Err((pair.span(), "the minimum must not be greater than the maximum".into()));
     }
     Ok((low, high))
 }
 
 impl Scenario {
-    /// Reads a scenario; `file` names it in errors.
+    /// Parses the scenario text `source`. `file` is the name that errors show.
     pub fn parse(file: &str, source: &str) -> Result<Self, ScenarioError> {
         let located = |span: Range<usize>, message: String| {
             let before = &source[..span.start.min(source.len())];
@@ -300,7 +304,7 @@ impl Scenario {
 impl RawFile {
     fn into_scenario(self, line_of: &dyn Fn(usize) -> usize) -> Result<Scenario, SpannedError> {
         if *self.format.get_ref() != FORMAT {
-            return Err((self.format.span(), format!("this is format {FORMAT}")));
+            return Err((self.format.span(), format!("`format` must be {FORMAT}")));
         }
         let setup = self.setup()?;
         let mut steps = first_steps(setup.start);
@@ -330,7 +334,7 @@ impl RawFile {
     fn setup(&self) -> Result<ClusterSetup, SpannedError> {
         let mut setup = ClusterSetup::default();
         self.module.fill(&mut setup)?;
-        setup.watchdog = self.watchdog.read()?;
+        setup.restart_limit = self.restart_limit.read()?;
         setup.checks = checks::read(&self.check, &self.rules)?;
         if let Some(farm) = &self.farm {
             setup.farm = Some(farm.setup()?);
@@ -341,7 +345,9 @@ impl RawFile {
                 "pair" if setup.farm.is_none() => Start::Pair,
                 "farm" if setup.farm.is_some() => Start::Farm,
                 "blank" => Start::Blank,
-                _ => return Err((start.span(), "start is `pair`, `farm` or `blank`".into())),
+                _ => {
+                    return Err((start.span(), "`start` must be `pair`, `farm` or `blank`".into()));
+                }
             };
         }
         let nodes = [&self.nodes.a, &self.nodes.b, &self.nodes.w];
@@ -350,7 +356,7 @@ impl RawFile {
         }
         if let Some(nets) = &self.links.nets {
             if !(1..=2).contains(nets.get_ref()) {
-                return Err((nets.span(), "there are 1 or 2 networks".into()));
+                return Err((nets.span(), "`nets` must be 1 or 2".into()));
             }
             setup.nets = *nets.get_ref();
         }
@@ -400,7 +406,9 @@ impl RawModule {
                 "none" => Policy::None,
                 "ping" => Policy::Ping,
                 "lease" => Policy::Lease,
-                _ => return Err((policy.span(), "policy is `lease`, `ping` or `none`".into())),
+                _ => {
+                    return Err((policy.span(), "policy must be lease, ping or none".into()));
+                }
             };
         }
         if let Some(contract) = &self.contract {
@@ -408,7 +416,7 @@ impl RawModule {
                 "durable" => BarrierAcknowledgement::Durable,
                 "received" => BarrierAcknowledgement::Received,
                 _ => {
-                    return Err((contract.span(), "contract is `durable` or `received`".into()));
+                    return Err((contract.span(), "contract must be durable or received".into()));
                 }
             };
         }
@@ -416,13 +424,13 @@ impl RawModule {
             setup.timeout = span_of(timeout)?;
             setup.pulse = setup.timeout / 4;
             if setup.timeout < TIMEOUT_MIN {
-                return Err((timeout.span(), "a time-out is at least 10ms".into()));
+                return Err((timeout.span(), "the timeout must be at least 10ms".into()));
             }
         }
         if let Some(pulse) = &self.pulse {
             setup.pulse = span_of(pulse)?;
             if !(PULSE_MIN..=setup.timeout).contains(&setup.pulse) {
-                return Err((pulse.span(), "a pulse is between 1ms and the time-out".into()));
+                return Err((pulse.span(), "the pulse must be between 1ms and the timeout".into()));
             }
         }
         setup.product_limits = self.product_limits.unwrap_or(false);
@@ -434,7 +442,7 @@ impl RawModule {
                 "b" => PreferredHost::Node(HostId::B),
                 "last" => PreferredHost::Last,
                 _ => {
-                    let message = "default_primary is `alone`, `a`, `b` or `last`";
+                    let message = "`default_primary` must be `alone`, `a`, `b` or `last`";
                     return Err((preferred.span(), message.into()));
                 }
             };
@@ -450,7 +458,7 @@ impl RawFarm {
     fn setup(&self) -> Result<FarmSetup, SpannedError> {
         let nodes = *self.nodes.get_ref();
         if !(2..=NODES_MAX).contains(&nodes) {
-            return Err((self.nodes.span(), format!("a farm has 2 to {NODES_MAX} nodes")));
+            return Err((self.nodes.span(), format!("a farm must have 2 to {NODES_MAX} nodes")));
         }
         let default = FarmSetup::default();
         Ok(FarmSetup {
@@ -476,13 +484,13 @@ impl RawLoad {
         load.writes_max = self.writes.unwrap_or(load.writes_max);
         load.reads_ppm = self.reads.map_or(load.reads_ppm, ppm);
         load.hot_blocks = self.hot.unwrap_or(load.hot_blocks);
-        // Whole regions, so that every block can be marked.
+        // Round up to whole regions, so that every block can be marked as dirty.
         load.blocks = load.blocks.next_multiple_of(load.region_blocks);
         Ok(())
     }
 }
 
-/// The steps before those of the file.
+/// Returns the steps that form the cluster. They run before the steps in the file.
 pub fn first_steps(start: Start) -> Vec<PlanStep> {
     match start {
         Start::Pair => pair_steps(),
@@ -491,7 +499,7 @@ pub fn first_steps(start: Start) -> Vec<PlanStep> {
     }
 }
 
-/// The steps that form a pair of two fresh nodes.
+/// Returns the steps that form a mirror pair from two new nodes.
 pub fn pair_steps() -> Vec<PlanStep> {
     use havre_core::{
         effect::ModuleCommand,
@@ -516,12 +524,12 @@ pub fn pair_steps() -> Vec<PlanStep> {
         first,
         expect(Condition::State(a, State::Alone, Some(Phase::Ready)), 30),
         then(PlanAction::Command { who: b, command: ModuleCommand::Start }),
-        // A resync that heavy load outruns on a lossy network takes half a minute to throttle it.
+        // Under heavy load on a lossy network, a resync may need 30 s to throttle the writes.
         expect(Condition::InSync, 120),
     ]
 }
 
-/// The steps that form a farm of fresh nodes.
+/// Returns the steps that form a farm from new nodes.
 pub fn farm_steps() -> Vec<PlanStep> {
     use havre_core::{
         effect::ModuleCommand,
@@ -542,7 +550,7 @@ pub fn farm_steps() -> Vec<PlanStep> {
     vec![first, PlanStep { when: When::After(Duration::ZERO), action: expect, line: None }]
 }
 
-/// Adds the steps that check the `healed` conditions, and the end of the run.
+/// Adds the steps that check the `healed` conditions and end the run.
 fn finish_steps(steps: &mut Vec<PlanStep>, expect: &Expectations) {
     if steps.last().is_some_and(|step| step.action == PlanAction::End) {
         return;
@@ -564,7 +572,7 @@ fn finish_steps(steps: &mut Vec<PlanStep>, expect: &Expectations) {
     steps.push(then(Duration::ZERO, PlanAction::End));
 }
 
-/// An upper bound on the length of a run with these steps.
+/// Returns an upper bound on the length of a run with these steps.
 pub fn ends_of(steps: &[PlanStep]) -> SimTime {
     let mut at = SimTime::ZERO;
     for step in steps {
@@ -582,7 +590,7 @@ pub fn ends_of(steps: &[PlanStep]) -> SimTime {
     at + MARGIN
 }
 
-/// scenarios/README.md lists the hosts: change it with this number.
+/// If this number changes, update the list of hosts in scenarios/README.md.
 const _: () = assert!(HOSTS == 5, "the README lists the hosts");
 
 #[cfg(test)]

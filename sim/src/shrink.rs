@@ -1,7 +1,8 @@
-//! Makes a failing plan small: delta debugging on its steps, as long as the same property is
-//! violated with the same seed.
+//! Minimises a failing plan by delta debugging. Steps are removed for as long as the plan still
+//! violates the same property with the same seed.
 //!
-//! Draws are counter-based, so that dropping a fault does not change what happens elsewhere.
+//! Removing a fault does not change the random behaviour elsewhere, because random draws are
+//! counter-based (see [`crate::chance`]).
 //! Source: Zeller, Hildebrandt: Simplifying and isolating failure-inducing input, IEEE TSE 2002.
 
 use crate::{
@@ -11,20 +12,21 @@ use crate::{
     time::SimTime,
 };
 
-/// What a search found.
+/// The result of shrinking a plan.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Shrunk {
-    /// The smallest plan that still fails.
+    /// The smallest plan found that still fails.
     pub plan: RunPlan,
-    /// Faults before.
+    /// The number of faults in the original plan.
     pub before: usize,
-    /// Faults after.
+    /// The number of faults in the shrunk plan.
     pub after: usize,
-    /// Runs that the search took.
+    /// The number of runs that shrinking took.
     pub runs: u32,
 }
 
-/// Makes `plan` small while `run` of it violates `property`, with at most `runs_max` runs.
+/// Removes faults from `plan` for as long as `run` still reports a violation of `property`. Uses at
+/// most `runs_max` runs.
 pub fn shrink(
     plan: &RunPlan,
     property: Property,
@@ -73,7 +75,8 @@ impl ShrinkSearch<'_> {
     }
 }
 
-/// The steps that may be dropped: all between the steps that form the cluster and the healing.
+/// Returns the indices of the steps that may be removed. These are the actions after the cluster
+/// has formed and before it is healed.
 fn faults(plan: &RunPlan) -> Vec<usize> {
     let healing = plan.steps.iter().position(|step| step.action == PlanAction::Calm);
     let last = healing.unwrap_or(plan.steps.len());
@@ -88,8 +91,8 @@ fn faults(plan: &RunPlan) -> Vec<usize> {
     (formed.min(last)..last).filter(droppable).collect()
 }
 
-/// The plan without these steps. If the next step counts from a dropped one, the dropped one is
-/// replaced by a step that only switches the load on.
+/// Returns the plan without the `dropped` steps. If a remaining step is timed relative to a dropped
+/// step, the dropped step is replaced by a placeholder that only switches the load on.
 fn without(plan: &RunPlan, dropped: &[usize]) -> RunPlan {
     let mut steps = Vec::with_capacity(plan.steps.len());
     for (index, step) in plan.steps.iter().enumerate() {

@@ -1,16 +1,17 @@
-//! The errors in the texts that users write for the simulator: steps, conditions and times.
+//! The error type for parsing the texts that users write for the simulator: steps, conditions and
+//! times.
 
 use havre_core::resource::ResourceError;
 
-/// Why a text cannot be parsed. The caller adds the file and the line.
+/// The reason why a text cannot be parsed. The caller adds the file name and the line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SyntaxError {
-    /// A word is not in the list of those that are allowed in its place.
+    /// A word is not one of the words that are allowed at this position.
     #[error("unknown {what} `{word}`; known: {}", known.join(", "))]
     Unknown { what: &'static str, word: String, known: Vec<&'static str> },
     #[error(transparent)]
     Resource(#[from] ResourceError),
-    /// The text has the wrong form, and the message shows the right one.
+    /// The text is malformed. The message shows the correct form.
     #[error("{0}")]
     Invalid(String),
 }

@@ -1,4 +1,5 @@
-//! True time of a simulation: the one clock that no simulated node can read.
+//! The *true time* of a simulation. Simulated nodes cannot read it, because each node has only its
+//! own drifting clock.
 
 use std::{
     fmt,
@@ -8,7 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// A moment of true time, in microseconds since the simulation began.
+/// A point in true time, in microseconds since the simulation began.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -18,39 +19,39 @@ impl SimTime {
     /// The beginning of the simulation.
     pub const ZERO: Self = Self(0);
 
-    /// Makes a moment from microseconds.
+    /// Creates a time from microseconds.
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
 
-    /// Makes a moment from milliseconds.
+    /// Creates a time from milliseconds.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis * 1_000)
     }
 
-    /// Makes a moment from seconds.
+    /// Creates a time from seconds.
     pub const fn from_secs(secs: u64) -> Self {
         Self(secs * 1_000_000)
     }
 
-    /// Microseconds since the beginning.
+    /// Returns the microseconds since the simulation began.
     pub const fn as_micros(self) -> u64 {
         self.0
     }
 
-    /// Time since `earlier`; zero if `earlier` is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than this time.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 
-    /// This moment moved on by `micros`.
+    /// Returns this time plus `micros` microseconds.
     #[must_use]
     pub const fn plus_micros(self, micros: u64) -> Self {
         Self(self.0.saturating_add(micros))
     }
 }
 
-/// Whole microseconds of a span; saturates after half a million years.
+/// Converts a duration to whole microseconds. Saturates at about half a million years.
 pub fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }

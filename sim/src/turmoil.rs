@@ -1,19 +1,26 @@
-//! The turmoil engine: the production agent and witness on turmoil hosts, under the same plans,
-//! faults, oracle and invariants as the direct engine.
+//! The turmoil engine. It runs the production agent and witness on hosts that the turmoil library
+//! simulates. It uses the same plans, faults, oracle and invariants as the direct engine.
 //!
 //! ```text
 //!   direct engine (machines, links, client)      turmoil host a, b: agent, data path; w: witness
-//!     advance to the tick's beginning  --port-->  run for one tick: seal, frame, UDP, TCP
-//!     read what the daemons ask for    <--desk--
+//!     advance to the start of the tick --port-->  run for one tick: seal, frame, UDP, TCP
+//!     perform the daemons' requests    <--port--
 //! ```
-//! What it exercises beyond the direct engine: the agent's loop and tasks, sealing and encoding of
-//! datagrams, framing, reconnection and time limits of streams. Loss, delay, repetition, cuts and
-//! power cuts come from [`crate::net`] and [`crate::disk`], not from turmoil's own fault switches:
-//! its fail rate heals one-way cuts, and its crash closes connections properly. A power cut is
-//! therefore: cut the host off, crash it, lose what the disk had not flushed, restart.
 //!
-//! Everything happens at ticks: a resolution of 1 ms for plans of up to two minutes, of 10 ms for
-//! longer ones.
+//! This engine tests code that the direct engine does not run:
+//!
+//! - the agent's event loop and tasks;
+//! - the sealing (authentication) and encoding of datagrams;
+//! - the framing, reconnection and timeouts of streams.
+//!
+//! Loss, delay, duplication, cuts and power cuts come from [`crate::net`] and [`crate::disk`]. The
+//! library's own fault injection is not used, for two reasons. Its random link failures also heal
+//! one-way cuts, and its crashes close connections cleanly. To simulate a power cut, this engine
+//! therefore isolates the host, crashes it, drops the disk's unflushed writes, and restarts the
+//! host.
+//!
+//! Time advances in ticks. A tick is 1 ms for plans of up to two minutes, and 10 ms for longer
+//! plans.
 
 use std::{
     cell::RefCell,
@@ -43,21 +50,22 @@ mod volume;
 
 pub(crate) use clone::CloneStart;
 
-/// Latest end of a plan that is run at the fine resolution: two minutes, and the room that plans
-/// leave after their last step.
+/// A plan runs with 1 ms ticks if it ends by this time. The value is two minutes, plus the margin
+/// that plans leave after their last step.
 const FINE_MAX: SimTime = SimTime::from_secs(240);
-/// Datagrams and segments that may wait in one socket.
+/// The maximum number of datagrams or segments queued in one socket.
 const CAPACITY: usize = 65_536;
-/// The date that hosts would see if they asked for it, as time since 1970.
+/// The wall-clock time at which turmoil's hosts start, as the time since 1970.
 const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 
-/// The port with which a host starts next.
+/// Holds the `DaemonPort` for a host's next start.
 type PortSlot = Rc<RefCell<Option<Rc<DaemonPort>>>>;
 
-/// Where a turmoil host takes its port from, and whether the host exists yet.
+/// Holds the port that a turmoil host takes when it starts, and records whether the host has been
+/// created yet.
 struct HostSlot<'a> {
-    cradle: &'a PortSlot,
-    born: &'a mut bool,
+    port_slot: &'a PortSlot,
+    is_created: &'a mut bool,
 }
 
 /// The host that changes, and all hosts that run a daemon.
@@ -66,7 +74,7 @@ struct ChangedHost<'a> {
     daemons: &'a [HostId],
 }
 
-/// Performs `plan`; `seed` decides delays, losses and every other random draw.
+/// Runs `plan`. The `seed` decides delays, losses and all other random draws.
 pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
     let tick = Duration::from_millis(if plan.ends <= FINE_MAX { 1 } else { 10 });
     let mut stage = HostedCluster::new(plan, seed, options);
@@ -82,24 +90,25 @@ pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
         .build();
     let daemons = plan.setup.daemons();
     let hosts = plan.setup.everybody().len();
-    let cradles: Vec<PortSlot> = (0..hosts).map(|_| PortSlot::default()).collect();
-    let mut born = vec![false; hosts];
+    let port_slots: Vec<PortSlot> = (0..hosts).map(|_| PortSlot::default()).collect();
+    let mut is_created = vec![false; hosts];
     let mut clones = 0;
     let mut now = SimTime::ZERO;
     while !stage.ended() {
         stage.advance(now);
         for (host, change) in stage.changes() {
-            let (cradle, born) = (&cradles[host.index()], &mut born[host.index()]);
+            let (port_slot, is_created) =
+                (&port_slots[host.index()], &mut is_created[host.index()]);
             change_host(
                 &mut sim,
-                HostSlot { cradle, born },
+                HostSlot { port_slot, is_created },
                 ChangedHost { host, daemons: &daemons },
                 change,
                 &mut clones,
             );
         }
         match catch_unwind(AssertUnwindSafe(|| sim.step())) {
-            Ok(Ok(_)) => stage.read_desks(),
+            Ok(Ok(_)) => stage.perform_requests(),
             Ok(Err(error)) => stage.panicked(error.to_string()),
             Err(_) => stage.panicked("the turmoil engine panicked".into()),
         }
@@ -110,7 +119,7 @@ pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
 
 fn change_host(
     sim: &mut Sim<'_>,
-    HostSlot { cradle, born }: HostSlot<'_>,
+    HostSlot { port_slot, is_created }: HostSlot<'_>,
     ChangedHost { host, daemons }: ChangedHost<'_>,
     change: HostChange,
     clones: &mut u8,
@@ -118,13 +127,13 @@ fn change_host(
     let ip = ip_of(host);
     match change {
         HostChange::Starts(port) => {
-            *cradle.borrow_mut() = Some(port);
-            if std::mem::replace(born, true) {
+            *port_slot.borrow_mut() = Some(port);
+            if std::mem::replace(is_created, true) {
                 return sim.bounce(ip);
             }
-            let cradle = Rc::clone(cradle);
+            let port_slot = Rc::clone(port_slot);
             sim.host(ip, move || {
-                let port = cradle.borrow_mut().take();
+                let port = port_slot.borrow_mut().take();
                 async move {
                     let port = port.ok_or("a host starts only when its machine does")?;
                     Ok(cluster::daemon(port).await?)
@@ -140,7 +149,8 @@ fn change_host(
         }
         HostChange::Dies => sim.crash(ip),
         HostChange::PowerFails => {
-            // A crash alone would close the streams, and the peers would notice at once.
+            // Partition the host first. A crash alone would close the streams, and the peers would
+            // notice immediately.
             for other in daemons.iter().filter(|other| **other != host) {
                 sim.partition(ip, ip_of(*other));
             }
@@ -163,7 +173,7 @@ const fn host_of(ip: IpAddr) -> HostId {
     }
 }
 
-/// The UDP port that stands for a network.
+/// Returns the UDP port that represents a simulated network.
 pub(crate) const fn port_of(net: u8) -> u16 {
     4_800 + net as u16
 }

@@ -1,12 +1,18 @@
-//! Hosts the data path of a block volume, the code that ships, on a simulated disk and stream.
+//! Runs the production data path of a block volume (a replicated virtual disk) on a simulated disk
+//! and stream.
 //!
-//! It is sans-IO like the core: inputs are commands of the control loop, calls of the application,
-//! frames of the peer and completions of the disk; outputs are [`VolumeAction`]s. Both engines host
-//! it. After a crash or a power cut the host makes a new one on what is left of the disk.
+//! Like the core, [`SimVolume`] performs no I/O. Its inputs are requests of the control loop, calls
+//! of the application, frames from the peer, and completed disk operations. Its outputs are
+//! [`VolumeAction`]s. Both engines use it. After a crash or a power cut, the engine creates a new
+//! volume on what is left on the disk.
 //!
-//! Contract with the engine: frames arrive in order and whole; a new connection replaces the old
-//! one, of which nothing arrives any more; every disk operation is completed once, unless the
-//! volume is dropped; operations on one block do not overtake each other.
+//! The engine must guarantee the following:
+//!
+//! - Frames arrive complete and in order.
+//! - A new connection replaces the old connection, and no more frames arrive from the old
+//!   connection.
+//! - Every disk operation completes exactly once, unless the volume is dropped.
+//! - Operations on the same block complete in order.
 
 use havre_core::{
     effect::{Outcome, StorageProbe, VolumeEvent, VolumeRequest},
@@ -86,7 +92,7 @@ impl DataPathDriver for SimVolume {
 }
 
 impl SimVolume {
-    /// Makes a volume on whatever the disk holds. Nothing is read before the first command.
+    /// Creates a volume on the disk's current content. Nothing is read before the first request.
     pub fn new(config: VolumeConfig, mut rng: Rng) -> Self {
         let image = SimulatedImage::new(&config, rng.split(0));
         Self {
@@ -99,17 +105,19 @@ impl SimVolume {
         }
     }
 
-    /// Whether a flush failed since the machine started. Holds across restarts of the daemon.
+    /// Returns whether a flush has failed since boot, so that cached data may not be on the disk.
+    /// The engine keeps this flag across restarts of the daemon.
     pub fn distrusts_cache(&self) -> bool {
         self.image.distrusts_cache
     }
 
-    /// Takes over from an earlier run that a flush failed since the machine started.
+    /// Records that a flush has failed since this boot, under an earlier daemon process.
     pub fn distrust_cache(&mut self) {
         self.image.distrusts_cache = true;
     }
 
-    /// Whether the label, as last read, is that of another copy than the one that was noted.
+    /// Returns whether the disk holds a different copy than this node expects. The answer is based
+    /// on the label (the copy's identifier) that was last read from the disk.
     pub fn holds_foreign_data(&self) -> bool {
         self.image.identity().is_foreign()
     }
@@ -138,7 +146,7 @@ impl SimVolume {
         self.handle_timeout(now, out);
     }
 
-    /// Does everything that can be done now.
+    /// Performs all work that is possible now.
     pub fn handle_timeout(&mut self, now: Instant, out: &mut Out<VolumeAction>) {
         self.set_time(now);
         loop {
@@ -155,7 +163,7 @@ impl SimVolume {
         self.image.take_operations(out);
     }
 
-    /// When [`SimVolume::handle_timeout`] must be called next.
+    /// Returns the time at which [`SimVolume::handle_timeout`] must be called next.
     pub fn deadline(&self) -> Option<Instant> {
         match &self.roles.role {
             DataPathRole::Idle => None,
@@ -199,7 +207,8 @@ impl SimVolume {
         }
     }
 
-    /// Lets the role go on, and begins the jobs whose turn it is. Returns whether there were any.
+    /// Advances the current role, and starts the disk jobs that are due. Returns whether any job
+    /// was started.
     fn turn(&mut self) -> bool {
         let (host, jobs) = match &mut self.roles.role {
             DataPathRole::Idle => return false,
@@ -212,7 +221,8 @@ impl SimVolume {
                 (&mut target.host, &mut target.jobs)
             }
         };
-        // Whatever might have been cached only has been written and flushed again.
+        // Some data may have existed only in the cache. A finished resync has rewritten and flushed
+        // all of them.
         self.image.distrusts_cache &= !std::mem::take(&mut host.has_caught_up);
         let mut has_begun = false;
         while let Some(job) = jobs.begin_next(self.now) {
@@ -243,7 +253,7 @@ impl SimVolume {
 
     fn begin_role(&mut self, request: &VolumeRequest, host: SimulatedHost) {
         let VolumeConfig { module, signature, ref rfs, checkpoint_period, .. } = self.config;
-        // As on a server, editions of the label come twice as often as checkpoints.
+        // As on a real server, the label is renewed twice per checkpoint period.
         let (jobs, now) = (JobQueue::new(checkpoint_period / 2), self.now);
         self.roles.role = match *request {
             VolumeRequest::Serve { generation, held } => {

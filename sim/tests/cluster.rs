@@ -1,4 +1,5 @@
-//! A pair or a farm on the direct engine, led in the words of scenarios (scenarios/README.md).
+//! A test fixture that runs a mirror pair or a farm on the direct engine. Tests control it with
+//! steps in the syntax of scenario files (see scenarios/README.md).
 
 use std::{
     ops::{Deref, DerefMut},
@@ -25,7 +26,8 @@ pub(crate) const POLICIES: [Policy; 3] = [Policy::None, Policy::Ping, Policy::Le
 pub(crate) const A: HostId = HostId::A;
 pub(crate) const B: HostId = HostId::B;
 
-/// A mirror whose barriers return when the secondary has received what precedes them.
+/// Returns the setup of a mirror whose barriers return when the secondary has received all earlier
+/// writes.
 pub(crate) fn mirror(policy: Policy) -> ClusterSetup {
     ClusterSetup {
         policy,
@@ -35,12 +37,12 @@ pub(crate) fn mirror(policy: Policy) -> ClusterSetup {
     }
 }
 
-/// The same under `async="none"`: a barrier waits for both disks.
+/// Returns the setup of a mirror with `async="none"`, whose barriers wait for both disks.
 pub(crate) fn durable(policy: Policy) -> ClusterSetup {
     ClusterSetup { contract: BarrierAcknowledgement::Durable, ..mirror(policy) }
 }
 
-/// Plays these lines with a pair in sync, whose primary is `a`, under each policy.
+/// Runs these steps once for each quorum policy, on a pair that is in sync with `a` as primary.
 #[track_caller]
 pub(crate) fn under_every_policy(lines: &str) {
     for policy in POLICIES {
@@ -50,7 +52,7 @@ pub(crate) fn under_every_policy(lines: &str) {
 
 pub(crate) struct TestCluster {
     guided: GuidedCluster,
-    /// For messages.
+    /// A description of the setup, for failure messages.
     about: String,
 }
 
@@ -68,7 +70,8 @@ impl DerefMut for TestCluster {
 }
 
 impl TestCluster {
-    /// Daemons run, modules never ran. Every property is judged.
+    /// Creates a cluster whose daemons are running and whose module has never started. All
+    /// properties are checked.
     pub(crate) fn new(setup: ClusterSetup) -> Self {
         Self::judged(setup, &Property::ALL)
     }
@@ -88,7 +91,7 @@ impl TestCluster {
         cluster
     }
 
-    /// A pair in sync whose primary is `a`.
+    /// Creates a pair that is in sync, with `a` as primary.
     #[track_caller]
     pub(crate) fn pair(setup: ClusterSetup) -> Self {
         let mut cluster = Self::new(setup);
@@ -109,7 +112,8 @@ impl TestCluster {
         );
     }
 
-    /// Performs steps as they stand in the timeline of a scenario, without braces.
+    /// Performs one step per line. The steps are written as in a scenario's timeline, but without
+    /// braces.
     #[track_caller]
     pub(crate) fn play(&mut self, lines: &str) {
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -150,7 +154,8 @@ impl TestCluster {
         }
     }
 
-    /// Lets time pass until `test` is true. Returns false if that takes longer than `limit`.
+    /// Advances the time until `test` returns `true`. Returns `false` if that takes longer than
+    /// `limit`.
     pub(crate) fn until(&mut self, limit: Duration, test: impl Fn(&Self) -> bool) -> bool {
         let end = self.now() + limit;
         while !test(self) {
@@ -166,15 +171,16 @@ impl TestCluster {
         self.run_for(Duration::from_millis(ms));
     }
 
-    /// Goes on with the images of all deciding machines: they hold everything.
+    /// Serialises each node's state machine and replaces it with the restored copy. This checks
+    /// that the serialised form contains all of the state.
     fn revive(&mut self) {
-        self.guided.deciders().for_each(|node| *node = revived(node));
+        self.guided.state_machines().for_each(|node| *node = revived(node));
     }
 
-    /// The states and what was done, for messages.
+    /// Describes the current states and the timeline, for failure messages.
     pub(crate) fn story(&self) -> String {
-        let told = self.timeline().iter().filter(|(_, fact)| !fact.is_frequent());
-        let lines = told.map(|(at, fact)| {
+        let facts = self.timeline().iter().filter(|(_, fact)| !fact.is_frequent());
+        let lines = facts.map(|(at, fact)| {
             let host = fact.host().map_or("", HostId::name);
             format!("{at} {host} {fact}\n")
         });
@@ -189,7 +195,7 @@ impl TestCluster {
         self.world().module(host).expect("the daemon runs")
     }
 
-    /// Changes the configuration of a module that runs.
+    /// Changes the configuration of a running module.
     pub(crate) fn configure(&mut self, host: HostId, change: impl FnOnce(&mut ModuleConfig)) {
         let mut setup = self.setup(host);
         change(&mut setup.config);
@@ -197,7 +203,7 @@ impl TestCluster {
         self.ask(host, Command::Configure { module: MODULE, name, signature, config });
     }
 
-    /// Installs a stopped module anew, with another configuration.
+    /// Reinstalls a stopped module with a changed configuration.
     pub(crate) fn replace(&mut self, host: HostId, change: impl FnOnce(&mut ModuleConfig)) {
         let mut setup = self.setup(host);
         change(&mut setup.config);
@@ -205,30 +211,30 @@ impl TestCluster {
         self.install(host, MODULE, setup);
     }
 
-    /// What has happened from now on is told by the other questions with this number.
+    /// Returns the current position in the timeline. Pass it as `since` to query only later facts.
     pub(crate) fn mark(&self) -> usize {
         self.timeline().len()
     }
 
-    /// How often a script was started on a host since `mark`.
-    pub(crate) fn scripts(&self, dirty_region: usize, host: HostId, name: ScriptName) -> usize {
+    /// Returns how often a script was started on a host after the position `since`.
+    pub(crate) fn scripts(&self, since: usize, host: HostId, name: ScriptName) -> usize {
         let began =
             |fact: &Fact| matches!(fact, Fact::ScriptBegan(h, n, _) if (*h, *n) == (host, name));
-        self.timeline()[dirty_region..].iter().filter(|(_, fact)| began(fact)).count()
+        self.timeline()[since..].iter().filter(|(_, fact)| began(fact)).count()
     }
 
-    /// What a node has told of itself since `mark`.
-    pub(crate) fn event(&self, dirty_region: usize, host: HostId) -> Vec<&EventKind> {
-        let told = self.timeline()[dirty_region..].iter().filter_map(|(_, fact)| match fact {
+    /// Returns the events that a node reported about itself after the position `since`.
+    pub(crate) fn events(&self, since: usize, host: HostId) -> Vec<&EventKind> {
+        let facts = self.timeline()[since..].iter().filter_map(|(_, fact)| match fact {
             Fact::Event(of, event) if *of == host => Some(&event.kind),
             _ => None,
         });
-        told.filter(|kind| !matches!(kind, EventKind::RemoteChanged { .. })).collect()
+        facts.filter(|kind| !matches!(kind, EventKind::RemoteChanged { .. })).collect()
     }
 
-    /// What was refused since `mark`, and why.
-    pub(crate) fn refusals(&self, dirty_region: usize) -> Vec<&str> {
-        let refused = self.timeline()[dirty_region..].iter().filter_map(|(_, fact)| match fact {
+    /// Returns the reason for each refused command after the position `since`.
+    pub(crate) fn refusals(&self, since: usize) -> Vec<&str> {
+        let refused = self.timeline()[since..].iter().filter_map(|(_, fact)| match fact {
             Fact::Refused(_, why) => Some(why.as_str()),
             _ => None,
         });

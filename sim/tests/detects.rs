@@ -1,9 +1,10 @@
-//! The simulator is trusted because it finds bugs that were planted on purpose.
+//! Tests the simulator itself, by checking that it finds bugs that were planted on purpose
+//! (mutants).
 //!
-//! Each planted bug shows in the run of one known seed, and that run is clean without it. How many
-//! seeds it takes to find each bug from scratch is measured (some minutes) by
-//! `cargo test --profile dist -p havre-sim --test main detects:: -- --ignored --nocapture`; with
-//! `HAVRE_MUTANT=NAME` for one of them.
+//! Each planted bug causes a violation with one known seed, and the same seed passes without the
+//! bug. To measure how many seeds it takes to find each bug from scratch, run `cargo test --profile
+//! dist -p havre-sim --test main detects:: -- --ignored --nocapture`. This takes some minutes. Set
+//! `HAVRE_MUTANT=NAME` to search for only one bug.
 
 use std::path::Path;
 
@@ -15,13 +16,13 @@ use havre_sim::{
     scenario::Scenario,
 };
 
-/// First seed tried when the bugs are looked for.
+/// The first seed of the search for planted bugs.
 const FIRST: u64 = 1_000;
-/// Seeds within which every planted bug must show.
+/// The number of seeds within which every planted bug must be found.
 const SEEDS: u64 = 600;
 
-/// A seed for each bug: a short run in which it shows. To be looked for anew, as above, when plans
-/// or machines change.
+/// For each bug, the seed of a short run that exposes it. When the plans or the state machines
+/// change, search for new seeds with the command above.
 pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::LeaseOutlivesPromise, 1_003),
     (Mutant::NoBootHold, 1_173),
@@ -53,7 +54,8 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::FarmForgetsReturned, 1_000),
 ];
 
-/// Bugs that need checkers or one lasting fault, unlike random plans, and a scenario for each.
+/// The bugs that random plans do not expose. Exposing them takes checkers or one lasting fault.
+/// Each bug is listed with a scenario that exposes it.
 const BY_SCENARIO: [(Mutant, &str); 22] = [
     (Mutant::CompleteBarrierWhilePeerLost, "quorum/commits-wait-for-the-witness"),
     (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),
@@ -79,16 +81,16 @@ const BY_SCENARIO: [(Mutant, &str); 22] = [
     (Mutant::SnapshotNotNoticed, "sick/secondary-restored-from-a-snapshot"),
 ];
 
-/// Which plans can show a bug.
+/// Returns the kind of plans that can expose a bug.
 pub(crate) fn recipe(mutant: Mutant) -> PlanRecipe {
     let farm = mutant.name().starts_with("Farm");
     let subject = if farm { ClusterKind::Farm } else { ClusterKind::Mirror };
     PlanRecipe { subject, ..PlanRecipe::default() }
 }
 
-/// The planted bugs that random plans show.
+/// Returns the planted bugs that random plans expose.
 fn by_seed() -> impl Iterator<Item = &'static Mutant> {
-    // Those of the data path of directories are in `files.rs`.
+    // The bugs in directory replication are tested in `files.rs`.
     Mutant::ALL.iter().filter(|mutant| !by_scenario(mutant) && !mutant.name().starts_with("File"))
 }
 
@@ -100,8 +102,8 @@ fn run(recipe: PlanRecipe, mutant: Option<Mutant>, seed: u64) -> RunReport {
     report
 }
 
-/// Whether the bug shows in this run, and nothing is wrong without it.
-fn shows(mutant: Mutant, seed: u64) -> bool {
+/// Returns whether this seed fails with the bug and passes without it.
+fn exposes(mutant: Mutant, seed: u64) -> bool {
     let recipe = recipe(mutant);
     !run(recipe, Some(mutant), seed).violations.is_empty()
         && run(recipe, None, seed).violations.is_empty()
@@ -132,7 +134,8 @@ fn some_planted_bugs_are_found_by_their_scenarios() {
     }
 }
 
-/// In these runs a new PRIM's word to the witness is lost: the pair is in sync, and not protected.
+/// In these runs, a new PRIM sends a report to the witness and the report is lost. The pair is then
+/// in sync but not protected.
 #[test]
 fn a_verdict_waits_for_the_record_of_the_witness() {
     for seed in [1_027, 1_029] {
@@ -141,12 +144,12 @@ fn a_verdict_waits_for_the_record_of_the_witness() {
 }
 
 #[test]
-fn each_planted_bug_shows_in_its_run_and_only_there() {
+fn each_known_seed_fails_with_its_planted_bug_and_passes_without_it() {
     let mut missed = Vec::new();
     for mutant in by_seed() {
         let known = KNOWN.iter().find(|(known, _)| known == mutant);
         let (_, seed) = known.unwrap_or_else(|| panic!("no seed shows {}", mutant.name()));
-        if !shows(*mutant, *seed) {
+        if !exposes(*mutant, *seed) {
             missed.push((mutant.name(), *seed));
         }
     }
@@ -155,33 +158,33 @@ fn each_planted_bug_shows_in_its_run_and_only_there() {
 
 #[test]
 #[ignore = "takes minutes in a release build"]
-fn planted_bugs_of_a_pair_are_found_within_so_many_seeds() {
-    found_within_so_many_seeds(ClusterKind::Mirror);
+fn planted_bugs_of_a_pair_are_found_within_the_seed_limit() {
+    search_for_planted_bugs(ClusterKind::Mirror);
 }
 
 #[test]
 #[ignore = "takes minutes in a release build"]
-fn planted_bugs_of_a_farm_are_found_within_so_many_seeds() {
-    found_within_so_many_seeds(ClusterKind::Farm);
+fn planted_bugs_of_a_farm_are_found_within_the_seed_limit() {
+    search_for_planted_bugs(ClusterKind::Farm);
 }
 
-/// Looks for every planted bug anew, and prints a seed for each.
+/// Searches for every planted bug from scratch, and prints a seed for each bug.
 #[track_caller]
-fn found_within_so_many_seeds(subject: ClusterKind) {
+fn search_for_planted_bugs(subject: ClusterKind) {
     let mut missed = Vec::new();
-    let asked = std::env::var("HAVRE_MUTANT").ok();
+    let only_mutant = std::env::var("HAVRE_MUTANT").ok();
     let wanted = |mutant: &&Mutant| {
         recipe(**mutant).subject == subject
-            && asked.as_ref().is_none_or(|name| *name == mutant.name())
+            && only_mutant.as_ref().is_none_or(|name| *name == mutant.name())
     };
     for mutant in by_seed().filter(wanted) {
-        let mut found = (FIRST..FIRST + SEEDS).filter(|seed| shows(*mutant, *seed));
+        let mut found = (FIRST..FIRST + SEEDS).filter(|seed| exposes(*mutant, *seed));
         let Some(first) = found.next() else {
             println!("{}: not within {SEEDS} seeds", mutant.name());
             missed.push(mutant.name());
             continue;
         };
-        // Of the first few, the one that is quickest to run.
+        // Among the first few seeds that expose the bug, choose the seed with the shortest run.
         let recipe = recipe(*mutant);
         let events = |bug, seed: &u64| run(recipe, bug, *seed).events;
         let cost = |seed: &u64| events(Some(*mutant), seed) + events(None, seed);

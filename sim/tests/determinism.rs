@@ -1,11 +1,12 @@
-//! One seed is one run: within a process, between processes, whatever ran before.
+//! Tests that a seed always produces the same run, in the same process or in different processes,
+//! regardless of what ran before.
 
 use std::process::Command;
 
 use havre_sim::{direct, faults, run::RunOptions};
 
 #[test]
-fn a_seed_runs_equally_twice_in_one_process() {
+fn a_seed_gives_identical_runs_in_one_process() {
     let options = RunOptions { record: true, stop_at_violation: false };
     for seed in 1..6 {
         let plan = faults::plan(seed);

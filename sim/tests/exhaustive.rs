@@ -1,5 +1,5 @@
-//! Tries some of the ways in which two faults strike a pair at steps of its protocol.
-//! `havre-sim --kind exhaustive fuzz --seeds 1947` tries them all.
+//! Runs a sample of the plans in which up to two faults hit a pair at steps of its protocol.
+//! `havre-sim --kind exhaustive fuzz --seeds 1947` runs all of these plans.
 
 use havre_sim::{
     faults::exhaustive::{count, plan},
@@ -7,7 +7,8 @@ use havre_sim::{
     run::{Engine, RunOptions},
 };
 
-/// Has no divisor in common with the number of faults or of moments, so that all of them occur.
+/// Every `STRIDE`-th plan is run. The stride has no common factor with the number of faults or with
+/// the number of fault times, so the sample contains every fault and every time.
 const STRIDE: usize = 31;
 
 #[test]

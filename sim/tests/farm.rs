@@ -1,7 +1,8 @@
-//! Whole farms: states, shares, connections that stay, faults.
+//! Tests of whole farms: states, shares of clients, stable connections, and faults.
 //!
-//! That no client is taken by two nodes that hear each other, that connections stay, and that a
-//! node takes clients only while its application runs, is judged all the time.
+//! Every test also checks three invariants throughout its run. Two connected nodes never accept the
+//! same client, existing connections are not reset, and a node accepts clients only while its
+//! application runs.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ fn farm(nodes: u8) -> ClusterSetup {
     ClusterSetup { farm: Some(farm), script_us: (20_000, 20_000), ..mirror(Policy::None) }
 }
 
-/// A farm of which every node is up.
+/// Creates a farm in which every node is UP.
 #[track_caller]
 fn up(setup: ClusterSetup) -> TestCluster {
     let mut w = TestCluster::new(setup);
@@ -45,7 +46,7 @@ fn up(setup: ClusterSetup) -> TestCluster {
     w
 }
 
-/// The first of two nodes, up; the other one is off.
+/// Creates a farm of two nodes, in which the first node is UP and the second node is powered off.
 #[track_caller]
 fn alone() -> TestCluster {
     let mut w = TestCluster::new(farm(2));
@@ -59,12 +60,13 @@ fn alone() -> TestCluster {
     w
 }
 
-/// The buckets in which a node takes new clients now.
+/// Returns the buckets in which a node currently accepts new clients.
 fn taken(w: &TestCluster, host: HostId) -> BTreeSet<u8> {
     w.world().taken(host).iter().collect()
 }
 
-/// Who may have connections of a bucket, as a node's filter knows.
+/// Returns the nodes that may still have connections in a bucket, according to the filter of
+/// `host`.
 fn holders(w: &TestCluster, host: HostId, bucket: u8) -> MemberSet {
     w.filter(host).expect("a filter").groups[0].buckets[usize::from(bucket)].holders
 }
@@ -110,7 +112,7 @@ fn a_restart_in_place_moves_clients_away_and_back() {
 }
 
 #[test]
-fn a_start_script_that_hangs_keeps_a_stop_waiting_for_a_while_only() {
+fn a_hanging_start_script_delays_a_stop_only_for_a_limited_time() {
     up(farm(2)).play(
         r#"
         script = "b", fault = "start hangs"
@@ -123,7 +125,7 @@ fn a_start_script_that_hangs_keeps_a_stop_waiting_for_a_while_only() {
 }
 
 #[test]
-fn a_lost_follower_is_replaced_after_its_time_out_and_a_lost_leader_after_its_own() {
+fn a_lost_follower_and_a_lost_leader_are_replaced_after_their_respective_timeouts() {
     let mut w = up(farm(3));
     let before = taken(&w, A);
     w.play("power_cut = 'n3'");
@@ -134,7 +136,7 @@ fn a_lost_follower_is_replaced_after_its_time_out_and_a_lost_leader_after_its_ow
     let before = taken(&w, B);
     w.play("power_cut = 'a'");
     w.run_ms(1_800);
-    assert_eq!(taken(&w, B), before, "the leader's time is not up");
+    assert_eq!(taken(&w, B), before, "the leader's timeout has not expired yet");
     w.play("expect = 'b share 256', within = '400ms'");
 }
 
@@ -157,7 +159,10 @@ fn a_returning_node_gets_its_share_and_others_keep_their_connections() {
     };
     assert_eq!(held(&w), own.len(), "node a may have connections everywhere");
     w.run_ms(1_500);
-    assert!(0 < held(&w) && held(&w) < own.len(), "it has looked where it still has some");
+    assert!(
+        0 < held(&w) && held(&w) < own.len(),
+        "node a has reported the buckets in which it still has connections"
+    );
     // The longest connection lasts 12 seconds.
     w.play("after = '13s', expect = 'b share 128'");
     assert_eq!(held(&w), 0);
@@ -180,7 +185,7 @@ fn isolated_nodes_serve_everything_and_share_again_without_a_restart() {
 }
 
 #[test]
-fn a_follower_that_the_leader_does_not_hear_takes_nothing_while_others_follow_it() {
+fn a_follower_cut_off_from_the_leader_gets_no_clients_while_others_follow_that_leader() {
     up(farm(3)).play(
         r#"
         cut = "a | b"
@@ -194,7 +199,8 @@ fn a_follower_that_the_leader_does_not_hear_takes_nothing_while_others_follow_it
 #[test]
 fn a_drained_node_keeps_its_connections_until_the_last_has_ended() {
     let mut w = up(farm(2));
-    // That it takes nothing new, serves those it has, and stops then: farm/drain-of-one.toml.
+    // The scenario farm/drain-of-one.toml checks that the node accepts no new clients, serves its
+    // existing clients, and then stops.
     w.play("after = '5s', order = 'b', do = 'drain stop'\n after = '2s', expect = 'b connected'");
     assert_eq!(status(&w, B).drain, DrainState::Under);
     assert_eq!(status(&w, A).members[1].standing, MemberStanding::Draining);
@@ -202,7 +208,7 @@ fn a_drained_node_keeps_its_connections_until_the_last_has_ended() {
 }
 
 #[test]
-fn no_client_is_taken_twice_while_who_shares_changes_faster_than_messages_travel() {
+fn no_client_is_accepted_twice_while_membership_changes_faster_than_messages_travel() {
     let weather = LinkConditions { reorder_ppm: 250_000, ..LinkConditions::default() };
     let mut w = up(ClusterSetup { weather, ..farm(4) });
     let drain = |command| Command::Module { module: MODULE, command };
@@ -219,7 +225,7 @@ fn no_client_is_taken_twice_while_who_shares_changes_faster_than_messages_travel
 }
 
 #[test]
-fn nodes_that_begin_at_once_with_different_configurations_do_not_both_serve() {
+fn nodes_that_start_together_with_different_configurations_do_not_both_serve() {
     for late in (0..39).step_by(2) {
         let delay = 1_000 * (1 + late);
         let weather = LinkConditions { delay_us: (delay, delay), ..LinkConditions::default() };
@@ -241,7 +247,7 @@ fn nodes_that_begin_at_once_with_different_configurations_do_not_both_serve() {
 }
 
 #[test]
-fn a_node_that_boots_with_another_configuration_takes_nothing_from_those_that_serve() {
+fn a_node_that_boots_with_another_configuration_takes_no_clients_from_serving_nodes() {
     let mut w = up(farm(3));
     w.play(
         r#"
@@ -280,9 +286,10 @@ fn a_node_with_another_configuration_waits_and_is_never_counted() {
     let wait = w.status(B).wait;
     assert!(matches!(wait, Some(WaitReason::ConfigurationDiffers { .. })), "{wait:?}");
     assert_eq!(status(&w, A).members[1].standing, MemberStanding::OtherConfiguration);
-    let said = |kind: &&EventKind| matches!(kind, EventKind::MemberRefused { .. });
-    assert!(w.event(0, A).iter().any(said), "{}", w.story());
-    // Alone again, it may serve; and when they meet as equals in rank, the higher one yields.
+    let is_refusal = |kind: &&EventKind| matches!(kind, EventKind::MemberRefused { .. });
+    assert!(w.events(0, A).iter().any(is_refusal), "{}", w.story());
+    // An isolated node may serve. When two serving nodes of equal rank reconnect, the node with the
+    // higher ID yields.
     w.play(
         r#"
         cut = "a | b"
@@ -294,7 +301,7 @@ fn a_node_with_another_configuration_waits_and_is_never_counted() {
 }
 
 #[test]
-fn a_node_that_cannot_filter_takes_nothing_and_says_why() {
+fn a_node_without_a_packet_filter_accepts_no_clients_and_reports_the_reason() {
     let mut w = up(farm(2));
     w.play("power_cut = 'b'\n after = '2s', power_on = 'b'");
     w.lacks(B, Some("CAP_BPF is missing"));
@@ -302,14 +309,15 @@ fn a_node_that_cannot_filter_takes_nothing_and_says_why() {
     let reason = WaitReason::Address("packet filter: CAP_BPF is missing".into());
     assert_eq!(w.status(B).wait, Some(reason), "{}", w.story());
     w.lacks(B, None);
-    // It tries again by itself.
+    // The node retries automatically.
     w.play("expect = 'b UP Ready, shares even', within = '8s'");
 }
 
 #[test]
-fn a_sleeping_daemon_takes_nobody_when_the_others_count_it_as_lost() {
+fn a_dead_or_paused_node_accepts_no_clients_once_the_others_consider_it_lost() {
     for sleeper in ["a", "b"] {
-        // The machine goes on without its daemon, and the filter with it; or all of it sleeps.
+        // In the first case only the daemon dies, and the packet filter keeps running. In the
+        // second case the whole machine is paused.
         for fault in
             [format!("crash = '{sleeper}', back_after"), format!("pause = '{sleeper}', for")]
         {
@@ -337,18 +345,18 @@ fn scriptcontrol_opens_the_traffic_before_the_start_script() {
         expect = "a UP Ready, a share 256", within = "2s"
         "#,
     );
-    let event = w.event(0, A);
+    let events = w.events(0, A);
     let opens = |kind: &&EventKind| matches!(kind, EventKind::TrafficChanged { open: true });
     let starts = |kind: &&EventKind| match kind {
         EventKind::ScriptEnded { script, .. } => script.contains("start_both"),
         _ => false,
     };
-    let (opens, starts) = (event.iter().position(opens), event.iter().position(starts));
+    let (opens, starts) = (events.iter().position(opens), events.iter().position(starts));
     assert!(opens.is_some() && opens < starts, "{}", w.story());
 }
 
 #[test]
-fn powers_decide_and_deputies_wait() {
+fn the_node_with_the_highest_power_serves_and_the_others_stand_by() {
     let powers = FarmSetup { nodes: 3, powers: vec![1, 64, 4_096], ..FarmSetup::default() };
     let mut w = TestCluster::new(ClusterSetup { farm: Some(powers), ..farm(3) });
     w.play(
@@ -363,8 +371,9 @@ fn powers_decide_and_deputies_wait() {
     );
 }
 
-/// Datagrams that nobody can read reach each of these nodes in the name of a member.
-fn hears_outsiders(w: &mut TestCluster, ms: u64, pairs: &[(HostId, u16)]) {
+/// Delivers one datagram for each (receiver, sender) pair. The datagram claims to come from the
+/// sender but uses an unknown key. Then lets `ms` milliseconds pass.
+fn deliver_foreign_datagrams(w: &mut TestCluster, ms: u64, pairs: &[(HostId, u16)]) {
     for (host, from) in pairs {
         w.tell(*host, NodeInput::OtherKey { from: NodeId(*from) });
     }
@@ -374,49 +383,51 @@ fn hears_outsiders(w: &mut TestCluster, ms: u64, pairs: &[(HostId, u16)]) {
 #[test]
 fn of_two_sides_with_different_keys_only_one_serves() {
     let mut w = TestCluster::new(farm(3));
-    // The third node's key is another one: nobody can read what it says, nor it the others.
+    // Simulate a third node with a different key, so that neither side can read the other's
+    // datagrams.
     w.play("cut = 'n3 | nodes'");
     let all = [(A, 2), (B, 2), (C, 0), (C, 1)];
     for _ in 0..30 {
-        hears_outsiders(&mut w, 100, &all);
+        deliver_foreign_datagrams(&mut w, 100, &all);
     }
     w.play("order = 'nodes', do = 'start'");
     for _ in 0..60 {
-        hears_outsiders(&mut w, 100, &all);
+        deliver_foreign_datagrams(&mut w, 100, &all);
         assert!(!(w.is("n3 UP") && (w.is("a UP") || w.is("b UP"))), "both sides serve");
     }
     assert!(w.is("a share 128") && w.is("b share 128"), "{}", w.story());
     let waits = w.status(C).wait.expect("it waits").to_string();
-    assert!(waits.contains("n1 is heard and uses another key"), "{waits}");
-    // Without the others' datagrams it begins; from then on nothing that proves nothing stops it.
+    assert!(waits.contains("n1 uses another key"), "{waits}");
+    // The third node starts when it no longer receives datagrams from the other nodes. After that,
+    // unauthenticated datagrams cannot stop it.
     w.play("power_cut = 'b'\n after = '4s', expect = 'n3 share 256'");
     for _ in 0..20 {
-        hears_outsiders(&mut w, 100, &[(A, 2), (C, 0)]);
+        deliver_foreign_datagrams(&mut w, 100, &[(A, 2), (C, 0)]);
     }
     assert!(w.is("a share 256") && w.is("n3 share 256"), "{}", w.story());
 }
 
 #[test]
-fn datagrams_without_a_key_stop_no_farm() {
+fn unauthenticated_datagrams_cannot_stop_a_farm() {
     let mut w = up(farm(3));
     let shares = |w: &TestCluster| [A, B, C].map(|host| taken(w, host));
     let before = shares(&w);
     for _ in 0..400 {
         let all = [(A, 1), (A, 2), (B, 0), (B, 2), (C, 0), (C, 1)];
-        hears_outsiders(&mut w, 10, &all);
+        deliver_foreign_datagrams(&mut w, 10, &all);
     }
     assert_eq!(shares(&w), before);
-    // In the name of members that are dead, the first of the farm among them.
+    // Repeat with datagrams that claim to come from dead members, including the farm's first node.
     w.play("power_cut = 'a'\n power_cut = 'b'");
     for _ in 0..400 {
-        hears_outsiders(&mut w, 10, &[(C, 0), (C, 1)]);
+        deliver_foreign_datagrams(&mut w, 10, &[(C, 0), (C, 1)]);
     }
     assert!(w.is("n3 share 256"), "{}", w.story());
     assert_eq!(w.scripts(0, C, ScriptName::StopBoth), 0);
 }
 
 #[test]
-fn a_farm_is_protected_while_two_members_share_and_none_serves_apart() {
+fn a_farm_is_protected_while_two_members_share_and_no_member_serves_in_isolation() {
     let mut w = up(farm(3));
     w.play("isolate = 'b'\nafter = '10s', expect = 'b UP Ready'");
     assert!(matches!(verdict(&w, &[A, B, C]).cause, VerdictCause::NotHeard { .. }));

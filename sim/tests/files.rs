@@ -1,5 +1,5 @@
-//! The data path of directories keeps its promises on simulated file systems, and the simulator
-//! finds the bugs that are planted in it.
+//! Tests that directory replication keeps its invariants on simulated file systems, and that the
+//! simulator finds the bugs planted in that code.
 
 use std::path::{Path, PathBuf};
 
@@ -59,9 +59,9 @@ fn long_scripts_with_power_cuts_end_in_equal_copies() {
     assert!(tally.operations > 5_000, "{tally:?}");
 }
 
-/// A peer of version 2 cannot keep hard links together, so the scripts begin without any.
+/// A peer with protocol version 2 cannot preserve hard links, so these scripts use no hard links.
 #[test]
-fn a_peer_with_an_older_stream_gets_equal_copies_of_files_with_one_name() {
+fn a_peer_with_an_older_protocol_gets_equal_copies_of_files_without_hard_links() {
     let start: FileScript = "remove d/b; checkpoint".parse().expect("a script");
     for seed in 1..=100 {
         let links = |step: &FileStep| matches!(step, FileStep::Between(PairAction::Link, ..));

@@ -1,4 +1,5 @@
-//! One primary after the other: what the new one must wait for, and what the old one must notice.
+//! Tests of handing the primary role from one node to the other: what the new primary must wait
+//! for, and what the old primary must detect.
 
 use std::time::Duration;
 
@@ -18,22 +19,22 @@ use havre_sim::{
 
 use crate::cluster::{A, B, POLICIES, TestCluster, mirror, under_every_policy};
 
-/// Its scripts last so long.
-fn unhurried(policy: Policy, script_ms: u64) -> ClusterSetup {
+/// Returns the setup of a mirror whose scripts each take `script_ms` milliseconds.
+fn with_slow_scripts(policy: Policy, script_ms: u64) -> ClusterSetup {
     ClusterSetup { script_us: (script_ms * 1_000, script_ms * 1_000), ..mirror(policy) }
 }
 
 #[test]
-fn the_next_primary_waits_until_the_last_one_has_handed_over_what_was_written() {
+fn the_new_primary_waits_until_the_old_primary_has_sent_all_writes() {
     for policy in POLICIES {
         for command in ["swap", "stop", "stopstart"] {
             let mut w = TestCluster::pair(mirror(policy));
-            let dirty_region = w.mark();
+            let since = w.mark();
             w.play(&format!("order = 'a', do = '{command}'"));
             let serves = |(_, fact): &(_, Fact)| {
                 matches!(fact, Fact::VolumeCommanded(B, VolumeRequest::Serve { .. }))
             };
-            while !w.timeline()[dirty_region..].iter().any(serves) {
+            while !w.timeline()[since..].iter().any(serves) {
                 w.step();
             }
             let hands_over = matches!(w.data_path(A), Some(VolumeRole::Source(_)));
@@ -45,7 +46,7 @@ fn the_next_primary_waits_until_the_last_one_has_handed_over_what_was_written() 
 }
 
 #[test]
-fn a_swap_works_although_failover_is_off() {
+fn a_switchover_works_although_failover_is_off() {
     for policy in POLICIES {
         for asked in ["a", "b"] {
             TestCluster::pair(ClusterSetup { failover: false, ..mirror(policy) }).play(&format!(
@@ -59,9 +60,9 @@ fn a_swap_works_although_failover_is_off() {
 }
 
 #[test]
-fn a_primary_that_was_paused_with_its_clock_follows_the_one_that_took_over() {
+fn a_primary_that_was_suspended_with_its_clock_rejoins_as_secondary() {
     for policy in POLICIES {
-        // Nobody can take an address from a machine that stands still.
+        // Check only the copies, because a paused machine cannot give up its virtual IP.
         let mut w = TestCluster::judged(mirror(policy), &[Property::CopiesEqual]);
         w.become_pair();
         w.suspend(A, Duration::from_secs(30));
@@ -70,14 +71,14 @@ fn a_primary_that_was_paused_with_its_clock_follows_the_one_that_took_over() {
         assert!(!w.is("a holds address"), "{}", w.story());
         w.play("expect = 'b PRIM Ready, a SECOND Ready', within = '5s'");
         let stops = w.scripts(0, B, ScriptName::StopPrim);
-        assert_eq!(stops, 0, "the application of the new primary goes on");
+        assert_eq!(stops, 0, "the application of the new primary keeps running");
     }
 }
 
 #[test]
-fn a_primary_that_stops_goes_on_alone_if_its_secondary_left_and_scripts_wait() {
+fn a_stopping_primary_becomes_standalone_if_its_secondary_dies_during_the_stop_script() {
     for policy in POLICIES {
-        let mut w = TestCluster::pair(unhurried(policy, 4_500));
+        let mut w = TestCluster::pair(with_slow_scripts(policy, 4_500));
         w.play("order = 'a', do = 'stop'\n after = '100ms', power_cut = 'b'");
         w.run_ms(3_000);
         assert!(w.status(A).application, "it is still being stopped");
@@ -85,7 +86,7 @@ fn a_primary_that_stops_goes_on_alone_if_its_secondary_left_and_scripts_wait() {
         assert_eq!(
             role,
             Some(VolumeRole::Source(SourceMode::Standalone)),
-            "its barriers wait for nobody"
+            "its barriers do not wait for the secondary"
         );
         w.play("expect = 'a STOP NotReady', within = '10s'");
     }
@@ -96,9 +97,9 @@ fn two_nodes_that_are_stopped_together_end_equal_and_start_nothing() {
     for policy in POLICIES {
         for (first, second, pause_ms) in [(A, B, 0), (A, B, 20), (B, A, 0), (B, A, 20)] {
             for module_command in [ModuleCommand::Stop, ModuleCommand::Shutdown] {
-                // The application ends only when its last writes are on both disks.
-                let mut w = TestCluster::pair(unhurried(policy, 2_000));
-                let dirty_region = w.mark();
+                // The application exits only after its last writes are on both disks.
+                let mut w = TestCluster::pair(with_slow_scripts(policy, 2_000));
+                let since = w.mark();
                 let command = Command::Module { module: MODULE, command: module_command };
                 w.ask(first, command.clone());
                 w.run_ms(pause_ms);
@@ -111,15 +112,10 @@ fn two_nodes_that_are_stopped_together_end_equal_and_start_nothing() {
                 );
                 for host in [A, B] {
                     assert!(w.status(host).lineage.peer_in_sync, "both copies are equal");
-                    assert_eq!(
-                        w.scripts(dirty_region, host, ScriptName::StartPrim),
-                        0,
-                        "{}",
-                        w.story()
-                    );
+                    assert_eq!(w.scripts(since, host, ScriptName::StartPrim), 0, "{}", w.story());
                     let lost =
                         |kind: &&EventKind| matches!(kind, EventKind::ReplicationLost { .. });
-                    assert!(!w.event(dirty_region, host).iter().any(lost), "{}", w.story());
+                    assert!(!w.events(since, host).iter().any(lost), "{}", w.story());
                 }
             }
         }
@@ -134,7 +130,7 @@ fn a_secondary_that_is_stopped_alone_leaves_soon() {
         expect = "b STOP NotReady, a ALONE Ready", within = "900ms"
         "#,
     );
-    // And one whose primary dies meanwhile does not take over.
+    // A stopping secondary does not take over if its primary dies in the meantime.
     under_every_policy(
         r#"
         order = "b", do = "stop"
@@ -146,7 +142,7 @@ fn a_secondary_that_is_stopped_alone_leaves_soon() {
 }
 
 #[test]
-fn a_node_that_is_told_to_follow_waits_for_its_primary() {
+fn a_node_started_with_second_waits_for_its_primary() {
     for policy in POLICIES {
         let mut w = TestCluster::new(mirror(policy));
         w.play(
@@ -186,7 +182,7 @@ fn a_module_that_cleans_up_or_resumes_can_be_stopped() {
 }
 
 #[test]
-fn a_secondary_lost_during_a_swap_is_not_lost_again_after_the_swap_back() {
+fn a_peer_loss_during_a_switchover_is_not_reported_again_after_switching_back() {
     for policy in POLICIES {
         let mut w = TestCluster::pair(mirror(policy));
         w.play("order = 'a', do = 'swap'");
@@ -199,11 +195,11 @@ fn a_secondary_lost_during_a_swap_is_not_lost_again_after_the_swap_back() {
             expect = "a PRIM Ready", within = "1s"
             "#,
         );
-        let dirty_region = w.mark();
+        let since = w.mark();
         w.run_ms(3_000);
         let lost = |kind: &&EventKind| matches!(kind, EventKind::ReplicationLost { .. });
         assert!(
-            ![A, B].iter().any(|host| w.event(dirty_region, *host).iter().any(lost)),
+            ![A, B].iter().any(|host| w.events(since, *host).iter().any(lost)),
             "{}",
             w.story()
         );
@@ -212,14 +208,10 @@ fn a_secondary_lost_during_a_swap_is_not_lost_again_after_the_swap_back() {
 
 #[test]
 fn a_shutdown_during_the_start_of_a_switchover_gives_the_role_back() {
-    let mut w = TestCluster::pair(unhurried(Policy::Lease, 1_000));
-    let dirty_region = w.mark();
+    let mut w = TestCluster::pair(with_slow_scripts(Policy::Lease, 1_000));
+    let since = w.mark();
     w.play("order = 'a', do = 'swap'");
-    assert!(w.until(Duration::from_secs(10), |w| w.scripts(
-        dirty_region,
-        B,
-        ScriptName::StartPrim
-    ) > 0));
+    assert!(w.until(Duration::from_secs(10), |w| w.scripts(since, B, ScriptName::StartPrim) > 0));
     w.ask(B, Command::Module { module: MODULE, command: ModuleCommand::Shutdown });
     w.play("after = '1s', expect = 'a ALONE Ready, b STOP', within = '30s'");
 }

@@ -1,4 +1,5 @@
-//! `havre-sim replay --journal` shows what a node did, and says whether it could be repeated.
+//! Tests that `havre-sim replay --journal` shows what a node did, and reports whether the replay
+//! matches the recording.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +26,7 @@ const CLUSTER: &str = r#"<cluster><lans><lan name="default">
 const MODULE: &str = r#"<safe><service mode="mirror"><heart><heartbeat name="default"/></heart>
     </service></safe>"#;
 
-/// Keeps the journal of a node that becomes primary.
+/// Records the journal of a node that becomes primary.
 fn record(dir: &Path) {
     let cluster = cluster::parse(Path::new("c.xml"), CLUSTER).expect("a cluster").value;
     let config = module::parse(Path::new("u.xml"), MODULE, &cluster, &BTreeMap::new());
@@ -43,7 +44,7 @@ fn record(dir: &Path) {
     ];
     let mut now = Instant::from_millis(60_000);
     for _ in 0..500 {
-        // The order is given once the node has started.
+        // Send the command only after the node has had time to start.
         let input = if inputs.len() == 1 && now < Instant::from_millis(61_000) {
             None
         } else {
@@ -88,7 +89,7 @@ fn a_recorded_run_is_shown_like_a_simulated_one() {
     record(dir.path());
     let (code, lines, verdict) = replay(dir.path(), &[]);
     assert_eq!(code, Some(0), "{lines}{verdict}");
-    assert!(verdict.ends_with("the machine did what the daemon did\n"), "{verdict}");
+    assert!(verdict.ends_with("the replay matches what the daemon did\n"), "{verdict}");
     for words in
         ["  db ", "daemon starts", "administrator: Prim", "durable: ", "to: (Alone, Ready)"]
     {
@@ -97,7 +98,7 @@ fn a_recorded_run_is_shown_like_a_simulated_one() {
     assert!(!lines.contains("Heartbeat"), "{lines}");
     let (_, all, _) = replay(dir.path(), &["--all"]);
     assert!(all.contains("order Send") && all.contains("Heartbeat"), "{all}");
-    // From the second line on, the states at that moment are shown first.
+    // If `--from` skips the first line, the output begins with the states at the given time.
     let second = lines.lines().nth(1).and_then(|line| line.get(..26)).expect("a time");
     let (_, part, _) = replay(dir.path(), &["--from", second]);
     assert!(part.lines().next().is_some_and(|line| line.ends_with("on paris")), "{part}");
@@ -106,7 +107,7 @@ fn a_recorded_run_is_shown_like_a_simulated_one() {
 }
 
 #[test]
-fn a_difference_and_a_missing_journal_have_exit_codes_of_their_own() {
+fn a_difference_and_a_missing_journal_have_distinct_exit_codes() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (code, _, text) = replay(dir.path(), &[]);
     assert_eq!(code, Some(2));
@@ -114,7 +115,8 @@ fn a_difference_and_a_missing_journal_have_exit_codes_of_their_own() {
     record(dir.path());
     let path = dir.path().join(JOURNAL_NAME);
     let mut bytes = std::fs::read(&path).expect("reads");
-    // The digest of what followed the last input.
+    // Corrupt the last byte. It is part of the digest that the journal stores for the effects of
+    // the last input.
     *bytes.last_mut().expect("not empty") ^= 1;
     std::fs::write(&path, bytes).expect("writes");
     let (code, _, verdict) = replay(&path, &[]);

@@ -1,4 +1,4 @@
-//! Tests of the simulator as a whole: one program, a module per file.
+//! The integration tests of the simulator. They form one test program, with one module per file.
 
 mod cluster;
 mod detects;

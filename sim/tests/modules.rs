@@ -1,4 +1,5 @@
-//! Modules join and leave nodes that run, and disturb no other module.
+//! Tests that modules can be installed on and removed from running nodes without disturbing other
+//! modules.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ fn set_times(config: &mut ModuleConfig, pulse_ms: u64) {
     timing.timeout = Duration::from_millis(pulse_ms * 10);
 }
 
-/// A mirror without address and data.
+/// Returns the setup of a mirror module that has no virtual IP address and no replicated data.
 fn plain(cluster: &TestCluster, pulse_ms: u64) -> ModuleSetup {
     let mut plain = cluster.setup(A);
     plain.name = "plain".into();
@@ -44,11 +45,11 @@ fn shows(cluster: &TestCluster, host: HostId, state: State) {
 }
 
 #[test]
-fn a_module_joins_and_leaves_nodes_whose_other_module_runs_on() {
-    // Slower and faster heartbeats than those that are sent already.
+fn a_module_is_installed_and_removed_while_another_module_keeps_running() {
+    // Try both faster and slower heartbeats than the existing module uses.
     for pulse_ms in [20, 1_000] {
         let mut w = TestCluster::pair(mirror(Policy::None));
-        let dirty_region = w.mark();
+        let since = w.mark();
         for host in [A, B] {
             let setup = plain(&w, pulse_ms);
             w.install(host, SECOND, setup);
@@ -57,7 +58,7 @@ fn a_module_joins_and_leaves_nodes_whose_other_module_runs_on() {
         }
         let setup = plain(&w, pulse_ms);
         w.install(B, SECOND, setup);
-        assert!(w.refusals(dirty_region).last().is_some_and(|text| text.contains("already")));
+        assert!(w.refusals(since).last().is_some_and(|text| text.contains("already")));
         let command = |command| Command::Module { module: SECOND, command };
         w.ask(B, command(ModuleCommand::Prim { full_resync: false, force: false }));
         w.run_ms(2_000);
@@ -66,7 +67,7 @@ fn a_module_joins_and_leaves_nodes_whose_other_module_runs_on() {
         shows(&w, B, State::Prim);
         shows(&w, A, State::Second);
         w.ask(B, Command::Remove { module: SECOND });
-        assert!(w.refusals(dirty_region).last().is_some_and(|text| text.contains("stop it first")));
+        assert!(w.refusals(since).last().is_some_and(|text| text.contains("stop it first")));
         for host in [B, A] {
             w.ask(host, command(ModuleCommand::Stop));
             w.run_ms(1_000);
@@ -74,10 +75,10 @@ fn a_module_joins_and_leaves_nodes_whose_other_module_runs_on() {
             assert_eq!(second(&w, host), None);
         }
         w.play("hold = 'a PRIM Ready, b SECOND Ready', for = '60s'");
-        assert_eq!(w.refusals(dirty_region).len(), 2, "{}", w.story());
+        assert_eq!(w.refusals(since).len(), 2, "{}", w.story());
         let moved = |kind: &&EventKind| matches!(kind, EventKind::StateChanged { .. });
         assert!(
-            ![A, B].iter().any(|host| w.event(dirty_region, *host).iter().any(moved)),
+            ![A, B].iter().any(|host| w.events(since, *host).iter().any(moved)),
             "{}",
             w.story()
         );
@@ -85,7 +86,7 @@ fn a_module_joins_and_leaves_nodes_whose_other_module_runs_on() {
 }
 
 #[test]
-fn a_stopped_module_is_replaced_and_knows_its_data() {
+fn a_reinstalled_module_keeps_the_lineage_of_its_data() {
     let mut w = TestCluster::pair(mirror(Policy::None));
     w.play(
         r#"
@@ -108,9 +109,10 @@ fn a_stopped_module_is_replaced_and_knows_its_data() {
 }
 
 #[test]
-fn a_replaced_module_keeps_the_promise_on_which_the_primary_counts() {
+fn a_reinstalled_secondary_keeps_its_promise_not_to_take_over() {
     let mut w = TestCluster::pair(mirror(Policy::Lease));
-    // From the first step on the primary counts on the promise of the secondary alone.
+    // After the first step, the primary's lease depends only on the secondary's promise not to take
+    // over.
     w.play(
         r#"
         cut = "a | w"
@@ -121,7 +123,7 @@ fn a_replaced_module_keeps_the_promise_on_which_the_primary_counts() {
     );
     w.run_ms(100);
     w.replace(B, |config| set_times(config, 10));
-    // That they never have the address both is judged all the time.
+    // The oracle checks throughout that the nodes never both hold the virtual IP.
     w.play("after = '50ms', order = 'b', do = 'prim'\n after = '5s', expect = 'b ALONE Ready'");
     assert_eq!(w.refusals(0), [""; 0]);
     assert_eq!(w.status(B).module, MODULE);

@@ -1,4 +1,5 @@
-//! The machines of two nodes and a witness agree (reference: safekit.md section 9.2).
+//! Tests of the role changes in a mirror of two nodes and a witness (reference: safekit.md section
+//! 9.2).
 
 use std::time::Duration;
 
@@ -55,7 +56,7 @@ fn the_secondary_takes_over_when_the_primary_dies_and_the_primary_comes_back_as_
 }
 
 #[test]
-fn the_primary_goes_on_when_the_secondary_dies() {
+fn the_primary_continues_when_the_secondary_dies() {
     under_every_policy(
         r#"
         power_cut = "b"
@@ -67,7 +68,7 @@ fn the_primary_goes_on_when_the_secondary_dies() {
 }
 
 #[test]
-fn a_clean_stop_of_the_primary_hands_over_at_once() {
+fn a_clean_stop_of_the_primary_hands_over_immediately() {
     under_every_policy(
         r#"
         order = "a", do = "stop"
@@ -85,7 +86,8 @@ fn a_secondary_whose_disk_fails_while_it_takes_over_leaves_the_role_to_its_peer(
         assert!(w.until(Duration::from_secs(1), takes_over), "{}", w.story());
         let event = VolumeEvent::Failed { error: "input/output error".into() };
         w.tell(B, NodeInput::Volume { module: MODULE, event });
-        // The peer consented, but nothing was begun without it: its copy is the good one.
+        // Node `a` consented to the takeover, but node `b` never began a new generation. The copy
+        // of node `a` is therefore still up to date.
         w.play(
             r#"
             after = "1s", expect = "b WAIT NotReady"
@@ -97,7 +99,7 @@ fn a_secondary_whose_disk_fails_while_it_takes_over_leaves_the_role_to_its_peer(
 }
 
 #[test]
-fn a_node_that_is_heard_and_hears_nobody_keeps_its_peer_from_serving_for_a_while_only() {
+fn a_node_that_can_send_but_not_receive_blocks_its_peer_only_for_a_limited_time() {
     for (deaf, other) in [("a", "b"), ("b", "a")] {
         TestCluster::pair(durable(Policy::Lease)).play(&format!(
             r#"
@@ -113,10 +115,11 @@ fn a_node_that_is_heard_and_hears_nobody_keeps_its_peer_from_serving_for_a_while
 }
 
 #[test]
-fn a_claim_that_comes_again_after_its_generation_was_begun_changes_nothing() {
+fn a_duplicate_claim_that_arrives_after_its_generation_began_changes_nothing() {
     for policy in POLICIES {
         for late in [2_000, 4_000] {
-            // Claims travel over both networks, and one is slow.
+            // A claim (a request to continue alone) is sent over both networks, and one network is
+            // slow.
             let mut w = TestCluster::pair(ClusterSetup { nets: 2, ..mirror(policy) });
             w.play(&format!(
                 r#"
@@ -126,7 +129,7 @@ fn a_claim_that_comes_again_after_its_generation_was_begun_changes_nothing() {
                 "#
             ));
             let generation = w.status(B).lineage.current;
-            // The claim arrives while the node that stopped follows the other one.
+            // The delayed claim arrives when node `a` has already rejoined as secondary.
             w.play(
                 r#"
                 order = "a", do = "start"
@@ -140,7 +143,7 @@ fn a_claim_that_comes_again_after_its_generation_was_begun_changes_nothing() {
 }
 
 #[test]
-fn a_swap_exchanges_the_roles_from_either_side() {
+fn a_switchover_can_be_requested_on_either_node() {
     for asked in ["a", "b"] {
         under_every_policy(&format!(
             r#"
@@ -173,7 +176,7 @@ fn both_come_back_in_their_roles_after_both_died() {
 }
 
 #[test]
-fn a_secondary_that_lost_its_memory_goes_on_alone_by_order_only_however_often_it_starts() {
+fn a_secondary_that_may_have_lost_unflushed_writes_serves_alone_only_after_prim() {
     for policy in POLICIES {
         let mut w = TestCluster::pair(mirror(policy));
         w.play("power_cut = 'nodes'");
@@ -195,8 +198,8 @@ fn a_secondary_that_lost_its_memory_goes_on_alone_by_order_only_however_often_it
 }
 
 #[test]
-fn a_secondary_that_stopped_in_order_has_everything_on_disk() {
-    // Both are told to stop in the same moment, and one of them never comes back.
+fn a_secondary_that_stopped_cleanly_has_everything_on_disk() {
+    // Both nodes are stopped at the same time, and node `a` never comes back.
     TestCluster::pair(mirror(Policy::Lease)).play(
         r#"
         order = "nodes", do = "stop"
@@ -229,7 +232,7 @@ fn a_node_whose_directory_holds_another_copy_leaves_the_role_to_its_peer() {
 fn a_directory_that_cannot_be_used_keeps_a_node_waiting_until_its_cause_is_gone() {
     let mut w = TestCluster::new(mirror(Policy::None));
     w.finds(A, Some(Outcome::Failed("<tocheck> misses a file".into())));
-    // Whatever else it waits for in between.
+    // The node must keep waiting even if its reason for waiting changes temporarily.
     w.play(
         r#"
         after = "1s", order = "a", do = "prim"
@@ -243,23 +246,23 @@ fn a_directory_that_cannot_be_used_keeps_a_node_waiting_until_its_cause_is_gone(
 }
 
 #[test]
-fn data_that_are_served_by_force_are_no_successor_of_what_was_lost() {
+fn forcing_a_primary_with_replaced_data_is_reported_as_a_split_brain() {
     let mut w = TestCluster::pair(mirror(Policy::Lease));
     w.play("load = 'off'\n after = '1s', power_cut = 'nodes'\n power_on = 'nodes'");
     w.finds(A, Some(Outcome::Foreign("an empty disk".into())));
     w.run_ms(12_000);
     let text = w.status(B).wait.expect("it waits").to_string();
-    assert!(text.contains("`havre prim -m ledger` here"), "{text}");
+    assert!(text.contains("`havre prim -m ledger` on this node"), "{text}");
     w.play("order = 'a', do = 'prim force'\n expect = 'a PRIM Ready', within = '10s'");
     let split = |kind: &&EventKind| matches!(kind, EventKind::SplitBrain { .. });
-    assert!(w.event(0, B).iter().any(split), "the good copy is kept aside: {}", w.story());
+    assert!(w.events(0, B).iter().any(split), "the good copy is quarantined: {}", w.story());
 }
 
 #[test]
-fn a_start_right_after_a_stop_follows_it() {
+fn a_start_sent_during_a_stop_runs_after_the_stop() {
     for (node, other) in [("a", "b"), ("b", "a")] {
         let mut w = TestCluster::pair(mirror(Policy::Lease));
-        let dirty_region = w.mark();
+        let since = w.mark();
         w.play(&format!(
             r#"
             order = "{node}", do = "stop"
@@ -267,15 +270,15 @@ fn a_start_right_after_a_stop_follows_it() {
             after = "1s", expect = "{node} SECOND Ready, {other} PRIM Ready", within = "9s"
             "#
         ));
-        assert_eq!(w.refusals(dirty_region), [""; 0]);
+        assert_eq!(w.refusals(since), [""; 0]);
     }
 }
 
 #[test]
-fn a_start_after_a_stop_that_has_not_begun_yet_follows_it_too() {
+fn a_start_sent_after_a_queued_stop_runs_after_the_stop() {
     let mut w = TestCluster::pair(mirror(Policy::Lease));
     w.play("order = 'b', do = 'stop'\n expect = 'b STOP NotReady', within = '9s'");
-    let dirty_region = w.mark();
+    let since = w.mark();
     w.play(
         r#"
         order = "b", do = "start"
@@ -284,23 +287,23 @@ fn a_start_after_a_stop_that_has_not_begun_yet_follows_it_too() {
         expect = "b SECOND Ready", within = "15s"
         "#,
     );
-    assert_eq!(w.refusals(dirty_region), [""; 0]);
+    assert_eq!(w.refusals(since), [""; 0]);
 }
 
 #[test]
-fn what_keeps_a_node_waiting_is_told_once_and_looked_at_quietly() {
+fn a_reason_to_wait_is_reported_once_and_rechecked_without_further_events() {
     for without_nic in [false, true] {
         let mut w = TestCluster::pair(mirror(Policy::None));
         w.play("power_cut = 'nodes'\n power_on = 'a'");
         if without_nic {
-            w.lacks(A, Some("no card"));
+            w.lacks(A, Some("no network interface"));
         } else {
             w.finds(A, Some(Outcome::Foreign("older".into())));
         }
         w.play("after = '3s', order = 'a', do = 'prim'\n after = '8s', expect = 'a WAIT NotReady'");
-        let dirty_region = w.mark();
+        let since = w.mark();
         w.play("after = '60s', expect = 'a WAIT NotReady'");
-        assert_eq!(w.event(dirty_region, A), [] as [&EventKind; 0]);
+        assert_eq!(w.events(since, A), [] as [&EventKind; 0]);
         w.lacks(A, None);
         w.finds(A, None);
         w.play("expect = 'a ALONE Ready', within = '5s'");
@@ -308,7 +311,7 @@ fn what_keeps_a_node_waiting_is_told_once_and_looked_at_quietly() {
 }
 
 #[test]
-fn a_secondary_that_could_not_take_over_at_once_does_so_when_it_can() {
+fn a_secondary_that_could_not_take_over_immediately_takes_over_later() {
     under_every_policy(
         r#"
         load = "off"
@@ -322,7 +325,7 @@ fn a_secondary_that_could_not_take_over_at_once_does_so_when_it_can() {
 }
 
 #[test]
-fn a_stale_node_waits_for_the_node_that_went_on_alone() {
+fn a_stale_node_waits_for_the_node_that_continued_alone() {
     under_every_policy(
         r#"
         order = "b", do = "stop"
@@ -350,8 +353,8 @@ fn under_a_lease_a_cut_primary_keeps_running_if_it_reaches_the_witness() {
 }
 
 #[test]
-fn under_a_lease_a_primary_that_reaches_nobody_stops_before_the_secondary_takes_over() {
-    // That the address never has two holders is judged all the time.
+fn under_a_lease_an_isolated_primary_stops_before_the_secondary_takes_over() {
+    // The oracle checks throughout that the virtual IP never has two holders.
     TestCluster::pair(mirror(Policy::Lease)).play(
         r#"
         cut = "a | others"
@@ -389,16 +392,16 @@ fn failover_off_leaves_the_secondary_waiting() {
 #[test]
 fn failover_switched_off_stays_off_when_the_running_module_is_configured() {
     let mut w = TestCluster::pair(mirror(Policy::None));
-    let dirty_region = w.mark();
+    let since = w.mark();
     let (module, switch) = (MODULE, MaintenanceSwitch::Failover);
     w.ask(B, Command::Switch { module, switch, on: false });
     w.configure(B, |config| config.service.maxloop = 5);
-    assert_eq!(w.refusals(dirty_region), [""; 0]);
+    assert_eq!(w.refusals(since), [""; 0]);
     w.play("power_cut = 'a'\n after = '3s', expect = 'b waits failover-off'");
 }
 
 #[test]
-fn the_last_node_goes_on_when_a_checker_wants_a_swap_that_nobody_could_take() {
+fn a_lone_node_keeps_serving_when_a_checker_requests_an_impossible_switchover() {
     let mut setup = mirror(Policy::None);
     setup.checks.checkers.push(CheckerConfig {
         ident: "web".into(),
@@ -423,7 +426,7 @@ fn the_last_node_goes_on_when_a_checker_wants_a_swap_that_nobody_could_take() {
 }
 
 #[test]
-fn what_the_loop_guard_counted_outlives_the_shutdown_of_the_machine() {
+fn the_restart_limit_count_survives_a_shutdown_of_the_machine() {
     let mut w = TestCluster::pair(mirror(Policy::None));
     let verb = RestartLimitCommand::Increment { by: "errd".into() };
     w.ask(A, Command::Loop { module: MODULE, verb });
@@ -478,7 +481,7 @@ fn restart_keeps_the_roles() {
 }
 
 #[test]
-fn orders_that_make_no_sense_are_refused_with_the_remedy() {
+fn commands_that_do_not_fit_the_state_are_refused() {
     let mut w = TestCluster::new(mirror(Policy::None));
     w.play(
         r#"
@@ -495,7 +498,7 @@ fn orders_that_make_no_sense_are_refused_with_the_remedy() {
 }
 
 #[test]
-fn two_nodes_told_prim_do_not_both_run() {
+fn two_nodes_started_with_prim_do_not_both_run() {
     for policy in POLICIES {
         let mut w = TestCluster::new(mirror(policy));
         w.play("after = '1s', order = 'nodes', do = 'prim'");
@@ -505,7 +508,7 @@ fn two_nodes_told_prim_do_not_both_run() {
 }
 
 #[test]
-fn a_daemon_that_is_restarted_goes_on_without_stopping_the_application() {
+fn a_restarted_daemon_resumes_without_stopping_the_application() {
     for policy in POLICIES {
         let mut w = TestCluster::pair(mirror(policy));
         w.play(
@@ -519,9 +522,10 @@ fn a_daemon_that_is_restarted_goes_on_without_stopping_the_application() {
 }
 
 #[test]
-fn a_daemon_that_comes_back_too_late_removes_what_it_left() {
+fn a_daemon_that_restarts_too_late_fences_its_old_application() {
     for policy in POLICIES {
-        // The guard stands still with everything else, so that the daemon is first.
+        // The pause also freezes the watchdog, so the restarted daemon acts before the watchdog
+        // does.
         let mut w = TestCluster::pair(mirror(policy));
         w.play(
             r#"
@@ -530,34 +534,34 @@ fn a_daemon_that_comes_back_too_late_removes_what_it_left() {
             expect = "b ALONE Ready", within = "3s"
             "#,
         );
-        let dirty_region = w.mark();
+        let since = w.mark();
         w.play("resume = 'a'\n after = '500ms', hold = 'b runs, a idle', for = '3s'");
         let fenced = |fact: &Fact| matches!(fact, Fact::VolumeCommanded(A, VolumeRequest::Fence));
-        assert!(w.timeline()[dirty_region..].iter().any(|(_, fact)| fenced(fact)), "{}", w.story());
+        assert!(w.timeline()[since..].iter().any(|(_, fact)| fenced(fact)), "{}", w.story());
         assert!(!w.is("a holds address") && !w.status(A).application, "{}", w.story());
     }
 }
 
 #[test]
-fn the_guard_is_told_a_moment_before_anybody_else_may_serve() {
+fn the_watchdog_deadline_expires_before_the_peer_may_serve() {
     for policy in POLICIES {
         let mut w = TestCluster::pair(mirror(policy));
-        let until = w.watchdog_deadline(A).expect("the primary is guarded");
-        assert_eq!(w.watchdog_deadline(B), None, "a secondary is not");
+        let until = w.watchdog_deadline(A).expect("the primary has a watchdog deadline");
+        assert_eq!(w.watchdog_deadline(B), None, "a secondary has no watchdog deadline");
         w.play("power_cut = 'a'");
         let span = until - w.now();
         w.run_for(span);
-        assert!(!w.is("b holds address"), "the secondary waits until the guard has acted");
+        assert!(!w.is("b holds address"), "the secondary waits until the watchdog has acted");
         w.play("expect = 'b ALONE Ready', within = '1s'\n order = 'b', do = 'stop'");
         w.run_ms(500);
-        assert_eq!(w.watchdog_deadline(B), None, "nor a stopped module");
+        assert_eq!(w.watchdog_deadline(B), None, "a stopped module has no watchdog deadline");
     }
 }
 
 #[test]
-fn new_times_of_heartbeats_come_into_force_one_node_after_the_other_without_a_failover() {
-    let hasty = (Duration::from_millis(20), Duration::from_millis(300));
-    let patient = (Duration::from_secs(3), Duration::from_secs(9));
+fn heartbeat_timings_can_be_changed_node_by_node_without_a_failover() {
+    let fast = (Duration::from_millis(20), Duration::from_millis(300));
+    let slow = (Duration::from_secs(3), Duration::from_secs(9));
     let mut w = TestCluster::pair(mirror(Policy::None));
     let configure = |w: &mut TestCluster, host, (pulse, timeout)| {
         w.configure(host, |config| {
@@ -565,35 +569,39 @@ fn new_times_of_heartbeats_come_into_force_one_node_after_the_other_without_a_fa
             (timing.pulse, timing.timeout) = (pulse, timeout);
         });
     };
-    let dirty_region = w.mark();
-    for next in [patient, hasty, patient] {
+    let since = w.mark();
+    for next in [slow, fast, slow] {
         configure(&mut w, A, next);
         w.run_ms(5_000);
         configure(&mut w, B, next);
         w.play("hold = 'a PRIM Ready, b SECOND Ready', for = '40s'");
     }
-    configure(&mut w, A, hasty);
-    configure(&mut w, B, hasty);
-    assert_eq!(w.refusals(dirty_region), [""; 0]);
+    configure(&mut w, A, fast);
+    configure(&mut w, B, fast);
+    assert_eq!(w.refusals(since), [""; 0]);
     w.run_ms(40_000);
     w.play("power_cut = 'a'\n expect = 'b ALONE Ready', within = '700ms'");
 }
 
 #[test]
-fn what_needs_a_stop_is_refused_while_the_module_runs() {
+fn a_configuration_change_that_needs_a_stop_is_refused_while_the_module_runs() {
     let mut w = TestCluster::pair(mirror(Policy::None));
-    let dirty_region = w.mark();
+    let since = w.mark();
     w.configure(A, |config| config.service.failover = false);
-    assert!(w.refusals(dirty_region).last().is_some_and(|text| text.contains("needs a stop")));
+    assert!(w.refusals(since).last().is_some_and(|text| text.contains("needs a stop")));
     w.configure(A, |config| config.user = None);
-    assert_eq!(w.refusals(dirty_region).len(), 1, "scripts may go while it runs");
+    assert_eq!(w.refusals(since).len(), 1, "scripts may be removed while the module runs");
     assert!(w.is("a PRIM Ready"));
     let mut w = TestCluster::pair(mirror(Policy::Lease));
-    let dirty_region = w.mark();
+    let since = w.mark();
     w.configure(A, |config| {
         config.heart.heartbeats[0].timing.timeout = Duration::from_millis(900);
     });
-    assert_eq!(w.refusals(dirty_region).len(), 1, "promises between the nodes have one length");
+    assert_eq!(
+        w.refusals(since).len(),
+        1,
+        "the lease length must not change while the module runs"
+    );
 }
 
 #[test]

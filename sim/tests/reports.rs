@@ -1,6 +1,6 @@
-//! JUnit, annotations and pages, as the commands write them.
+//! Tests the JUnit reports, GitHub annotations and HTML pages that the commands write.
 //!
-//! `HAVRE_PAGES=FOLDER` keeps the pages of the planted bugs, to look at them.
+//! Set `HAVRE_PAGES=FOLDER` to keep the pages of the planted bugs for inspection.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -25,15 +25,15 @@ use crate::detects;
 /// A step that fails in every healthy pair.
 const WRONG: &str = r#"{ after = "0s", expect = "b ALONE", within = "1s" },"#;
 
-/// A folder in which the simulator is run.
-struct Desk(TempDir);
+/// A temporary directory in which the simulator is run.
+struct WorkDirectory(TempDir);
 
-impl Desk {
+impl WorkDirectory {
     fn new() -> Self {
         Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
-    /// Writes a scenario whose first step is in line 4.
+    /// Writes a scenario file whose first step is on line 4.
     fn scenario(&self, name: &str, steps: &[&str], rest: &str) {
         let steps = steps.join("\n");
         let text = format!("format = 1\nname = '<script>&'\ntimeline = [\n{steps}\n]\n{rest}");
@@ -42,7 +42,7 @@ impl Desk {
         fs::write(path, text).expect("writable");
     }
 
-    /// The exit code of a shell's command, and all that it printed.
+    /// Runs a shell command, and returns its exit code and all its output.
     fn shell(&self, command: &str) -> (i32, String) {
         let program = PathBuf::from(env!("CARGO_BIN_EXE_havre-sim"));
         let output = Command::new("/bin/sh")
@@ -52,8 +52,9 @@ impl Desk {
             .current_dir(self.0.path())
             .output()
             .expect("it runs");
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        (output.status.code().expect("it ends by itself"), said)
+        let printed =
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        (output.status.code().expect("it ends by itself"), printed)
     }
 
     fn read(&self, name: &str) -> String {
@@ -70,27 +71,27 @@ fn has(text: &str, parts: &[&str]) {
 
 #[test]
 fn every_file_is_a_case_and_each_mistake_is_annotated_at_its_line() {
-    let desk = Desk::new();
+    let directory = WorkDirectory::new();
     let cut = r#"{ after = "1s", isolate = "a" },"#;
     let wait = r#"{ after = "0s", hold = "a runs", for = "20s" },"#;
-    desk.scenario("s/expect.toml", &[WRONG, WRONG], "");
-    desk.scenario("s/fault.toml", &[cut, wait], "[module]\npolicy = 'none'");
-    desk.scenario(
+    directory.scenario("s/expect.toml", &[WRONG, WRONG], "");
+    directory.scenario("s/fault.toml", &[cut, wait], "[module]\npolicy = 'none'");
+    directory.scenario(
         "s/healed.toml",
         &[""],
         "[expect]\nhealed = ['both serve']\nhealed_within = '1s'",
     );
-    desk.scenario("s/hold.toml", &[cut, wait], "");
-    desk.scenario("s/idle.toml", &[r#"{ after = "1s", resume = "a" },"#], "");
-    desk.scenario("s/pass.toml", &[], "");
-    desk.scenario("s/typo.toml", &[cut, r#"{ after = "1s", explode = "a" },"#], "");
-    let (code, said) = desk.shell(
+    directory.scenario("s/hold.toml", &[cut, wait], "");
+    directory.scenario("s/idle.toml", &[r#"{ after = "1s", resume = "a" },"#], "");
+    directory.scenario("s/pass.toml", &[], "");
+    directory.scenario("s/typo.toml", &[cut, r#"{ after = "1s", explode = "a" },"#], "");
+    let (code, printed) = directory.shell(
         "export GITHUB_ACTIONS=true GITHUB_WORKSPACE=$PWD; cd s
          havre-sim run . --runs 1 --junit ../new/all.xml",
     );
-    assert_eq!(code, 2, "{said}");
+    assert_eq!(code, 2, "{printed}");
     has(
-        &said,
+        &printed,
         &[
             "::error file=s/expect.toml,line=4,",
             "::error file=s/fault.toml,line=4,",
@@ -100,55 +101,58 @@ fn every_file_is_a_case_and_each_mistake_is_annotated_at_its_line() {
             "::error file=s/typo.toml,line=5,",
         ],
     );
-    has(&desk.read("new/all.xml"), &[r#"tests="7" failures="4" errors="1""#, r#"skipped="1""#]);
-    assert!(!desk.shell("havre-sim run s/expect.toml").1.contains("::error"));
+    has(
+        &directory.read("new/all.xml"),
+        &[r#"tests="7" failures="4" errors="1""#, r#"skipped="1""#],
+    );
+    assert!(!directory.shell("havre-sim run s/expect.toml").1.contains("::error"));
 }
 
 #[test]
-fn names_stay_text_and_the_command_of_a_page_repeats_the_run() {
-    let desk = Desk::new();
+fn names_are_escaped_and_the_command_on_a_page_repeats_the_run() {
+    let directory = WorkDirectory::new();
     for folder in ["a", "b"] {
-        desk.scenario(&format!("{folder}/it's $x,%.toml"), &[WRONG], "");
+        directory.scenario(&format!("{folder}/it's $x,%.toml"), &[WRONG], "");
     }
-    let (code, said) = desk.shell("havre-sim run a b --github --html pages");
-    assert_eq!(code, 1, "{said}");
-    has(&said, &["file=a/it's $x%2C%25.toml,line=4", "%0APromise: "]);
-    has(&desk.read("pages/direct-it-s--x---2.html"), &["b/it's"]);
-    let page = desk.read("pages/direct-it-s--x--.html");
+    let (code, printed) = directory.shell("havre-sim run a b --github --html pages");
+    assert_eq!(code, 1, "{printed}");
+    has(&printed, &["file=a/it's $x%2C%25.toml,line=4", "%0APromise: "]);
+    has(&directory.read("pages/direct-it-s--x---2.html"), &["b/it's"]);
+    let page = directory.read("pages/direct-it-s--x--.html");
     has(&page, &["&lt;script&gt;&amp;", "PRIM Ready: ", "SECOND Ready: "]);
     assert!(["<script", "src=", "<link", "url("].iter().all(|part| !page.contains(part)));
     let command = page.split(['<', '>']).find(|text| text.starts_with("havre-sim "));
-    let (code, said) = desk.shell(command.expect("the page has a command"));
-    assert_eq!(code, 1, "{said}");
-    has(&said, &["!! expected: `b ALONE`"]);
+    let (code, printed) = directory.shell(command.expect("the page has a command"));
+    assert_eq!(code, 1, "{printed}");
+    has(&printed, &["!! expected: `b ALONE`"]);
 }
 
 #[test]
 fn a_path_that_cannot_be_written_is_refused_before_the_run() {
-    let desk = Desk::new();
-    desk.scenario("a.toml", &[], "");
-    let before = desk.read("a.toml");
+    let directory = WorkDirectory::new();
+    directory.scenario("a.toml", &[], "");
+    let before = directory.read("a.toml");
     for command in ["run a.toml", "fuzz --seeds 1"] {
         for option in ["--junit .", "--junit a.toml", "--junit a.toml/x", "--html a.toml"] {
-            let (code, said) = desk.shell(&format!("havre-sim {command} {option}"));
-            assert!(code == 2 && said.starts_with(option), "{said}");
+            let (code, printed) = directory.shell(&format!("havre-sim {command} {option}"));
+            assert!(code == 2 && printed.starts_with(option), "{printed}");
         }
     }
-    assert_eq!(desk.read("a.toml"), before);
+    assert_eq!(directory.read("a.toml"), before);
 }
 
 #[test]
 fn a_run_that_does_not_end_leaves_no_green_report() {
-    let desk = Desk::new();
-    assert_eq!(desk.shell("havre-sim fuzz --seeds 1 --junit a.xml").0, 0);
-    has(&desk.read("a.xml"), &[r#"tests="1" failures="0" errors="0""#]);
-    assert_eq!(desk.shell("havre-sim run . --junit a.xml").0, 2);
-    has(&desk.read("a.xml"), &[r#"errors="1""#, "did not end"]);
+    let directory = WorkDirectory::new();
+    assert_eq!(directory.shell("havre-sim fuzz --seeds 1 --junit a.xml").0, 0);
+    has(&directory.read("a.xml"), &[r#"tests="1" failures="0" errors="0""#]);
+    assert_eq!(directory.shell("havre-sim run . --junit a.xml").0, 2);
+    has(&directory.read("a.xml"), &[r#"errors="1""#, "did not end"]);
 }
 
 #[test]
-fn any_output_makes_a_small_report_that_is_xml() {
-    let desk = Desk::new();
+fn any_output_gives_a_small_and_well_formed_report() {
+    let directory = WorkDirectory::new();
     let text = "\u{1b}[31m\0\"</testcase>]]>&é";
     let case = TestCase {
         suite: text.into(),
@@ -159,9 +163,10 @@ fn any_output_makes_a_small_report_that_is_xml() {
         outcome: TestOutcome::Passed,
         output: text.repeat(50_000) + "the end",
     };
-    let arguments = ResultArguments { junit: Some(desk.0.path().join("a.xml")), github: false };
+    let arguments =
+        ResultArguments { junit: Some(directory.0.path().join("a.xml")), github: false };
     arguments.publish(&[case]).expect("writable");
-    let report = desk.read("a.xml");
+    let report = directory.read("a.xml");
     assert!(report.len() < 200_000 && !report.contains(['\0', '\u{1b}']));
     has(&report, &["bytes left out", "the end"]);
     let mut reader = Reader::from_str(&report);
@@ -174,7 +179,8 @@ fn the_page_of_a_long_run_is_bounded_and_says_what_it_leaves_out() {
     let scenario = Scenario::parse("long", &source).expect("a scenario");
     let options = RunOptions { record: true, stop_at_violation: false };
     let mut report = fuzz::perform(Engine::Direct, &scenario.plan, 1, options);
-    // One short run, a thousand times over: simulating as much would take minutes.
+    // Repeat one short timeline a thousand times, because simulating such a long run would take
+    // minutes.
     let later = |at: SimTime, round: u64| at.plus_micros(round * report.ended.as_micros());
     let round =
         |round| report.timeline.iter().map(move |(at, fact)| (later(*at, round), fact.clone()));
@@ -190,14 +196,17 @@ fn the_page_of_a_long_run_is_bounded_and_says_what_it_leaves_out() {
 
 #[test]
 fn pages_of_planted_bugs_show_the_promise_and_what_was_lost() {
-    let desk = Desk::new();
+    let directory = WorkDirectory::new();
     let kept = std::env::var_os("HAVRE_PAGES").map(PathBuf::from);
     for (bug, parts) in [
         (Mutant::AckBeforeReceipt, ["Acknowledged writes are in the copy", "named\"><td"]),
-        (Mutant::FenceKeepsAddress, ["At most one node holds", "Right to run lost"]),
-        (Mutant::FarmForgetsHolders, ["Connections to a node of a farm", " taken by "]),
+        (Mutant::FenceKeepsAddress, ["At most one node holds", "Lease lost"]),
+        (
+            Mutant::FarmForgetsHolders,
+            ["A farm node never resets the client connections", " taken by "],
+        ),
     ] {
-        let folder = kept.as_deref().unwrap_or(desk.0.path()).join(bug.name());
+        let folder = kept.as_deref().unwrap_or(directory.0.path()).join(bug.name());
         let (_, first) = *detects::KNOWN.iter().find(|(known, _)| *known == bug).expect("a seed");
         let limits = FuzzLimits {
             engine: Engine::Direct,
@@ -205,13 +214,13 @@ fn pages_of_planted_bugs_show_the_promise_and_what_was_lost() {
             seeds: Some(1),
             budget: None,
             first,
-            // Shrinking takes long, so only one plan is shrunk.
+            // Shrinking is slow, so only one of the plans is shrunk.
             keep_going: bug != Mutant::FenceKeepsAddress,
         };
         let arguments = RunResultArguments { html: Some(folder.clone()), ..Default::default() };
         let mut results = RunResults::begin(&arguments, "direct").expect("writable");
         mutant::select(Some(bug));
-        let code = fuzz_seeds(&limits, desk.0.path(), &mut results);
+        let code = fuzz_seeds(&limits, directory.0.path(), &mut results);
         mutant::select(None);
         assert_eq!(code, VIOLATED);
         let page = fs::read_dir(folder).expect("it was made").flatten().next().expect("a page");

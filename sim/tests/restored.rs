@@ -1,5 +1,5 @@
-//! A primary that was restored from a snapshot while both nodes were off: its peer has later
-//! writes, which are never given up silently.
+//! Tests a primary that was restored from a snapshot while both nodes were off. Its peer has newer
+//! writes, and Havre must never discard these writes silently.
 
 use havre_core::{effect::VolumeRequest, status::WaitReason};
 use havre_sim::{
@@ -9,7 +9,8 @@ use havre_sim::{
 
 use crate::cluster::{A, B, TestCluster, mirror};
 
-/// Both nodes are off, and the disks of `a`, the last primary, are as they were 20 s earlier.
+/// Returns a pair whose nodes are both off. The disks of `a`, the last primary, have been reverted
+/// to a snapshot from 20 s earlier.
 fn reverted() -> TestCluster {
     let mut w = TestCluster::pair(ClusterSetup { product_limits: true, ..mirror(Policy::None) });
     w.play("load = 'on'");
@@ -34,10 +35,10 @@ fn forcing_the_restored_node_quarantines_the_copy_of_its_peer() {
     w.play("power_on = 'a'");
     w.play("power_on = 'b'");
     w.run_ms(5_000);
-    let (dirty_region, given_up) = (w.mark(), w.status(B).lineage.current);
+    let (since, given_up) = (w.mark(), w.status(B).lineage.current);
     command(&mut w, "a", "stop");
     command(&mut w, "a", "prim force");
-    let kept = w.timeline()[dirty_region..].iter().find_map(|(_, fact)| match fact {
+    let kept = w.timeline()[since..].iter().find_map(|(_, fact)| match fact {
         Fact::VolumeCommanded(B, VolumeRequest::Follow { quarantine_as, .. }) => {
             Some(*quarantine_as)
         }
@@ -47,7 +48,7 @@ fn forcing_the_restored_node_quarantines_the_copy_of_its_peer() {
 }
 
 #[test]
-fn a_restored_node_that_has_served_alone_makes_a_split_brain() {
+fn a_restored_node_that_has_served_alone_causes_a_split_brain() {
     let mut w = reverted();
     w.play("power_on = 'a'");
     w.run_ms(5_000);

@@ -1,4 +1,4 @@
-//! Every scenario file passes in both engines.
+//! Runs the scenario files in `scenarios/` on the direct engine and on the turmoil engine.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,8 @@ use havre_sim::{
     scenario::Scenario,
 };
 
-/// Sub-seeds per file, so that the whole suite stays short in a debug build.
+/// The maximum number of runs per file in the first attempt. It keeps the suite fast in a debug
+/// build.
 const RUNS_MAX: u32 = 6;
 
 fn files(folder: &Path, into: &mut Vec<PathBuf>) {
@@ -43,7 +44,7 @@ fn check(engine: Engine, folder: &str, at_least: usize) {
                 violation.text,
                 engine.name()
             )),
-            // Few sub-seeds may miss what the file's own number reaches.
+            // A few runs may miss an expected event, so retry with the file's full number of runs.
             ScenarioResult::Inconclusive(_) => {
                 match run_scenario(engine, &scenario, 1, scenario.runs) {
                     ScenarioResult::Passed => {}

@@ -1,4 +1,4 @@
-//! Scripts that hang or fail, and what becomes of the application.
+//! Tests what happens to the application when its scripts hang or fail.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use havre_sim::{fact::Fact, plan::Policy};
 
 use crate::cluster::{A, TestCluster, mirror};
 
-/// A node of a mirror, alone, one of whose scripts does not end well.
+/// Starts a mirror node without its peer, with `fault` injected into one of its scripts.
 #[track_caller]
-fn spoilt(fault: &str, follows: StartFailure) -> TestCluster {
+fn with_script_fault(fault: &str, follows: StartFailure) -> TestCluster {
     let mut setup = mirror(Policy::None);
-    setup.watchdog.on_start_failure = follows;
+    setup.restart_limit.on_start_failure = follows;
     let mut w = TestCluster::new(setup);
     w.replace(A, |config| {
         if let Some(user) = &mut config.user {
@@ -30,9 +30,9 @@ fn spoilt(fault: &str, follows: StartFailure) -> TestCluster {
 }
 
 #[test]
-fn a_start_script_that_hangs_is_ended_at_its_limit_and_has_failed() {
+fn a_hanging_start_script_is_killed_at_its_timeout_and_counts_as_failed() {
     for fault in ["prestart hangs", "start hangs"] {
-        let mut w = spoilt(fault, StartFailure::Stop);
+        let mut w = with_script_fault(fault, StartFailure::Stop);
         w.run_ms(110_000);
         assert_eq!(w.status(A).phase, Phase::Transient);
         w.play("expect = 'a STOP NotReady', within = '15s'");
@@ -40,9 +40,9 @@ fn a_start_script_that_hangs_is_ended_at_its_limit_and_has_failed() {
 }
 
 #[test]
-fn a_start_script_that_hangs_without_a_limit_keeps_a_stop_waiting_for_a_while_only() {
+fn a_hanging_start_script_without_a_timeout_delays_a_stop_only_for_a_limited_time() {
     for fault in ["prestart hangs", "start hangs"] {
-        let mut w = spoilt(fault, StartFailure::Ignore);
+        let mut w = with_script_fault(fault, StartFailure::Ignore);
         w.play("after = '600s', order = 'a', do = 'stop'");
         w.run_ms(4_900);
         assert_eq!(w.status(A).phase, Phase::Transient, "it may still end");
@@ -52,7 +52,7 @@ fn a_start_script_that_hangs_without_a_limit_keeps_a_stop_waiting_for_a_while_on
 }
 
 #[test]
-fn an_application_that_runs_is_not_killed_because_a_script_beside_it_hangs() {
+fn a_running_application_is_not_killed_because_an_auxiliary_script_hangs() {
     let mut w = TestCluster::pair(mirror(Policy::None));
     w.play(
         r#"
@@ -67,19 +67,19 @@ fn an_application_that_runs_is_not_killed_because_a_script_beside_it_hangs() {
 }
 
 #[test]
-fn nothing_is_started_beside_what_prestart_could_not_stop() {
+fn the_application_does_not_start_after_a_failed_prestart_unless_failures_are_ignored() {
     let started = |w: &TestCluster| w.scripts(0, A, ScriptName::StartPrim) > 0;
-    let stopped = spoilt("prestart fails", StartFailure::Stop);
+    let stopped = with_script_fault("prestart fails", StartFailure::Stop);
     assert!(stopped.is("a STOP NotReady") && !started(&stopped), "{}", stopped.story());
-    let mut tried = spoilt("prestart fails", StartFailure::Failover);
+    let mut tried = with_script_fault("prestart fails", StartFailure::Failover);
     tried.run_ms(10_000);
-    assert!(tried.is("a STOP NotReady") && !started(&tried), "maxloop ends it");
-    let safekits_way = spoilt("prestart fails", StartFailure::Ignore);
+    assert!(tried.is("a STOP NotReady") && !started(&tried), "maxloop stops the retries");
+    let safekits_way = with_script_fault("prestart fails", StartFailure::Ignore);
     assert!(safekits_way.is("a ALONE Ready"), "{}", safekits_way.story());
 }
 
 #[test]
-fn a_start_script_that_failed_is_told_of_until_it_was_repeated() {
+fn a_failed_start_script_is_reported_until_it_has_run_again() {
     let mut w = TestCluster::new(mirror(Policy::None));
     w.play(
         r#"
@@ -94,15 +94,21 @@ fn a_start_script_that_failed_is_told_of_until_it_was_repeated() {
     assert_eq!(w.status(A).problem, None);
 }
 
-/// Only the stop scripts can end a container or a guest.
+/// The stop scripts must also run after a forced stop and after the daemon was killed. Only they
+/// can stop a container or a virtual machine.
 #[test]
 fn stop_scripts_follow_a_forced_stop_and_a_killed_daemon() {
-    for blow in ["order = 'a', do = 'forcestop'", "crash = 'a', back_after = '15s'"] {
+    for disruption in ["order = 'a', do = 'forcestop'", "crash = 'a', back_after = '15s'"] {
         let mut w = TestCluster::pair(mirror(Policy::Lease));
         let before = w.scripts(0, A, ScriptName::StopPrim);
-        w.play(blow);
+        w.play(disruption);
         w.run_ms(20_000);
-        assert_eq!(w.scripts(0, A, ScriptName::StopPrim), before + 1, "{blow}: {}", w.story());
+        assert_eq!(
+            w.scripts(0, A, ScriptName::StopPrim),
+            before + 1,
+            "{disruption}: {}",
+            w.story()
+        );
     }
 }
 
@@ -111,15 +117,15 @@ fn a_forced_stop_does_not_wait_for_a_stop_script_and_the_next_start_repeats_it()
     let mut w = TestCluster::pair(mirror(Policy::Lease));
     w.play("script = 'a', fault = 'stop hangs', times = 1\norder = 'a', do = 'forcestop'");
     w.play("expect = 'a STOP NotReady', within = '7s'");
-    let dirty_region = w.mark();
+    let since = w.mark();
     w.play("order = 'a', do = 'start'\nexpect = 'a SECOND Ready', within = '30s'");
-    assert_eq!(w.scripts(dirty_region, A, ScriptName::StopPrim), 1, "{}", w.story());
+    assert_eq!(w.scripts(since, A, ScriptName::StopPrim), 1, "{}", w.story());
 }
 
 #[test]
 fn neither_prestart_nor_a_second_forced_stop_prevents_a_failback() {
     let mut setup = mirror(Policy::Lease);
-    setup.watchdog.on_start_failure = StartFailure::Stop;
+    setup.restart_limit.on_start_failure = StartFailure::Stop;
     let mut w = TestCluster::pair(setup);
     w.play(
         r#"
@@ -139,7 +145,7 @@ fn a_node_that_cannot_start_the_application_hands_its_data_over() {
     let retry = "script = 'b', fault = 'start fails', times = 1\n\
                  power_cut = 'a', back_after = '60s'\nafter = '15s', expect = 'b STOP'\n\
                  script = 'b', fault = 'start hangs'\norder = 'b', do = 'start'";
-    let stories = [
+    let step_lists = [
         format!(
             "{away}\norder = 'b', do = 'stop'\nscript = 'b', fault = 'prestart fails', times = 9\n\
              after = '5s', order = 'b', do = 'start'"
@@ -154,9 +160,9 @@ fn a_node_that_cannot_start_the_application_hands_its_data_over() {
             .to_owned(),
     ];
     for policy in [StartFailure::Stop, StartFailure::Failover] {
-        for story in &stories[..if policy == StartFailure::Stop { 4 } else { 2 }] {
+        for story in &step_lists[..if policy == StartFailure::Stop { 4 } else { 2 }] {
             let mut setup = mirror(Policy::Lease);
-            setup.watchdog.on_start_failure = policy;
+            setup.restart_limit.on_start_failure = policy;
             let mut w = TestCluster::pair(setup);
             w.play(story);
             w.play("after = '1s', expect = 'a ALONE Ready, b STOP', within = '90s'");

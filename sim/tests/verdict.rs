@@ -1,5 +1,8 @@
-//! The verdict on what simulated nodes really say. Whether "protected" is true is tried in every
-//! run (`direct/trial.rs`); here: which cause is named, and what old or missing statements change.
+//! Tests the verdict, which says whether the module is protected. Here it is computed from the
+//! statuses of simulated nodes.
+//!
+//! Every simulated run already tests whether "protected" is true (see `direct/trial.rs`). These
+//! tests check which cause the verdict names, and how old or missing statuses affect the verdict.
 
 use std::time::Duration;
 
@@ -20,17 +23,19 @@ use havre_sim::{
 
 use crate::cluster::{A, B, POLICIES, TestCluster, mirror};
 
-/// A status, for how long its state has lasted, and its age, both in seconds.
-type Said = (NodeStatus, u64, u64);
+/// A node's status and two times in seconds: how long the node has been in its state, and how old
+/// the status is.
+type AgedStatus = (NodeStatus, u64, u64);
 
-fn said(cluster: &TestCluster, host: HostId) -> NodeStatus {
+fn status_of(cluster: &TestCluster, host: HostId) -> NodeStatus {
     cluster.node_status(host).expect("the daemon runs")
 }
 
-/// Also checks that every node comes to it: in another order, and after the way through JSON.
+/// Computes the verdict. Also checks that another node would compute the same verdict. For that
+/// check, the statuses are reversed and sent through JSON and back.
 #[track_caller]
-fn judged(all: &[Said]) -> Verdict {
-    let of = |all: &[Said]| {
+fn judged(all: &[AgedStatus]) -> Verdict {
+    let of = |all: &[AgedStatus]| {
         let statements = all.iter().map(|(status, steady, age)| NodeStatement {
             status,
             at: status.modules[0].since + Duration::from_secs(*steady),
@@ -39,7 +44,7 @@ fn judged(all: &[Said]) -> Verdict {
         Verdict::of(&all[0].0.modules[0].name, &statements.collect::<Vec<_>>())
     };
     let text = serde_json::to_string(all).expect("plain values");
-    let mut elsewhere: Vec<Said> = serde_json::from_str(&text).expect("as it was written");
+    let mut elsewhere: Vec<AgedStatus> = serde_json::from_str(&text).expect("as it was written");
     elsewhere.reverse();
     assert_eq!(of(all), of(&elsewhere));
     of(all)
@@ -47,7 +52,7 @@ fn judged(all: &[Said]) -> Verdict {
 
 #[track_caller]
 pub(crate) fn verdict(cluster: &TestCluster, hosts: &[HostId]) -> Verdict {
-    judged(&hosts.iter().map(|host| (said(cluster, *host), 0, 0)).collect::<Vec<_>>())
+    judged(&hosts.iter().map(|host| (status_of(cluster, *host), 0, 0)).collect::<Vec<_>>())
 }
 
 macro_rules! assert_verdict {
@@ -60,7 +65,7 @@ macro_rules! assert_verdict {
 }
 
 #[test]
-fn heartbeats_speak_for_a_node_that_cannot_be_asked() {
+fn heartbeats_supply_the_state_of_a_node_that_cannot_be_queried() {
     for policy in POLICIES {
         let pair = TestCluster::pair(mirror(policy));
         let off = TestCluster::pair(ClusterSetup { failover: false, ..mirror(policy) });
@@ -76,11 +81,11 @@ fn heartbeats_speak_for_a_node_that_cannot_be_asked() {
 }
 
 #[test]
-fn the_last_word_of_a_dead_primary_is_no_second_primary() {
+fn the_last_status_of_a_dead_primary_does_not_count_as_a_second_primary() {
     let mut pair = TestCluster::pair(mirror(Policy::None));
-    let last = said(&pair, A);
+    let last = status_of(&pair, A);
     pair.play("power_cut = 'a'\nexpect = 'b ALONE Ready', within = '15s'");
-    let both = [(last.clone(), 60, 3), (said(&pair, B), 1, 0)];
+    let both = [(last.clone(), 60, 3), (status_of(&pair, B), 1, 0)];
     assert_verdict!(judged(&both), Unprotected, Cause::Silent { .. });
     let too_old = STATEMENT_AGE_MAX.as_secs() + 1;
     assert_verdict!(judged(&[(last, 60, too_old)]), Unknown, Cause::NobodyAnswers);
@@ -102,12 +107,12 @@ fn a_pair_with_a_dead_node_is_not_protected_while_the_time_out_runs() {
 }
 
 #[test]
-fn a_split_brain_runs_twice_and_then_asks_for_a_choice() {
+fn a_split_brain_is_reported_as_running_twice_and_then_requires_a_choice_of_data() {
     let mut pair = TestCluster::judged(mirror(Policy::None), &[]);
     assert_eq!(verdict(&pair, &[A, B]).choice, Some(DataChoice::FirstStart));
     pair.become_pair();
     pair.play("cut = 'a | b'\nexpect = 'a ALONE Ready, b ALONE Ready', within = '15s'");
-    let both = [(said(&pair, A), 5, 2), (said(&pair, B), 5, 0)];
+    let both = [(status_of(&pair, A), 5, 2), (status_of(&pair, B), 5, 0)];
     assert_verdict!(judged(&both), RunsTwice, Cause::TwoPrimaries);
     let mut about_to = both;
     let rival = &mut about_to[1].0.modules[0];
@@ -118,13 +123,14 @@ fn a_split_brain_runs_twice_and_then_asks_for_a_choice() {
     assert!(found.needs_choice_of_data());
 }
 
-/// Promise 9.
+/// If the statuses of the two nodes contradict each other, the verdict is never "protected".
 #[test]
 fn nodes_that_disagree_are_never_called_protected() {
     let mut pair = TestCluster::pair(mirror(Policy::Lease));
-    let believer = said(&pair, A);
+    let stale_status = status_of(&pair, A);
     pair.play("order = 'b', do = 'stop'\nexpect = 'b STOP', within = '15s'");
-    let after = |seconds| judged(&[(believer.clone(), 60, 0), (said(&pair, B), seconds, 0)]);
+    let after =
+        |seconds| judged(&[(stale_status.clone(), 60, 0), (status_of(&pair, B), seconds, 0)]);
     assert_verdict!(after(0), Unprotected, Cause::Stopped { .. });
     assert_verdict!(after(60), Unknown, Cause::Contradiction { .. });
 }
@@ -133,7 +139,7 @@ fn nodes_that_disagree_are_never_called_protected() {
 fn each_node_must_reach_the_witness() {
     let mut pair = TestCluster::pair(mirror(Policy::Lease));
     pair.play("cut = 'b | w'\nafter = '15s', expect = 'b SECOND Ready'");
-    let nodes = vec![said(&pair, B).name];
+    let nodes = vec![status_of(&pair, B).name];
     assert_eq!(verdict(&pair, &[A, B]).cause, Cause::WitnessSilent { nodes });
     pair.play("power_cut = 'a'\nafter = '15s', expect = 'b WAIT'");
     let found = verdict(&pair, &[B]);
@@ -151,10 +157,10 @@ fn a_node_that_is_cut_off_from_a_running_primary_does_not_call_it_stopped() {
 }
 
 #[test]
-fn a_failed_start_is_not_running_whatever_the_state_says() {
+fn a_failed_start_gives_the_verdict_not_running_regardless_of_the_state() {
     for on_start_failure in [StartFailure::Ignore, StartFailure::Stop] {
         let mut setup = mirror(Policy::None);
-        setup.watchdog.on_start_failure = on_start_failure;
+        setup.restart_limit.on_start_failure = on_start_failure;
         let mut pair = TestCluster::judged(setup, &[]);
         pair.play("script = 'a', fault = 'start fails'\norder = 'a', do = 'prim'");
         pair.run_ms(10_000);
@@ -176,11 +182,11 @@ fn the_witness_still_answers_a_secondary_whose_module_was_replaced() {
     pair.run_ms(15_000);
     pair.install(B, MODULE, setup);
     pair.run_ms(15_000);
-    assert_eq!(said(&pair, B).witness, Some(true));
+    assert_eq!(status_of(&pair, B).witness, Some(true));
 }
 
 #[test]
-fn a_start_that_fails_at_a_takeover_is_not_running() {
+fn a_failed_start_after_a_switchover_gives_the_verdict_not_running() {
     let mut pair = TestCluster::judged(mirror(Policy::Lease), &[]);
     pair.become_pair();
     pair.play("script = 'b', fault = 'start fails'\norder = 'a', do = 'swap'");
@@ -195,7 +201,7 @@ fn a_start_that_fails_at_a_takeover_is_not_running() {
 #[test]
 fn a_failed_takeover_is_remembered_by_the_next_daemon() {
     let mut setup = mirror(Policy::Lease);
-    setup.watchdog.on_start_failure = StartFailure::Failover;
+    setup.restart_limit.on_start_failure = StartFailure::Failover;
     let mut pair = TestCluster::judged(setup, &[]);
     pair.become_pair();
     pair.play("script = 'b', fault = 'start fails'\norder = 'a', do = 'swap'");
@@ -208,7 +214,7 @@ fn a_failed_takeover_is_remembered_by_the_next_daemon() {
     // A restart on the secondary does not run `start_prim`.
     pair.play("order = 'b', do = 'restart'\nafter = '10s', expect = 'b SECOND Ready'");
     assert_eq!(verdict(&pair, &[A, B]).cause, before.cause);
-    // A person who stops and starts the module has looked at the failure.
+    // Stopping and starting the module counts as the operator's acknowledgement of the failure.
     pair.play("order = 'b', do = 'stop'\nafter = '5s', order = 'b', do = 'start'");
     pair.play("after = '30s', expect = 'a PRIM Ready, b SECOND Ready'");
     assert_verdict!(verdict(&pair, &[A, B]), Protected, Cause::PairReady { .. });
@@ -216,16 +222,18 @@ fn a_failed_takeover_is_remembered_by_the_next_daemon() {
 
 #[test]
 fn a_pair_is_not_protected_until_a_failed_stop_has_succeeded() {
-    let blows = ["do = 'swap'", "do = 'forcestop'\nafter = '10s', order = 'a', do = 'start'"];
-    for blow in blows {
+    let disruptions = ["do = 'swap'", "do = 'forcestop'\nafter = '10s', order = 'a', do = 'start'"];
+    for disruption in disruptions {
         let mut pair = TestCluster::judged(mirror(Policy::Lease), &[]);
         pair.become_pair();
-        pair.play(&format!("script = 'a', fault = 'stop fails', times = 99\norder = 'a', {blow}"));
+        pair.play(&format!(
+            "script = 'a', fault = 'stop fails', times = 99\norder = 'a', {disruption}"
+        ));
         for then in ["after = '10s', expect = 'primary serves'", "crash = 'a', back_after = '1s'"] {
             pair.play(then);
             pair.play("after = '30s', expect = 'a SECOND Ready, b PRIM Ready'");
             let cause = Cause::Impeded { node: "a".into(), impediment: Impediment::StopFailed };
-            assert_eq!(verdict(&pair, &[A, B]).cause, cause, "{blow}, {then}");
+            assert_eq!(verdict(&pair, &[A, B]).cause, cause, "{disruption}, {then}");
         }
     }
 }

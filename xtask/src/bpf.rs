@@ -1,9 +1,9 @@
-//! `cargo xtask bpf`: builds the packet filter's program for the kernel and compares it, byte for
-//! byte, with the object that is committed, so that nobody has to trust a binary.
+//! `cargo xtask bpf`: builds the packet filter's BPF program and compares it byte for byte with the
+//! committed object file. Users therefore do not have to trust a binary.
 //!
-//! `BUILDINFO` beside the object names toolchain and command, and the digests of the object and
-//! of everything it is made of: an ordinary test (below) sees a changed source whose object was
-//! not rebuilt, without any toolchain for the kernel.
+//! The file `BUILDINFO` next to the object records the toolchain, the command, and the digests of
+//! the object and of its sources. An ordinary test (below) uses these digests to detect that a
+//! source has changed but the object was not rebuilt. That test needs no BPF toolchain.
 
 use std::{
     fs,
@@ -20,25 +20,26 @@ const OBJECT: &str = "ebpf/prebuilt/filter.bpf.o";
 const BUILDINFO: &str = "ebpf/prebuilt/BUILDINFO";
 const PROGRAM: &str = "ebpf/program";
 const TARGET: &str = "bpfel-unknown-none";
-/// Sources of the library that the program does not contain.
-const APART: [&str; 3] = ["tests.rs", "frames.rs", "memory.rs"];
+/// These source files of the library are not part of the BPF program.
+const NOT_IN_PROGRAM: [&str; 3] = ["tests.rs", "frames.rs", "memory.rs"];
 
 /// Builds the object and compares it with the committed one.
 pub(crate) fn check(root: &Path) -> Result<Checked> {
     let info = Buildinfo::read(root)?;
     let present = rustc_version(root)?;
     if info.rustc != present {
-        let text = format!("the object was built by {}, here is {present}", info.rustc);
+        let text =
+            format!("the object was built by {}, but this machine has {present}", info.rustc);
         return Ok(Checked::Skipped(text));
     }
     let Some(built) = build(root)? else {
-        return Ok(Checked::Skipped("its toolchain cannot be had here".to_owned()));
+        return Ok(Checked::Skipped("its toolchain is not available on this machine".to_owned()));
     };
     let committed = fs::read(root.join(OBJECT)).with_context(|| format!("no {OBJECT}"))?;
     if built != committed {
         bail!(
-            "{OBJECT} is not what its sources give: {} built, {} committed; review the sources, \
-             then run cargo xtask bpf --write",
+            "{OBJECT} does not match its sources: the new build has the digest {}, but the \
+             committed file has {}; review the sources, then run cargo xtask bpf --write",
             digest(&built),
             digest(&committed)
         );
@@ -48,7 +49,7 @@ pub(crate) fn check(root: &Path) -> Result<Checked> {
 
 /// Builds the object and replaces the committed one.
 pub(crate) fn write(root: &Path) -> Result<()> {
-    let Some(built) = build(root)? else { bail!("the toolchain cannot be had here") };
+    let Some(built) = build(root)? else { bail!("the toolchain is not available on this machine") };
     fs::write(root.join(OBJECT), &built).with_context(|| format!("cannot write {OBJECT}"))?;
     let info = Buildinfo {
         rustc: rustc_version(root)?,
@@ -60,7 +61,7 @@ pub(crate) fn write(root: &Path) -> Result<()> {
         .with_context(|| format!("cannot write {BUILDINFO}"))
 }
 
-/// What `BUILDINFO` says.
+/// The contents of `BUILDINFO`.
 #[derive(Debug, PartialEq, Eq)]
 struct Buildinfo {
     rustc: String,
@@ -81,7 +82,9 @@ impl Buildinfo {
 
     fn read(root: &Path) -> Result<Self> {
         let text = fs::read_to_string(root.join(BUILDINFO));
-        let text = text.with_context(|| format!("no {BUILDINFO}: cargo xtask bpf --write"))?;
+        let text = text.with_context(|| {
+            format!("cannot read {BUILDINFO}: create it with cargo xtask bpf --write")
+        })?;
         let table: toml::Table = text.parse().with_context(|| format!("{BUILDINFO} is broken"))?;
         let field = |name: &str| {
             let value = table.get(name).and_then(toml::Value::as_str);
@@ -96,7 +99,7 @@ impl Buildinfo {
     }
 }
 
-/// Builds the object; `None` if its toolchain cannot be had.
+/// Builds the object. Returns `None` if the toolchain is not available.
 fn build(root: &Path) -> Result<Option<Vec<u8>>> {
     let Some(tools) = Tools::install(root, TARGET)? else { return Ok(None) };
     let target_dir = tools.place().join("target");
@@ -104,7 +107,7 @@ fn build(root: &Path) -> Result<Option<Vec<u8>>> {
         .cargo("build")?
         .args(["--quiet", "--release"])
         .current_dir(root.join(PROGRAM))
-        // The program uses inline assembly for its instruction set, which is not stable yet.
+        // The program uses inline BPF assembly, which is not stable yet.
         .env("RUSTC_BOOTSTRAP", "1")
         .env("CARGO_TARGET_DIR", &target_dir)
         .status()
@@ -130,7 +133,8 @@ fn rustc_version(root: &Path) -> Result<String> {
 
 fn linker_version(root: &Path) -> Result<String> {
     let version = output(Command::new(cross::place(root).join("bin/bpf-linker")).arg("--version"))?;
-    // The first line is name and version; what follows is about the machine.
+    // Keep only the first line, with the name and the version. The other lines depend on the
+    // machine.
     Ok(version.lines().next().unwrap_or_default().to_owned())
 }
 
@@ -146,7 +150,7 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The digest of everything the object is made of: names and contents, in the order of names.
+/// Returns the digest of the names and contents of all the object's sources, sorted by name.
 fn sources_digest(root: &Path) -> Result<String> {
     let mut files = Vec::new();
     collect(&root.join("ebpf/src"), &mut files)?;
@@ -173,7 +177,7 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
         let name = entry.file_name();
         if path.is_dir() {
             collect(&path, files)?;
-        } else if !APART.iter().any(|apart| name == *apart) {
+        } else if !NOT_IN_PROGRAM.iter().any(|apart| name == *apart) {
             files.push(path);
         }
     }
@@ -195,7 +199,7 @@ mod tests {
     fn the_committed_object_was_built_from_the_present_sources() {
         let info = Buildinfo::read(&crate::root()).expect("BUILDINFO is readable");
         let sources = sources_digest(&crate::root()).expect("the sources are readable");
-        assert_eq!(sources, info.sources, "changed since: cargo xtask bpf --write");
+        assert_eq!(sources, info.sources, "the sources have changed: run cargo xtask bpf --write");
     }
 
     #[test]

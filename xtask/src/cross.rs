@@ -1,5 +1,6 @@
-//! Toolchains for other targets: the standard library from the sources of this very rustc, and a
-//! linker where the target has one of its own. Installed once, below the build directory.
+//! Toolchains for cross-compiling. Each toolchain contains the standard library, built from the
+//! sources of exactly this rustc. It also contains a linker if the target needs a special one. A
+//! toolchain is installed only once, under the build directory.
 
 use std::{
     env,
@@ -9,14 +10,14 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// Exit code of the script when the sources cannot be had.
+/// The exit code of the installation script if the standard library's sources are not available.
 const UNAVAILABLE: i32 = 3;
 
-/// How a check for another target ended, unless it found something.
+/// The result of a check for another compilation target. A failed check is an error instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Checked {
     Good,
-    /// What it needs cannot be had here; the text says what.
+    /// A prerequisite is not available on this machine. The text names it.
     Skipped(String),
 }
 
@@ -27,7 +28,8 @@ pub(crate) struct Tools {
 }
 
 impl Tools {
-    /// Installs what is missing; `None` if it cannot be had here.
+    /// Installs the missing parts of the toolchain. Returns `None` if the toolchain is not
+    /// available.
     pub(crate) fn install(root: &Path, target: &'static str) -> Result<Option<Self>> {
         let place = place(root);
         let script = root.join("xtask/cross-toolchain.sh");
@@ -45,7 +47,7 @@ impl Tools {
         &self.place
     }
 
-    /// A command of cargo for the target.
+    /// Returns a cargo command that builds for the target.
     pub(crate) fn cargo(&self, command: &str) -> Result<Command> {
         let path = env::var_os("PATH").unwrap_or_default();
         let paths = std::iter::once(self.place.join("bin")).chain(env::split_paths(&path));
@@ -55,7 +57,7 @@ impl Tools {
             .args([command, "--locked", "--target", self.target])
             .env_remove("RUSTFLAGS")
             .env_remove("CARGO_ENCODED_RUSTFLAGS")
-            .env("PATH", env::join_paths(paths).context("a directory name with a colon")?)
+            .env("PATH", env::join_paths(paths).context("a directory name contains a colon")?)
             .env(
                 format!("CARGO_TARGET_{target}_RUSTFLAGS"),
                 format!("--sysroot {}", self.place.join("sysroot").display()),
@@ -64,7 +66,8 @@ impl Tools {
     }
 }
 
-/// Where the toolchains are kept: `HAVRE_CROSS_TOOLS`, else below the build directory.
+/// Returns where the toolchains are kept: in `HAVRE_CROSS_TOOLS` if that is set, and otherwise
+/// under the build directory.
 pub(crate) fn place(root: &Path) -> PathBuf {
     match env::var_os("HAVRE_CROSS_TOOLS") {
         Some(place) => PathBuf::from(place),

@@ -1,6 +1,8 @@
-//! Documents that are generated: the reference of the two configuration files and their XML
-//! schemas, from the table the parser reads by; the reference of commands and the manual pages,
-//! from the command line.
+//! `cargo xtask docs`: generates documentation.
+//!
+//! The parser's schema table is the source for the reference pages and XML schemas of the two
+//! configuration files. The definition of the command line is the source for the command reference
+//! and the manual pages.
 
 use std::{fmt::Write as _, fs, path::Path};
 
@@ -18,7 +20,7 @@ const MANUAL: &str = "docs/man";
 /// Writes the documents.
 pub(crate) fn write(root: &Path) -> Result<()> {
     for folder in [REFERENCE, MANUAL] {
-        fs::create_dir_all(root.join(folder)).with_context(|| format!("cannot make {folder}"))?;
+        fs::create_dir_all(root.join(folder)).with_context(|| format!("cannot create {folder}"))?;
     }
     for (path, text) in documents()? {
         fs::write(root.join(&path), text).with_context(|| format!("cannot write {path}"))?;
@@ -29,7 +31,7 @@ pub(crate) fn write(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Fails if a document is not what would be written.
+/// Fails if a committed document differs from what would be generated.
 pub(crate) fn check(root: &Path) -> Result<()> {
     let is_stale = |path: &str, text: &str| {
         fs::read_to_string(root.join(path)).map_or(true, |found| found != text)
@@ -41,10 +43,10 @@ pub(crate) fn check(root: &Path) -> Result<()> {
     if stale.is_empty() {
         return Ok(());
     }
-    bail!("{} differ from what they are generated from: run cargo xtask docs", stale.join(", "))
+    bail!("{} are out of date: run cargo xtask docs", stale.join(", "))
 }
 
-/// Manual pages without a command.
+/// Returns the manual pages whose command no longer exists.
 fn left_over(root: &Path, documents: &[(String, String)]) -> Result<Vec<String>> {
     let mut found = Vec::new();
     let Ok(entries) = fs::read_dir(root.join(MANUAL)) else { return Ok(found) };
@@ -58,7 +60,7 @@ fn left_over(root: &Path, documents: &[(String, String)]) -> Result<Vec<String>>
     Ok(found)
 }
 
-/// Every document with its path.
+/// Returns the path and the text of every generated document.
 fn documents() -> Result<Vec<(String, String)>> {
     let pages = [
         ("userconfig.md", document(&SAFE, MODULE_INTRODUCTION)),
@@ -69,7 +71,7 @@ fn documents() -> Result<Vec<(String, String)>> {
         ("openapi.json", havre_console::openapi()),
     ];
     let pages = pages.into_iter().map(|(name, text)| (format!("{REFERENCE}/{name}"), text));
-    let manual = commands::manual_pages().context("cannot make the manual pages")?;
+    let manual = commands::manual_pages().context("cannot generate the manual pages")?;
     let manual = manual.into_iter().map(|(name, text)| (format!("{MANUAL}/{name}"), text));
     Ok(pages.chain(manual).collect())
 }
@@ -85,7 +87,7 @@ fn document(top: &'static ElementSpec, introduction: &str) -> String {
     text
 }
 
-/// The nesting of the elements.
+/// Appends an outline that shows how the elements are nested.
 fn outline(spec: &ElementSpec, depth: usize, text: &mut String) {
     let number = match spec.occurs {
         ElementOccurrence::Once => "",
@@ -101,7 +103,8 @@ fn outline(spec: &ElementSpec, depth: usize, text: &mut String) {
     }
 }
 
-/// One element, unless it is refused or has been written for another place.
+/// Appends the section for an element and its children. Skips the element if the parser refuses it,
+/// or if its section has already been written.
 fn section(
     spec: &'static ElementSpec,
     above: &[&str],
@@ -113,7 +116,7 @@ fn section(
         return;
     }
     written.push(spec);
-    // Names that occur in several places are told apart by the element around them.
+    // If a name occurs in several places, the title includes the parent element.
     let title = match above.last() {
         Some(around) if AMBIGUOUS.contains(&spec.name) => format!("{around} {}", spec.name),
         _ => spec.name.to_owned(),
@@ -127,7 +130,7 @@ fn section(
         let _ = write!(text, " *{remark}*");
     }
     if spec.live {
-        text.push_str(" May change while the module runs, with all inside it.");
+        text.push_str(" This element and everything inside it may change while the module runs.");
     }
     text.push('\n');
     if !spec.attributes.is_empty() {
@@ -174,31 +177,33 @@ fn remark(support: SettingSupport) -> Option<String> {
 const MODULE_INTRODUCTION: &str = "\
 # userconfig.xml
 
-Describes one module: what runs, where, under which address, with which data. Check it with
-`havre config check FILE`: every error is reported at once, with file, line, column and remedy.
+Describes one module: its application, nodes, virtual IP address and replicated data. Check the file
+with `havre config check FILE`, which reports all errors in one run, each with its file, line,
+column and remedy.
 
 ## Rules
 
-- The file begins with `<!DOCTYPE safe>` (comments may stand before it) and holds one `<safe>`.
+- The file begins with `<!DOCTYPE safe>` (comments may precede it) and holds one `<safe>`.
 - **Times** are whole numbers in the unit that the table names (`time in ms`), or carry a suffix:
-  `d h m s ms us`. A value below one unit of the attribute is refused, since it would count as 0;
-  0 is written bare or in the attribute's unit.
-- **Macros**: `%name%` in a value stands for the `<macro>` of that name, or else for what the
-  module's scripts find in `SAFEMODULE`, `SAFE`, `SAFEBIN`, `SAFEVAR`, `SAFEUSERBIN`, `SAFEUSERCONF`
-  and `SAFEUSERVAR`; macros win. An unknown name is an error. Other variables of the environment are
-  not read: every node must read the same in the file.
+  `d h m s ms us`. A value smaller than the attribute's unit is refused, because it would count
+  as 0. Write 0 without a suffix, or in the attribute's unit.
+- **Macros**: `%name%` in a value stands for the `<macro>` of that name. If there is no such macro,
+  the name may be one of the variables that the module's scripts get: `SAFEMODULE`, `SAFE`,
+  `SAFEBIN`, `SAFEVAR`, `SAFEUSERBIN`, `SAFEUSERCONF` and `SAFEUSERVAR`. Any other name is an error.
+  Other environment variables are not read, because the file must mean the same on every node.
 - Values that end with `TO_BE_DEFINED` are placeholders of a template and are refused.
-- Editors complete and check the file with the XML schema `userconfig.xsd` beside this page.
-- Elements and attributes marked *accepted* are read, checked and named by `havre config check`.
-- Who decides when all heartbeats are lost: `quorum` of `<service>`, see below. With `lease` and
-  a witness on a third machine, two primaries at once are impossible.
+- Editors can complete and check the file with the XML schema `userconfig.xsd` next to this page.
+- Elements and attributes marked *accepted* are read and validated, and `havre config check` lists
+  them.
+- The attribute `quorum` of `<service>` (see below) decides what happens when all heartbeats are
+  lost. With `lease` and a witness on a third machine, there can never be two primaries at once.
 ";
 
 const CLUSTER_INTRODUCTION: &str = "\
 # cluster.xml
 
-Names the nodes, the networks between them and the witness. The same file is used on every node;
-the order in which node names first appear numbers the nodes, so append new ones at the end.
+Names the nodes, the networks between them and the witness. Every node uses the same file. Nodes are
+numbered in the order in which their names first appear, so add new nodes at the end.
 ";
 
 #[cfg(test)]

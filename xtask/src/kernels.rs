@@ -1,10 +1,11 @@
-//! `cargo xtask kernels`: runs the tests that depend on the kernel on others than this machine's.
+//! `cargo xtask kernels`: runs the kernel-dependent tests on kernels other than this machine's, and
+//! prints a table of results.
 //!
-//! Debian's kernels, each in a virtual machine without hardware support, so that it works
-//! anywhere: it takes minutes, and is no part of `ci`. What is fetched and made lies under
-//! `target/kernels`. The latest result stands in docs/internals/kernels.md.
+//! Each of Debian's kernels runs in a virtual machine without hardware acceleration, so that the
+//! command works anywhere. That takes minutes, so the command is not part of `ci`. Downloaded and
+//! generated files go under `target/kernels`. See also docs/internals/kernels.md.
 //!
-//! Left to others: which kernels there are ([`packages`]), the machine ([`machine`]).
+//! [`packages`] finds and downloads the kernels, and [`machine`] runs the virtual machine.
 
 use std::{fmt::Write as _, path::Path, process::Command};
 
@@ -16,11 +17,11 @@ mod packages;
 use machine::VirtualMachine;
 use packages::{Archive, Version};
 
-/// Series that are tested if none is named: the oldest that is supported, one with long support,
-/// and whatever is newest.
+/// The kernel series that are tested by default: the oldest supported series, one with long-term
+/// support, and the newest.
 const SERIES: [&str; 3] = ["6.1", "6.12", "newest"];
 
-/// Programs that this needs, and the package that has each.
+/// The programs that this command needs, each with the package that provides it.
 const PROGRAMS: [(&str, &str); 7] = [
     ("qemu-system-x86_64", "qemu-system-x86"),
     ("busybox", "busybox-static"),
@@ -38,7 +39,7 @@ pub(crate) struct Test {
     /// The test program, as cargo names it.
     program: &'static str,
     name: &'static str,
-    /// The oldest kernel on which it is run.
+    /// The oldest kernel on which the test is run.
     since: &'static str,
 }
 
@@ -57,7 +58,8 @@ const TESTS: [Test; 11] = [
     test(
         "a stop keeps what was written to open files",
         LIBRARY,
-        "storage::volume::tests::ending::a_stop_takes_what_was_written_to_files_that_are_still_open",
+        "storage::volume::tests::ending::\
+         a_stop_takes_what_was_written_to_files_that_are_still_open",
     ),
     test(
         "a write during a stop is kept or refused",
@@ -87,7 +89,8 @@ const TESTS: [Test; 11] = [
     Test {
         title: "a new daemon takes a mount over",
         program: LIBRARY,
-        name: "storage::volume::tests::holder::an_application_sees_a_pause_when_the_sources_daemon_dies",
+        name: "storage::volume::tests::descriptor_store::\
+               an_application_sees_a_pause_when_the_sources_daemon_dies",
         since: RESENDS,
     },
     Test {
@@ -114,18 +117,18 @@ const TESTS: [Test; 11] = [
     ),
 ];
 
-/// How a test ended on a kernel.
+/// The result of a test on one kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KernelTestResult {
     Passed,
     Failed,
-    /// The virtual machine stopped before the test ended.
+    /// The virtual machine stopped before the test had finished.
     Missing,
-    /// The test is not run on a kernel of this age.
+    /// The kernel is too old for the test.
     TooOld,
 }
 
-/// Runs the tests on the newest kernel of each of `series`, or of [`SERIES`].
+/// Runs the tests on the newest kernel of each series in `series`. An empty list means [`SERIES`].
 pub(crate) fn run(root: &Path, series: &[&str]) -> Result<()> {
     check_programs()?;
     let series = if series.is_empty() { &SERIES } else { series };
@@ -149,7 +152,8 @@ pub(crate) fn run(root: &Path, series: &[&str]) -> Result<()> {
     let failed = results.iter().flat_map(|(_, ended)| ended).filter(|ended| bad(ended)).count();
     if failed > 0 {
         bail!(
-            "{failed} failed: what each said stands above, the machines' words in {}",
+            "{failed} test(s) failed: their output is above, and the virtual machines' logs are \
+             in {}",
             place.display()
         );
     }
@@ -170,7 +174,8 @@ fn check_programs() -> Result<()> {
     bail!("missing: {}; install them with apt-get install, then run this again", missing.join(", "))
 }
 
-/// The results as docs/internals/kernels.md has them.
+/// Formats the results as a Markdown table, with one row for each test and one column for each
+/// kernel.
 fn table(results: &[(Version, Vec<KernelTestResult>)]) -> String {
     let mut text = String::from("| |");
     results.iter().for_each(|(version, _)| write!(text, " {} |", version.short()).expect("a text"));
@@ -190,7 +195,8 @@ fn table(results: &[(Version, Vec<KernelTestResult>)]) -> String {
     text + "\n"
 }
 
-/// Runs a program; what it says is shown if it fails.
+/// Runs a program and returns its standard output. If the program fails, the error contains the
+/// program's standard error output.
 fn ask(command: &mut Command) -> Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("cannot run {name}"))?;
@@ -205,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_tells_failures_from_what_was_not_asked() {
+    fn the_table_distinguishes_failures_from_tests_that_were_not_run() {
         let mut ended = vec![KernelTestResult::Passed; TESTS.len()];
         ended[1..4].copy_from_slice(&[
             KernelTestResult::Failed,
@@ -225,9 +231,9 @@ mod tests {
 
     #[test]
     fn every_test_that_is_asked_for_is_there() {
-        let root = crate::root().join("runtime-linux");
+        let root = crate::root();
         for test in &TESTS {
-            let folder = if test.program == LIBRARY { "src" } else { "tests" };
+            let folder = if test.program == LIBRARY { "runtime-linux/src" } else { "lab/tests" };
             let (modules, name) = test.name.rsplit_once("::").expect("a test is in a module");
             let path = root.join(format!("{folder}/{}.rs", modules.replace("::", "/")));
             let text = std::fs::read_to_string(&path).expect("it can be read");

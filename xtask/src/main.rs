@@ -1,7 +1,9 @@
-//! Project chores, `cargo xtask COMMAND`. Each is short and prints what to do when it fails.
+//! The project's maintenance commands, run as `cargo xtask COMMAND`. If a command fails, it prints
+//! what to do.
 //!
-//! `ci` is the gate: it reads only and runs everything, so that one run shows all failures.
-//! Left to others: tests (`cargo test --workspace`) and installing what they need (`.ci/run`).
+//! `ci` is the check that every change must pass. It changes nothing, and continues after a failure
+//! so that one run shows all failures. It does not run the tests (`cargo test --workspace`) or
+//! install their prerequisites (`.ci/run`).
 
 use std::{
     path::{Path, PathBuf},
@@ -24,22 +26,23 @@ use cross::Checked;
 havre_harness::install!();
 
 const USAGE: &str = "usage: cargo xtask COMMAND
-  ci             everything a machine can check without running tests; changes nothing
-  fix            format, apply clippy's own corrections, regenerate documents
-  tidy           sizes, dependency arrows, bans, paths of this machine, tests that skip silently
+  ci             run every automatic check except the tests; changes nothing
+  fix            format, apply clippy's corrections and regenerate the documents
+  tidy           check sizes, dependencies between crates and modules, bans, retired words,
+                 machine-specific paths and tests that skip silently
   soak [tests [PART_OF_NAME] | sim [BUDGET]]
                  run the tests that take too long for `cargo test`, then long campaigns of the
                  simulator; takes more than an hour
-  docs [--check] generate docs/user/reference and docs/man, or compare
-  dist [--help]  build for release and make the .deb, the .rpm and the tarball in target/packages;
-                 `dist zip` makes the archive for Windows
-  bpf [--write]  build the packet filter for the kernel and compare it with ebpf/prebuilt, or
-                 replace that; installs what this needs under target/cross-tools
-  windows        lint and build for Windows, and test under wine; installs what this needs at
-                 the same place, apart from a C compiler
+  docs [--check] generate docs/user/reference and docs/man, or check that they are up to date
+  dist [--help]  build for release and create the .deb, the .rpm and the tarball in
+                 target/packages; `dist zip` creates the archive for Windows
+  bpf [--write]  build the packet filter and compare it with ebpf/prebuilt, or with --write replace
+                 ebpf/prebuilt; installs its toolchain under target/cross-tools
+  windows        lint and build for Windows, and test under Wine; installs its toolchain, except
+                 the C compiler, under target/cross-tools
   kernels [SERIES...]
-                 run the tests that depend on the kernel on others, in virtual machines: 6.1, 6.12
-                 and the newest, or those named; takes minutes, needs Debian's packages";
+                 run the kernel-dependent tests in virtual machines, on the given kernel series
+                 (default: 6.1, 6.12 and the newest); takes minutes, needs Debian's packages";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -53,9 +56,9 @@ fn main() -> ExitCode {
         ["docs"] => docs::write(&root),
         ["docs", "--check"] => docs::check(&root),
         ["dist", options @ ..] => return dist(&root, options),
-        ["bpf"] => tell("the packet filter", "is what its sources give", bpf::check(&root)),
+        ["bpf"] => print_result("the packet filter", "matches its sources", bpf::check(&root)),
         ["bpf", "--write"] => bpf::write(&root),
-        ["windows"] => tell("the check for Windows", "passes", windows::check(&root)),
+        ["windows"] => print_result("the check for Windows", "passes", windows::check(&root)),
         ["kernels", series @ ..] => kernels::run(&root, series),
         _ => {
             eprintln!("{USAGE}");
@@ -71,7 +74,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The workspace's directory: this package's parent.
+/// Returns the workspace's directory, which is this package's parent.
 fn root() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.parent().expect("the package lies inside the workspace").to_path_buf()
@@ -108,11 +111,12 @@ fn ci(root: &Path) -> Result<()> {
     if failed.is_empty() {
         return Ok(());
     }
-    bail!("failed: {} (cargo xtask fix corrects what a machine can)", failed.join(", "))
+    bail!("failed: {} (cargo xtask fix applies the automatic corrections)", failed.join(", "))
 }
 
-/// Prints how a check for another target ended; `good` completes the sentence about `subject`.
-fn tell(subject: &str, good: &str, checked: Result<Checked>) -> Result<()> {
+/// Prints the result of a check for another compilation target. If the check passed, the message is
+/// `subject` followed by `good`.
+fn print_result(subject: &str, good: &str, checked: Result<Checked>) -> Result<()> {
     match checked? {
         Checked::Good => println!("ok      {subject} {good}"),
         Checked::Skipped(reason) => println!("SKIPPED {subject}: {reason}"),
@@ -127,7 +131,7 @@ fn fix(root: &Path) -> Result<()> {
     docs::write(root)
 }
 
-/// The script reads the options and explains its failures itself.
+/// Runs the packaging script, which parses the options and explains its own failures.
 fn dist(root: &Path, options: &[&str]) -> ExitCode {
     let script = root.join("runtime-linux/packaging/pack.sh");
     match Command::new("sh").arg(&script).args(options).status() {
@@ -153,8 +157,9 @@ fn cargo_command(root: &Path) -> Command {
     command
 }
 
-/// Removes what cargo tells this program about its package. Build scripts watch these variables,
-/// so another cargo that inherited them would build those crates again.
+/// Removes the environment variables that cargo sets to describe this package. Build scripts watch
+/// these variables. If a nested cargo inherited them, it would rebuild every crate that has such a
+/// script.
 fn forget_package(command: &mut Command) {
     let is_ours =
         |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");

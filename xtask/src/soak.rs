@@ -1,6 +1,6 @@
-//! `cargo xtask soak`: the campaigns that take too long for `cargo test`.
+//! `cargo xtask soak`: runs the tests and simulator campaigns that take too long for `cargo test`.
 //!
-//! A test belongs here if it is marked `#[ignore = "soak: WHY"]`.
+//! A test is included if it has the attribute `#[ignore = "soak: WHY"]`.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use anyhow::{Result, bail, ensure};
 use crate::{cargo, tidy};
 
 const MARK: &str = "#[ignore = \"soak: ";
-/// How long each of [`CAMPAIGNS`] runs, unless the command line says otherwise.
+/// How long each of [`CAMPAIGNS`] runs, unless the command line gives another budget.
 const BUDGET: &str = "10min";
 /// The options of `havre-sim fuzz` for each campaign.
 const CAMPAIGNS: [&str; 5] = [
@@ -20,7 +20,7 @@ const CAMPAIGNS: [&str; 5] = [
     "--kind mirror --engine turmoil",
 ];
 
-/// Runs every step, also after a failure, so that one long run shows all failures.
+/// Runs every step, even after a failure, so that one long run shows all failures.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<()> {
     let steps = match arguments {
         [] => [vec![tests(root, "")?], simulator(BUDGET)].concat(),
@@ -41,7 +41,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Cargo's arguments for the marked tests whose names contain `filter`.
+/// Returns cargo's arguments for the soak tests whose names contain `filter`.
 fn tests(root: &Path, filter: &str) -> Result<String> {
     let files = tidy::files(root)?;
     let sources = files.iter().filter(|file| file.path.ends_with(".rs"));
@@ -51,10 +51,11 @@ fn tests(root: &Path, filter: &str) -> Result<String> {
     Ok(format!("test --workspace --locked --no-fail-fast --tests -- --ignored {}", names.join(" ")))
 }
 
-/// Cargo's arguments for the search for planted bugs, and for each campaign of random faults.
+/// Returns cargo's arguments for each simulator step: the search for planted bugs, and each
+/// campaign of random faults.
 fn simulator(budget: &str) -> Vec<String> {
     let build = "--locked --profile dist --package havre-sim";
-    let planted = format!("test {build} --test main -- --ignored found_within_so_many_seeds");
+    let planted = format!("test {build} --test main -- --ignored found_within_the_seed_limit");
     let fuzz = |options| format!("run {build} -- fuzz --budget {budget} {options}");
     let files = ["enumerate --depth 4", "fuzz --seeds 100000"]
         .map(|how| format!("run {build} -- files {how}"));
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tests_with_the_mark_are_found() {
+    fn only_tests_with_the_soak_attribute_are_found() {
         let text = format!(
             "#[ignore = \"other\"]\nfn a() {{}}\n{MARK}long\"]\n#[test]\nfn b() {{}}\nfn c() {{}}\n\
              \x20   {MARK}long\"]\n    async fn d() {{}}\n"

@@ -1,7 +1,7 @@
-//! Checks what the style guide asks and neither rustfmt nor clippy sees.
+//! `cargo xtask tidy`: checks the rules of the style guide that rustfmt and clippy do not check.
 //!
-//! Each check returns its findings as lines `file:line: what (what to do)`. Files are those git
-//! knows, so build output and scratch files do not count.
+//! Each check returns its findings as lines of the form `file:line: problem (remedy)`. Only files
+//! that git tracks or would add are checked, so build output and ignored files do not count.
 
 use std::{
     fs,
@@ -20,9 +20,9 @@ mod words;
 
 /// A file of the project, read as text.
 pub(crate) struct SourceFile {
-    /// Path from the workspace's directory, with `/`.
+    /// The path relative to the workspace's directory, with `/` as separator.
     pub(crate) path: String,
-    /// Its text; bytes that are not UTF-8 are replaced.
+    /// The file's text. Bytes that are not valid UTF-8 are replaced.
     pub(crate) text: String,
 }
 
@@ -43,6 +43,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     findings.extend(arrows::between_crates(&files)?);
     findings.extend(manifests::dependencies_explained(&files)?);
     findings.extend(manifests::core_bans(&files));
+    findings.extend(manifests::unlisted_pages(&files));
     findings.extend(names::types(&files));
     findings.extend(names::map(&files));
     if findings.is_empty() {
@@ -51,7 +52,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     bail!("{}\ntidy: {} findings", findings.join("\n"), findings.len())
 }
 
-/// Every file that git knows or would add.
+/// Returns every file that git tracks or would add.
 pub(crate) fn files(root: &Path) -> Result<Vec<SourceFile>> {
     let listed = Command::new("git")
         .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
@@ -65,7 +66,7 @@ pub(crate) fn files(root: &Path) -> Result<Vec<SourceFile>> {
     let mut found = Vec::new();
     for path in names.split('\0').filter(|name| !name.is_empty()) {
         let place: PathBuf = root.join(path);
-        // Deleted in the work tree, or a link to elsewhere.
+        // Skip files that were deleted in the work tree, and links that do not lead to a file.
         if !place.is_file() {
             continue;
         }

@@ -1,5 +1,5 @@
-//! `cargo xtask windows`: lints the crates for Windows, builds the program, and runs under wine the
-//! tests of `runtime-windows` and a laboratory with two such nodes.
+//! `cargo xtask windows`: lints the crates for Windows and builds the program. Then it uses Wine to
+//! run the tests of `runtime-windows` and a laboratory with two Windows nodes.
 
 use std::{
     env,
@@ -15,26 +15,29 @@ use crate::cross::{Checked, Tools};
 const TARGET: &str = "x86_64-pc-windows-gnu";
 const PACKAGES: [&str; 6] =
     ["havre-core", "havre-runtime", "havre-sim", "havre-console", "havre-windows", "havre-cli"];
-/// Compiles the C parts of `ring`; and the package that has it.
+/// The compiler for the C parts of `ring`, and the package that provides it.
 const COMPILER: (&str, &str) = ("x86_64-w64-mingw32-gcc", "gcc-mingw-w64-x86-64-win32");
-/// Where Debian's package `wine64` puts it; `WINELOADER` names another.
+/// Where Debian's package `wine64` installs Wine. `WINELOADER` overrides this path.
 const WINE: &str = "/usr/lib/wine/wine64";
-/// Tests that need one of these are ignored under wine, also in CI.
+/// The prerequisites that Wine lacks. Tests that need one of them are ignored, even in CI.
 const WINE_LACKS: &str = "PowerShell,junctions,sparse files,an iSCSI initiator";
 const PROGRAM: [&str; 6] =
     ["--profile", "wine", "--package", "havre-windows", "--package", "havre-cli"];
 
-/// Skipped without the C compiler or the target's standard library; the tests without wine.
+/// Runs the check. It is skipped if the C compiler or the target's standard library is missing. If
+/// only Wine is missing, only the tests are skipped.
 pub(crate) fn check(root: &Path) -> Result<Checked> {
     let (compiler, package) = COMPILER;
     if !Command::new(compiler).arg("--version").output().is_ok_and(|done| done.status.success()) {
         return Ok(Checked::Skipped(format!("no {compiler}: install the package {package}")));
     }
     let Some(tools) = Tools::install(root, TARGET)? else {
-        return Ok(Checked::Skipped("its standard library cannot be had here".to_owned()));
+        return Ok(Checked::Skipped(
+            "Rust's standard library for Windows is not available on this machine".to_owned(),
+        ));
     };
     let mut clippy = tools.cargo("clippy")?;
-    // With the profile of the build, so that macros and C parts are compiled once.
+    // Use the same profile as the build, so that macros and C code are compiled only once.
     clippy.args(["--quiet", "--keep-going", "--profile", "wine"]);
     clippy.args(PACKAGES.iter().flat_map(|package| ["--package", package]));
     step(root, "clippy", clippy.args(["--", "-D", "warnings"]))?;
@@ -42,7 +45,9 @@ pub(crate) fn check(root: &Path) -> Result<Checked> {
 
     let wine = env::var_os("WINELOADER").map_or(WINE.into(), PathBuf::from);
     if !wine.exists() {
-        return Ok(Checked::Skipped("it compiles, but its tests need the package wine64".into()));
+        return Ok(Checked::Skipped(
+            "the code compiles, but the tests need the package wine64".into(),
+        ));
     }
     under_wine(root, &tools, &wine).map(|()| Checked::Good)
 }
@@ -64,7 +69,8 @@ fn under_wine(root: &Path, tools: &Tools, wine: &Path) -> Result<()> {
     run("wine's prefix", Command::new("sh").arg("xtask/wine-prefix.sh"))?;
     run("tests under wine", tools.cargo("test")?.args(PROGRAM).arg("--lib"))?;
     run("self-test", tools.cargo("test")?.args(PROGRAM).args(["--test", "main", "selftest::"]))?;
-    // A single package would have other features than `cargo test --workspace` has built.
+    // Build the whole workspace. A single package would get different features than under `cargo
+    // test --workspace`, and would therefore be compiled again.
     let tests = ["test", "--locked", "--workspace", "--test", "system", "wine_"];
     run(
         "nodes under wine",

@@ -1,4 +1,4 @@
-//! The shipped modules follow the rules that users' modules must follow.
+//! Tests that the shipped modules follow the same rules as users' modules.
 #![cfg(unix)]
 
 use std::{
@@ -28,7 +28,8 @@ fn modules() -> Vec<PathBuf> {
     found
 }
 
-/// All of each `bin` but programs for awk, and the shell scripts of each `try`.
+/// Returns the modules' shell scripts: every file in `bin` except awk programs, and the files in
+/// `try` that begin with `#!/bin/sh`.
 fn scripts() -> Vec<PathBuf> {
     let is_script = |path: &PathBuf| fs::read(path).is_ok_and(|it| it.starts_with(b"#!/bin/sh"));
     let of = |module: &PathBuf| {
@@ -85,8 +86,8 @@ fn shellcheck_finds_nothing() {
     scripts.retain(|path| seen.insert(path.canonicalize().expect("no link leads nowhere")));
     havre_harness::need::programs(&["shellcheck"]);
     let done = Command::new("shellcheck").args(scripts).output().expect("shellcheck runs");
-    let said = [done.stdout, done.stderr].concat();
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&said));
+    let output = [done.stdout, done.stderr].concat();
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&output));
 }
 
 #[test]
@@ -99,8 +100,8 @@ fn every_mirror_fails_over_after_five_seconds() {
     }
 }
 
-/// A folder in which a module's `confcheck` runs against stand-ins for the application's programs.
-/// Its subfolder `data` is replicated.
+/// A temporary folder for running a module's `confcheck`, with stubs in place of the application's
+/// programs. The subfolder `data` counts as replicated.
 struct CheckedNode(tempfile::TempDir);
 
 impl CheckedNode {
@@ -133,8 +134,8 @@ impl CheckedNode {
         command.env("SAFEUSERCONF", self.path("")).env("DIRECTORY", self.path("data"));
         let done = command.output().expect("there is a sh");
         assert_eq!(String::from_utf8_lossy(&done.stderr), "");
-        let said = String::from_utf8_lossy(&done.stdout);
-        said.split_inclusive('\n').filter(|line| line.starts_with("error")).collect()
+        let output = String::from_utf8_lossy(&done.stdout);
+        output.split_inclusive('\n').filter(|line| line.starts_with("error")).collect()
     }
 }
 
@@ -162,8 +163,8 @@ fn mariadb_and_mysql_are_refused_unless_each_commit_is_synced() {
     ] {
         let given = format!("--datadir={} {options}", node.path("data"));
         let mut variables = vec![("BANNER", banner), ("GIVEN", &given), ("SERVICES", "absent")];
-        let said = node.refusals("mariadb", WHOLE_CONFCHECK, &variables);
-        assert_eq!(said.contains(LOSS), loses, "{banner} {options}: {said}");
+        let output = node.refusals("mariadb", WHOLE_CONFCHECK, &variables);
+        assert_eq!(output.contains(LOSS), loses, "{banner} {options}: {output}");
         variables.push(("ACCEPT_LOSS", "yes"));
         assert!(!node.refusals("mariadb", WHOLE_CONFCHECK, &variables).contains(LOSS));
     }
@@ -177,8 +178,8 @@ fn postgresql_is_refused_with_asynchronous_commits() {
     let (programs, data) = (node.path(""), node.path("data"));
     for (off, loses) in [("nothing", false), ("fsync", true), ("synchronous_commit", true)] {
         let variables = [("PGBIN", &*programs), ("PGDATA", &data), ("OFF", off)];
-        let said = node.refusals("postgresql", WHOLE_CONFCHECK, &variables);
-        assert_eq!(said.contains(LOSS), loses, "{off}: {said}");
+        let output = node.refusals("postgresql", WHOLE_CONFCHECK, &variables);
+        assert_eq!(output.contains(LOSS), loses, "{off}: {output}");
     }
 }
 
@@ -200,9 +201,9 @@ fn k3s_is_refused_unless_its_replicated_database_syncs_each_commit() {
         ("sqlite://file:/opt/state.db?_journal=WAL&_synchronous=FULL", "is not replicated"),
         ("postgres://db", "external database"),
     ] {
-        let said = refusals(endpoint);
-        assert!(said.contains(refusal), "{endpoint}: {said}");
-        assert_eq!(said.is_empty(), refusal.is_empty(), "{endpoint}: {said}");
+        let output = refusals(endpoint);
+        assert!(output.contains(refusal), "{endpoint}: {output}");
+        assert_eq!(output.is_empty(), refusal.is_empty(), "{endpoint}: {output}");
     }
 }
 
@@ -224,7 +225,8 @@ fn a_guest_is_refused_unless_its_tpm_is_kept_replicated_and_synced() {
             ("BRIDGES", "none"),
             ("PROBE", "none"),
         ];
-        // The check would end at once on a machine without systemd.
+        // Remove `require_watch`, which would end the check immediately on a machine without
+        // systemd.
         let script = r#"eval "$(sed /^require_watch/d "$0")""#;
         node.refusals("kvm", script, &variables)
     };
@@ -239,7 +241,7 @@ fn a_guest_is_refused_unless_its_tpm_is_kept_replicated_and_synced() {
         ("9.0.0", kept("file"), "/var/lib/libvirt/swtpm/1-2, which is not replicated"),
         ("10.10.0", "type='passthrough'>".to_owned(), "belongs to one node"),
     ] {
-        let said = refusals(libvirt, &backend);
-        assert!(said.contains(refusal), "{libvirt} {backend}: {said}");
+        let output = refusals(libvirt, &backend);
+        assert!(output.contains(refusal), "{libvirt} {backend}: {output}");
     }
 }

@@ -28,7 +28,7 @@ fn module() -> ModuleStatus {
         rule: Some(RuleStatus {
             rule: "c_disk".to_owned(),
             action: "wait".to_owned(),
-            resources: vec!["custom.disk".to_owned()],
+            resources: vec!["custom.disk is down".to_owned()],
             at: Some(Instant::from_millis(75_000)),
         }),
         restart_limit: LoopStatus {
@@ -44,17 +44,19 @@ fn module() -> ModuleStatus {
 }
 
 #[test]
-fn state_lists_resources_the_rule_and_the_loop_counter() {
+fn state_lists_resources_the_rule_and_the_restart_limit() {
     let mut node = samples::node_status(&[]);
     node.modules.push(module());
     let snapshot = NodeSnapshot::of(Instant::from_millis(70_000), node);
     let text = state::text_of(&snapshot, &[], true, false);
     for part in [
-        "resource       custom.disk down 60 s, remote up: 3 % free\n",
-        "resource       proc.ledger up 60 s\n",
-        "rule           c_disk: wait because of custom.disk, in 5 s\n",
+        "resource       custom.disk has been down for 60 s (3 % free); on the other node it is \
+         up\n",
+        "resource       proc.ledger has been up for 60 s\n",
+        "rule           c_disk will trigger the action \"wait\" in 5 s, because custom.disk is \
+         down\n",
         "switched off   errd, until `havre errd on`\n",
-        "loop guard     2 of 3 detections, the window ends in 2 h\n",
+        "restart limit  2 failures counted, the limit is 3; the counting period ends in 2 h\n",
     ] {
         assert!(text.contains(part), "{part:?} is missing in:\n{text}");
     }
@@ -68,18 +70,20 @@ fn a_resource_is_read_as_either_node_sees_it() {
     assert_eq!(state("custom.disk").expect("there"), ResourceState::Down);
     assert_eq!(state("local.custom.disk").expect("there"), ResourceState::Down);
     assert_eq!(state("remote.custom.disk").expect("there"), ResourceState::Up);
-    assert!(state("remote.proc.ledger").expect_err("not sent").to_string().contains("travel"));
+    assert!(
+        state("remote.proc.ledger").expect_err("not sent").to_string().contains("not exchanged")
+    );
     assert!(state("custom.other").expect_err("not there").to_string().contains("no resource"));
 }
 
 #[test]
 fn the_list_of_errd_has_processes_and_the_switch_only() {
     let text = watched(&module(), Instant::from_millis(70_000));
-    assert_eq!(text, "errd off\nproc.ledger up 60 s\n");
+    assert_eq!(text, "errd off\nproc.ledger has been up for 60 s\n");
 }
 
 #[test]
-fn a_switch_that_nobody_turned_is_as_configured() {
+fn a_switch_that_was_never_set_is_shown_as_configured() {
     let switches = SwitchPositions { boot: Some(true), ..SwitchPositions::default() };
     assert_eq!(position(switches, MaintenanceSwitch::Boot), "on");
     assert_eq!(position(switches, MaintenanceSwitch::Failover), "as configured");
@@ -87,7 +91,7 @@ fn a_switch_that_nobody_turned_is_as_configured() {
 }
 
 #[test]
-fn the_loop_guard_says_that_its_limit_is_reached_and_when_it_starts_again() {
+fn a_reached_restart_limit_is_shown_with_the_time_of_the_next_start() {
     let now = Instant::from_millis(1_000);
     let restart_limit = LoopStatus {
         count: 4,
@@ -96,39 +100,40 @@ fn the_loop_guard_says_that_its_limit_is_reached_and_when_it_starts_again() {
         until: None,
         retry_at: Some(Instant::from_millis(6_000)),
     };
-    let expected = "4 of 3 detections, the limit is reached, starts again in 5 s";
+    let expected =
+        "4 failures counted, which exceeds the limit of 3; the module will start again in 5 s";
     assert_eq!(detections(&restart_limit, now), expected);
 }
 
 #[test]
-fn the_lines_of_safekit_are_understood() {
+fn safekit_command_lines_are_accepted() {
     for line in [
-        "havre get -m AM -r custom.disk",
-        "havre set -m AM -r custom.disk -v up -n -i checker",
-        "havre set -m AM -r custom.disk -v unknown -l",
-        "havre errd off -m AM",
-        "havre errd enable myclass -m AM",
-        "havre errd list -m AM",
-        "havre checker off -m AM",
-        "havre failover on -m AM",
-        "havre boot status -m AM",
-        "havre incloop -m AM -i handler",
-        "havre resetloop -m AM",
-        "havre checkloop -m AM",
-        "havre restart -m AM -i handler",
-        "havre -H * failover off -m AM",
+        "havre get -m NAME -r custom.disk",
+        "havre set -m NAME -r custom.disk -v up -n -i checker",
+        "havre set -m NAME -r custom.disk -v unknown -l",
+        "havre errd off -m NAME",
+        "havre errd enable myclass -m NAME",
+        "havre errd list -m NAME",
+        "havre checker off -m NAME",
+        "havre failover on -m NAME",
+        "havre boot status -m NAME",
+        "havre incloop -m NAME -i handler",
+        "havre resetloop -m NAME",
+        "havre checkloop -m NAME",
+        "havre restart -m NAME -i handler",
+        "havre -H * failover off -m NAME",
     ] {
         let parsed = CommandLine::try_parse_from(line.split(' '));
         let cli = parsed.unwrap_or_else(|error| panic!("{line}: {error}"));
         assert_eq!(cli.command.not_remote(), None, "{line}");
     }
     for line in [
-        "havre set -m AM -r custom.disk -v sideways",
-        "havre set -m AM -r disk -v up",
-        "havre set -m AM -r custom.disk -v up -n -l",
-        "havre errd dance -m AM",
-        "havre checker maybe -m AM",
-        "havre stop -m AM -i two\nlines",
+        "havre set -m NAME -r custom.disk -v sideways",
+        "havre set -m NAME -r disk -v up",
+        "havre set -m NAME -r custom.disk -v up -n -l",
+        "havre errd dance -m NAME",
+        "havre checker maybe -m NAME",
+        "havre stop -m NAME -i two\nlines",
     ] {
         assert!(CommandLine::try_parse_from(line.split(' ')).is_err(), "{line}");
     }

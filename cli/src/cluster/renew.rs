@@ -1,4 +1,4 @@
-//! `havre cluster renew`: new certificates and keys, and the end of such a change.
+//! `havre cluster renew` creates new certificates and keys, and later finishes the renewal.
 
 use std::{path::Path, time::SystemTime};
 
@@ -24,15 +24,16 @@ pub(super) fn renew(dir: &Path, out: &Path, keys: bool) -> Result<()> {
     made.own.install(dir, false)?;
     let end = made.own.stream_security()?.own_end();
     let last = if keys {
-        "then, on every member: havre cluster renew --finish; until then a lost machine is a \
-         member\n"
+        "then run `havre cluster renew --finish` on every member; until then a lost machine is \
+         still accepted\n"
     } else {
         "then, on every member: havre cluster renew --finish\n"
     };
     print(&format!(
-        "{what} of cluster {:016x}, valid until {end}; this machine has its own\n{lines}\
-         \x20 then restart the daemons, the secondary's first: old and new are accepted meanwhile\n\
-         \x20 {last}bundles hold secrets: delete them once they are installed\n",
+        "{what} of cluster {:016x}, valid until {end}; they are installed on this \
+         machine\n{lines}  then restart the daemons, starting with the secondary; meanwhile \
+         both old and new certificates are accepted\n  {last}bundles hold secrets: delete them \
+         once they are installed\n",
         made.own.cluster().0
     ))
 }
@@ -40,7 +41,7 @@ pub(super) fn renew(dir: &Path, out: &Path, keys: bool) -> Result<()> {
 pub(super) fn finish(dir: &Path) -> Result<()> {
     let of_witness = disk::finish_change(dir)?;
     let changed = match ClusterMembership::finish_change(dir) {
-        // This machine is a witness only, so it has no membership of its own.
+        // This machine is only a witness, so it has no membership as a node.
         Err(ClusterError::NotMember(_)) if !disk::clusters(dir)?.is_empty() => false,
         changed => changed?,
     };

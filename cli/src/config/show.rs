@@ -1,4 +1,4 @@
-//! `havre config show`: the settings with which this node runs its modules, defaults included.
+//! `havre config show` prints the settings in effect for this node's modules, including defaults.
 
 use std::{collections::BTreeMap, path::Path, process::ExitCode};
 
@@ -14,6 +14,8 @@ use havre_runtime::{
     terminal::print,
 };
 
+use crate::{DaemonTarget, with_client};
+
 /// Prints the settings of one module, or of all modules if `name` is `None`.
 pub(super) fn run(dir: &Path, name: Option<&str>, json: bool) -> Result<ExitCode> {
     let membership = ClusterMembership::load(dir)?;
@@ -28,12 +30,19 @@ pub(super) fn run(dir: &Path, name: Option<&str>, json: bool) -> Result<ExitCode
         }
         None => {}
     }
+    // The switches are in the daemon's memory. A stopped daemon has no settings in effect.
+    let status = with_client(&DaemonTarget::here(dir), async |client| Ok(client.status().await?));
+    let running = status.map(|status| status.node.modules).unwrap_or_default();
     let mut all = BTreeMap::new();
     for name in names {
         let module = folders.active_named(&name, membership.config()).with_context(|| {
             format!("the configuration of {name} has errors: see `havre config check -m {name}`")
         })?;
-        all.insert(name, settings_of(dir, &module)?);
+        let mut settings = settings_of(dir, &module)?;
+        if let Some(status) = running.iter().find(|status| status.name == name) {
+            settings.apply_switches(&status.checks.switches);
+        }
+        all.insert(name, settings);
     }
     let mut text = String::new();
     if json {
@@ -41,6 +50,9 @@ pub(super) fn run(dir: &Path, name: Option<&str>, json: bool) -> Result<ExitCode
     } else {
         for (name, service) in &all {
             text += &format!("module {name}\n");
+            if folders.differs(name)? {
+                text += "  (there are edits that `havre module config` has not applied yet)\n";
+            }
             describe(&mut text, service, 1);
         }
     }
@@ -62,6 +74,9 @@ fn describe(text: &mut String, element: &EffectiveElement, depth: usize) {
         let value = match setting.source {
             SettingSource::File | SettingSource::Hidden => format!("{}{unit}", setting.value),
             SettingSource::Default => format!("{}{unit} (default)", setting.value),
+            SettingSource::Command => {
+                format!("{} (set by `havre {}`)", setting.value, setting.name)
+            }
             SettingSource::Derived => format!("(default: {})", setting.value),
         };
         *text += &format!("{indent}  {} = {value}\n", setting.name);

@@ -1,4 +1,5 @@
-//! `havre console directory`.
+//! `havre console directory` configures sign-in with company accounts from LDAP or Active
+//! Directory.
 
 use std::path::PathBuf;
 
@@ -18,41 +19,49 @@ use crate::console::{ask_secret, make, read};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DirectoryCommand {
-    /// Sets the directory on all nodes, in place of an earlier one.
+    /// Set the directory service on all nodes, replacing any earlier setting.
+    #[command(after_help = "Example: havre console directory set ldaps://dc1.example.org \
+        --base dc=example,dc=org --domain example.org --admin cn=havre,dc=example,dc=org")]
     Set(Box<DirectoryArguments>),
-    /// Tells which role a person gets, or why none; the password is read from standard input.
+    /// Show which role a user gets, or why the user is refused.
+    ///
+    /// The user's password is read from standard input.
+    #[command(after_help = "Example: havre console directory test alice")]
     Test {
-        /// As it would be typed at the sign-in.
+        /// The user name, as it would be typed on the sign-in page.
         name: String,
     },
-    /// Admits company accounts no longer.
+    /// Stop accepting company accounts.
+    #[command(after_help = "Example: havre console directory remove")]
     Remove,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct DirectoryArguments {
-    /// `ldaps://HOST`, or `ldap://HOST` for StartTLS; tried in this order.
+    /// The servers, in the order in which they are tried. Use `ldaps://HOST`, or `ldap://HOST` for
+    /// StartTLS.
     #[arg(required = true)]
     servers: Vec<String>,
-    /// Below which people and groups are searched, as `dc=example,dc=org`.
+    /// The base DN under which users and groups are searched, such as `dc=example,dc=org`.
     #[arg(long, value_name = "DN")]
     base: String,
-    /// PEM file with the authority of the servers' certificates, if the system lacks it.
+    /// A PEM file with the CA that issued the servers' certificates. It is needed only if the
+    /// system does not already trust that CA.
     #[arg(long, value_name = "FILE")]
     authority: Option<PathBuf>,
-    /// The domain of Active Directory, as `example.org`.
+    /// The Active Directory domain, such as `example.org`.
     #[arg(long)]
     domain: Option<String>,
-    /// An account that may search; its password is read from standard input.
+    /// An account that may search the directory. Its password is read from standard input.
     #[arg(long, value_name = "DN")]
     reader: Option<String>,
-    /// The group with the role admin.
+    /// The group whose members get the role admin.
     #[arg(long, value_name = "DN")]
     admin: Option<String>,
-    /// The group with the role control.
+    /// The group whose members get the role control.
     #[arg(long, value_name = "DN")]
     control: Option<String>,
-    /// The group with the role monitor.
+    /// The group whose members get the role monitor.
     #[arg(long, value_name = "DN")]
     monitor: Option<String>,
 }
@@ -63,7 +72,7 @@ impl DirectoryCommand {
             Self::Set(arguments) => {
                 (Some(Box::new(arguments.settings()?)), "try it: havre console directory test NAME")
             }
-            Self::Remove => (None, "company accounts are no longer admitted"),
+            Self::Remove => (None, "company accounts are no longer accepted"),
             Self::Test { name } => {
                 let password = ask_secret(&format!("Password of {name}"))?;
                 let trial = DirectoryTrial { name, password };

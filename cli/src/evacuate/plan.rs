@@ -1,4 +1,4 @@
-//! Decides how each module leaves a node, or why it cannot.
+//! Decides how each module leaves a node during `havre evacuate`, or why it cannot leave.
 
 use std::fmt;
 
@@ -10,13 +10,14 @@ use thiserror::Error;
 
 use crate::wait::has_reached;
 
-/// What the node that is emptied says, and what its peers say.
+/// The status of the node that is being evacuated, and the status of its peers.
 pub(super) struct EvacuationSurvey {
     pub(super) own: NodeStatus,
     pub(super) others: Vec<NodeStatus>,
 }
 
-/// How a module leaves. In this order: what can fail comes while the others are still protected.
+/// How a module leaves the node. Modules leave in the order of these variants. The steps that can
+/// fail therefore come first, while the remaining modules are still protected.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Departure {
     HandOver { to: String },
@@ -36,22 +37,30 @@ impl fmt::Display for Departure {
 
 #[derive(Debug, PartialEq, Eq, Error)]
 enum Obstacle {
-    #[error("no secondary is in sync: start it on the other node and wait for PRIM, or stop it")]
+    #[error(
+        "no secondary is in sync: start the module on the other node and wait for PRIM, or \
+        stop the module"
+    )]
     NoSecondary,
-    #[error("no other node would take its clients: start it on another one, or stop it")]
+    #[error(
+        "no other node would take its clients: start the module on another node, or stop the module"
+    )]
     LastMember,
-    #[error("it is starting, stopping or changing its role: try again when it has settled")]
-    NotFlushed,
-    #[error("failover is off on {0}: move it with `havre swap` first")]
+    #[error("the module is starting, stopping or changing its role: try again when it has settled")]
+    InTransition,
+    #[error("failover is off on {0}: switch over with `havre swap` first")]
     FailoverOff(String),
-    #[error("{0} does not hear the witness and could not run alone: repair the witness first")]
+    #[error(
+        "{0} gets no response from the witness and could not run alone: repair the witness first"
+    )]
     NoWitness(String),
-    #[error("{0} could not set the virtual address: {1}")]
+    #[error("{0} could not set the virtual IP address: {1}")]
     Address(String, String),
 }
 
 impl EvacuationSurvey {
-    /// The modules that have yet to leave. The error names every one that cannot.
+    /// Returns the modules that still have to leave. Fails if some modules cannot leave, and names
+    /// all of them in the error.
     pub(super) fn departures(&self) -> Result<Vec<(String, Departure)>> {
         let (mut departures, mut obstacles) = (Vec::new(), String::new());
         for module in &self.own.modules {
@@ -65,14 +74,15 @@ impl EvacuationSurvey {
         Ok(departures)
     }
 
-    /// `None` if it is stopped.
+    /// Returns how one module leaves, or `None` if it is already stopped.
     pub(super) fn departure_of(&self, name: &str) -> Result<Option<Departure>> {
         let module = self.own.modules.iter().find(|module| module.name == name);
-        let module = module.with_context(|| format!("{name} is configured no more"))?;
+        let module = module.with_context(|| format!("{name} is no longer configured"))?;
         self.decide(module).map_err(|obstacle| anyhow!("{name}: {obstacle}"))
     }
 
-    /// The same module on the other nodes where it is ready in one of these states.
+    /// Returns the other nodes where the module is Ready and in one of the given states. Each node
+    /// comes with the module's status there.
     fn elsewhere(&self, name: &str, states: &[State]) -> Vec<(&NodeStatus, &ModuleStatus)> {
         let all = self.others.iter().flat_map(|node| node.modules.iter().map(move |m| (node, m)));
         all.filter(|(_, module)| module.name == name && has_reached(module, states)).collect()
@@ -80,7 +90,9 @@ impl EvacuationSurvey {
 
     fn decide(&self, module: &ModuleStatus) -> Result<Option<Departure>, Obstacle> {
         let primary = self.elsewhere(&module.name, &[State::Prim, State::Alone]).pop();
-        // Even with a stopped module, this node's daemon may be the second of three votes.
+        // The primary needs two of three votes: its own, and one from this node or the witness.
+        // This node's daemon may be casting that vote even if its module is stopped, so always
+        // check that the primary can do without it.
         if let Some((node, there)) = primary {
             can_run_alone(node, there)?;
         }
@@ -90,7 +102,7 @@ impl EvacuationSurvey {
             (State::Up, Phase::Ready) => self.leave_farm(module)?,
             (State::Second | State::Wait, _) if primary.is_some() => Departure::Stop,
             (State::Wait, Phase::NotReady) => Departure::Stop,
-            _ => return Err(Obstacle::NotFlushed),
+            _ => return Err(Obstacle::InTransition),
         }))
     }
 
@@ -100,8 +112,8 @@ impl EvacuationSurvey {
         let (node, there) = in_sync.ok_or(Obstacle::NoSecondary)?;
         can_run_alone(node, there)?;
         let to = node.name.clone();
-        let told = module.safeguards.as_ref().and_then(|safeguards| safeguards.peer_failover);
-        if [told, there.checks.switches.failover].contains(&Some(false)) {
+        let reported = module.safeguards.as_ref().and_then(|safeguards| safeguards.peer_failover);
+        if [reported, there.checks.switches.failover].contains(&Some(false)) {
             return Err(Obstacle::FailoverOff(to));
         }
         match there.safeguards.as_ref().and_then(|safeguards| safeguards.address_problem.clone()) {
@@ -116,7 +128,8 @@ impl EvacuationSurvey {
         if !farms.any(|farm| farm.drain == DrainState::No) {
             return Err(Obstacle::LastMember);
         }
-        // Behind a load balancer there is no filter that could turn new clients away.
+        // A farm behind an external load balancer has no packet filter. Nothing could turn new
+        // clients away, so the module cannot be drained.
         let Some(farm) = module.farm.as_ref().filter(|farm| !farm.groups.is_empty()) else {
             return Ok(Departure::Stop);
         };
@@ -127,9 +140,11 @@ impl EvacuationSurvey {
 }
 
 fn can_run_alone(node: &NodeStatus, module: &ModuleStatus) -> Result<(), Obstacle> {
-    // An earlier release tells no safeguards, and as a secondary it does not ask the witness.
+    // A node with an earlier release of Havre reports no `safeguards`. Such a node contacts the
+    // witness only while it is primary and holds a lease (an `epoch`).
     let safeguards = module.safeguards.as_ref();
-    let asks = safeguards.map_or(module.epoch.is_some(), |told| told.arbiter == Arbiter::Witness);
+    let asks =
+        safeguards.map_or(module.epoch.is_some(), |reported| reported.arbiter == Arbiter::Witness);
     if asks && node.witness == Some(false) {
         return Err(Obstacle::NoWitness(node.name.clone()));
     }
@@ -168,11 +183,11 @@ mod tests {
     #[test]
     fn a_secondary_stays_while_its_primary_is_leaving() {
         assert_eq!(decided(&pair(State::Second, State::Prim)), Ok(Some(Departure::Stop)));
-        assert_eq!(decided(&pair(State::Second, State::Wait)), Err(Obstacle::NotFlushed));
+        assert_eq!(decided(&pair(State::Second, State::Wait)), Err(Obstacle::InTransition));
     }
 
     #[test]
-    fn even_an_empty_node_stays_while_its_peer_misses_the_witness() {
+    fn even_an_empty_node_stays_while_its_peer_cannot_reach_the_witness() {
         let mut survey = pair(State::Stop, State::Alone);
         survey.others[0].witness = Some(false);
         assert_eq!(decided(&survey), Ok(None), "this module has no lease");

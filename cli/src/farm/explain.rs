@@ -1,6 +1,8 @@
-//! `havre farm explain`: which node takes a client. The applied configuration lists the
-//! destinations that the client can reach; the daemon says to which node its packet filter gives
-//! them.
+//! `havre farm explain` shows which node of a farm serves a client.
+//!
+//! The command takes the farm's destinations (virtual IP address, protocol and port) from the
+//! applied configuration. For each destination, it asks the daemon which node would accept the
+//! client's packets.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -27,16 +29,17 @@ use super::{super::ModuleArg, DaemonTarget, farm_of, meant, print, with_client};
 pub(in super::super) struct ExplainArgs {
     #[command(flatten)]
     module: ModuleArg,
-    /// The client's address, with its port where rules share by it: IP, IP:PORT or [IPv6]:PORT.
+    /// The client's address as IP, IP:PORT or [IPv6]:PORT. The port is needed for rules that
+    /// balance by the client's port.
     #[arg(value_name = "CLIENT_IP[:PORT]", value_parser = client_named)]
     client: (IpAddr, Option<u16>),
-    /// Only for this virtual address.
+    /// Show only this virtual IP address.
     #[arg(long, value_name = "ADDRESS")]
     to: Option<IpAddr>,
-    /// Only for this destination port.
+    /// Show only this destination port.
     #[arg(long)]
     port: Option<u16>,
-    /// For programs.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
@@ -51,7 +54,7 @@ fn client_named(text: &str) -> Result<(IpAddr, Option<u16>)> {
     }
 }
 
-/// What becomes of the client's packets to one destination.
+/// Where the client's packets to one destination go.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct ExplainedDestination {
     to: IpAddr,
@@ -90,7 +93,10 @@ pub(super) fn run(target: &DaemonTarget, args: &ExplainArgs) -> Result<ExitCode>
             lines.push(line);
         }
         if lines.is_empty() {
-            bail!("{name} shares nothing that this client could reach: see <loadbalancing_list>");
+            bail!(
+                "{name} has no load-balanced destination that this client could reach: see \
+                 <loadbalancing_list>"
+            );
         }
         Ok(lines)
     })?;
@@ -105,7 +111,7 @@ pub(super) fn run(target: &DaemonTarget, args: &ExplainArgs) -> Result<ExitCode>
     Ok(ExitCode::SUCCESS)
 }
 
-/// The applied configuration, which is the same on every node that shares.
+/// Returns the applied configuration, which is the same on every active member of the farm.
 fn config_of(state_dir: &Path, name: &str) -> Result<ModuleConfig> {
     let membership = ClusterMembership::load(state_dir)?;
     let modules = ModuleFolders::of(state_dir).active(membership.config())?;
@@ -113,7 +119,8 @@ fn config_of(state_dir: &Path, name: &str) -> Result<ModuleConfig> {
     Ok(found.with_context(|| format!("module \"{name}\" is not active here"))?.config)
 }
 
-/// Every virtual address that the client could reach, with every rule for it.
+/// Returns every virtual IP address that the client could reach, paired with each rule that applies
+/// to that address.
 fn destinations(config: &ModuleConfig, args: &ExplainArgs) -> Vec<(IpAddr, RuleConfig)> {
     let addresses = config.interfaces.iter().flat_map(|interface| &interface.addresses);
     let reachable = |addr: &IpAddr| {
@@ -132,7 +139,8 @@ fn destinations(config: &ModuleConfig, args: &ExplainArgs) -> Vec<(IpAddr, RuleC
     found
 }
 
-/// Who owns the bucket of an explanation.
+/// Returns the node that serves the client. This is the owner of the bucket that the client's
+/// packets hash to.
 fn owner(
     explanation: &Explanation,
     config: &ModuleConfig,
@@ -174,10 +182,11 @@ fn line_of(
         line.group = Some(group.clone());
         match criterion {
             RuleFilter::OnPort if args.client.1.is_none() => {
-                line.why = format!("group {group} shares by the client's port: give IP:PORT");
+                line.why = format!("group {group} balances by the client's port: give IP:PORT");
             }
             RuleFilter::OnIpid => {
-                line.why = format!("group {group} shares by each packet's identification");
+                line.why =
+                    format!("group {group} balances by the IP identification field of each packet");
             }
             _ => line.bucket = Some(*bucket),
         }

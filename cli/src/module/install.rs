@@ -1,4 +1,5 @@
-//! `havre module install`: finds the module, copies it in, and says what comes next.
+//! `havre module install` finds a module, copies it into the state directory, and prints the next
+//! steps.
 
 use std::{io::Read, path::Path};
 
@@ -36,15 +37,17 @@ pub(super) fn run(
             let path = from.canonicalize().with_context(|| from.display().to_string())?;
             let stem = if path.is_dir() { path.file_name() } else { path.file_stem() };
             let stem = stem.unwrap_or_default().to_string_lossy().into_owned();
-            let name = without_copy_mark(&stem);
-            check_name(name)
-                .with_context(|| format!("say with -m how \"{stem}\" is to be called"))?;
+            let name = without_copy_suffix(&stem);
+            check_name(name).with_context(|| {
+                format!("\"{stem}\" cannot be the module's name: choose one with -m")
+            })?;
             name.to_owned()
         }
     };
     let done = modules.install_filled(&name, from, (id, values), membership.config())?;
-    let said = |all: &[Diagnostic]| all.iter().map(|one| format!("{one}\n")).collect::<String>();
-    print(&said(&done.notices))?;
+    let lines_of =
+        |all: &[Diagnostic]| all.iter().map(|one| format!("{one}\n")).collect::<String>();
+    print(&lines_of(&done.notices))?;
     let programs = programs_of(&done.dir);
     let (id, place) = (done.id.0, done.dir.display());
     let mut text = format!("module {name} installed as number {id} in {place}\n");
@@ -54,7 +57,10 @@ pub(super) fn run(
     let missing = done.missing.iter().filter(|one| one.severity == Severity::Error);
     let missing: Vec<Diagnostic> = missing.cloned().collect();
     if !missing.is_empty() {
-        text += &format!("  it is a template; fill in first:\n{}", said(&missing));
+        text += &format!(
+            "  the module is a template; fill in these values first:\n{}",
+            lines_of(&missing)
+        );
     }
     if let Ok(Some((_, active))) = modules.pack_active(&name) {
         text += &beside_active(&name, &active, &modules.pack(&name)?.1, values);
@@ -62,7 +68,8 @@ pub(super) fn run(
     print(&format!("{text}  apply it with: havre module config -m {name}\n"))
 }
 
-/// What to know when another version of the module is in force; `given` are the values of `--set`.
+/// Returns the warnings to print if a different version of the module is active. `given` holds the
+/// values of `--set`.
 fn beside_active(
     name: &str,
     active: &Package,
@@ -73,15 +80,18 @@ fn beside_active(
         return String::new();
     }
     let mut text = format!(
-        "  another version of it stays in force; see what would change: \
-         havre config check -m {name}\n"
+        "  another version of the module is still active; see what would change: havre config \
+         check -m {name}\n"
     );
     let before = macros_of(active);
     for (name, value) in macros_of(new) {
         let differs = before.iter().any(|old| old.0 == name && old.1 != value);
-        // Without the values, which may be passwords.
+        // Do not print the values, because they may be passwords.
         if differs && given.iter().all(|set| set.0 != name) {
-            text += &format!("  warning: {name} has another value there; keep it with --set\n");
+            text += &format!(
+                "  warning: {name} has a different value in the active version; use --set to keep \
+                 the active value\n"
+            );
         }
     }
     text
@@ -93,9 +103,9 @@ fn macros_of(package: &Package) -> Vec<(String, String)> {
     fill::macros(&text).into_iter().map(|(name, value)| (name, text[value].to_owned())).collect()
 }
 
-/// The name without what browsers and file managers add to that of a second copy: `db (1)`,
-/// `db - Copy`.
-fn without_copy_mark(stem: &str) -> &str {
+/// Removes the suffix that browsers and file managers add when they duplicate a file. For example,
+/// `db (1)` and `db - Copy` become `db`.
+fn without_copy_suffix(stem: &str) -> &str {
     let stem = stem.trim();
     let numbered = stem.strip_suffix(')').and_then(|rest| rest.rsplit_once('('));
     let stem = match numbered {
@@ -105,7 +115,7 @@ fn without_copy_mark(stem: &str) -> &str {
     stem.strip_suffix(" - Copy").or_else(|| stem.strip_suffix(" copy")).unwrap_or(stem).trim_end()
 }
 
-/// The files of a module that may be run, by name.
+/// Returns the sorted names of the files in a module's `bin` folder.
 fn programs_of(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir.join("bin")).into_iter().flatten().flatten();
     let files = entries.filter(|entry| entry.path().is_file());
@@ -115,7 +125,7 @@ fn programs_of(dir: &Path) -> Vec<String> {
     names
 }
 
-/// The lines `NAME=VALUE` of a file, or of the standard input.
+/// Reads `NAME=VALUE` lines from a file, or from standard input for `-`.
 pub(super) fn assignments(file: &Path) -> Result<Vec<(String, String)>> {
     let bytes = if file == Path::new("-") {
         let mut bytes = Vec::new();
@@ -140,12 +150,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_of_a_second_copy_are_no_part_of_a_name() {
+    fn the_suffix_of_a_duplicate_file_is_not_part_of_the_name() {
         for name in ["db (1)", "db(12)", "db - Copy", "db - Copy (2)", "db copy", " db "] {
-            assert_eq!(without_copy_mark(name), "db", "{name:?}");
+            assert_eq!(without_copy_suffix(name), "db", "{name:?}");
         }
         for name in ["db", "db-1", "db (old)", "copy"] {
-            assert_eq!(without_copy_mark(name), name);
+            assert_eq!(without_copy_suffix(name), name);
         }
     }
 

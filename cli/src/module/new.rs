@@ -1,4 +1,5 @@
-//! `havre module new`: writes the folder of a module, for an application of one's own or as a copy.
+//! `havre module new` creates the folder of a module. It either generates a module for the user's
+//! own application or copies an existing module.
 
 mod application;
 mod files;
@@ -28,24 +29,26 @@ use super::assignment;
 use crate::{dialogue::Dialogue, lone};
 
 pub(super) const EXAMPLES: &str = "\
-Without --service, --start and --from, it asks on a terminal. It never overwrites anything.
-Commands are shell text, in which $VIRTUAL_IP, $PORT and $DIRECTORY may stand.
-On Windows the application is a service, and --check is a line for cmd.exe, with %PORT%.
+Without --service, --start or --from, the command asks questions on the terminal.
+It never overwrites anything.
+Commands are shell code and may use $VIRTUAL_IP, $PORT and $DIRECTORY.
+On Windows the application must be a service, and --check is a cmd.exe command that
+may use %PORT%.
 Examples:
   havre module new shop
   havre module new shop --service shop --directory /srv/shop --address 192.0.2.100 --port 8080
   havre module new web --farm --start '/opt/web/serve --port $PORT' --port 80
-  havre module new orders --from mariadb --set VIRTUAL_IP=192.0.2.100";
+  havre module new billing --from mariadb --set VIRTUAL_IP=192.0.2.100";
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NewModuleArgs {
-    /// The folder to make; its name is the module's.
+    /// The folder to create. Its name becomes the name of the module.
     #[arg(value_name = "NAME")]
     folder: PathBuf,
-    /// Copy this instead: the name of a module that comes with Havre, a package, or a folder.
+    /// Copy an existing module: a package, a folder, or the name of a module that comes with Havre.
     #[arg(long, value_name = "MODULE", conflicts_with = "OwnApplication")]
     from: Option<PathBuf>,
-    /// With --from: value of a macro of its userconfig.xml; may be repeated.
+    /// With --from, set a macro in the module's userconfig.xml. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
     #[arg(requires = "from", conflicts_with = "OwnApplication")]
     set: Vec<(String, String)>,
@@ -60,7 +63,8 @@ pub(super) fn run(state_dir: &Path, args: NewModuleArgs) -> Result<()> {
     let place = folder.display();
     ensure!(
         fs::symlink_metadata(&folder).is_err(),
-        "{place} exists already and stays as it is: choose another name, or move it away"
+        "{place} already exists and was not changed: choose another name, or move the existing \
+         folder away"
     );
     let (package, notes) = match from {
         Some(from) => {
@@ -72,7 +76,8 @@ pub(super) fn run(state_dir: &Path, args: NewModuleArgs) -> Result<()> {
             let asks = io::stdin().is_terminal() && !application.can_start();
             application.complete(if asks { Dialogue::Asking } else { Dialogue::Scripted })?;
             let generic = havre_console::setup::applications::generic_module(application.mode());
-            let generic = generic.context("this program holds no generic modules: use --from")?;
+            let generic = generic
+                .context("this program was built without the generic modules: use --from")?;
             let (package, notes) = match HostSystem::OWN {
                 HostSystem::Linux => {
                     (files::adapted(generic, &name, &application)?, trial::gaps(&application))
@@ -95,7 +100,8 @@ fn configuration(package: &Package) -> String {
     String::from_utf8_lossy(&package.files[CONFIGURATION].bytes).into_owned()
 }
 
-/// Refuses answers that make a wrong configuration; blanks may stay.
+/// Fails if the user's answers result in an invalid configuration. Values that are left to be
+/// filled in later are allowed.
 fn check(state_dir: &Path, folder: &Path, package: &Package) -> Result<(), ConfigErrors> {
     let mut found = lone::check(
         state_dir,
@@ -106,7 +112,8 @@ fn check(state_dir: &Path, folder: &Path, package: &Package) -> Result<(), Confi
     if found.is_empty() { Ok(()) } else { Err(ConfigErrors(found)) }
 }
 
-/// Leaves no half module behind, which would be in the way of the next attempt.
+/// Writes the module's folder. If writing fails, the folder is removed, because a leftover folder
+/// would block the next attempt.
 fn write(package: &Package, folder: &Path) -> io::Result<()> {
     fs::create_dir(folder)?;
     package.write_into(folder).inspect_err(|_| drop(fs::remove_dir_all(folder)))

@@ -1,4 +1,5 @@
-//! Steps 2 to 6 in a terminal.
+//! Steps 2 to 6 of the setup in a terminal: choose an application, answer its questions, check the
+//! servers, choose whose data to keep, and wait until the application is protected.
 
 use std::{
     fs,
@@ -26,23 +27,30 @@ use super::{EN, SetupCommand};
 use crate::dialogue::Dialogue;
 
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
-/// How long the verdict may call for a person before the set-up counts as failed.
+/// The setup fails if the module stays unprotected for this long and only a person can fix the
+/// cause.
 const STUCK_LIMIT: Duration = Duration::from_secs(45);
 
-pub(super) async fn protect(args: &SetupCommand, talk: Dialogue, site: &SetupSite) -> Result<()> {
-    let Some(mut plan) = choose(args, talk, &FoundApplications::on(site).await?)? else {
+pub(super) async fn protect(
+    args: &SetupCommand,
+    dialogue: Dialogue,
+    site: &SetupSite,
+) -> Result<()> {
+    let Some(mut plan) = choose(args, dialogue, &FoundApplications::on(site).await?)? else {
         return Ok(());
     };
-    answer(args, talk, site, &mut plan)?;
-    let checked = check(args, talk, site, &plan).await?;
+    answer(args, dialogue, site, &mut plan)?;
+    let checked = check(args, dialogue, site, &plan).await?;
     if args.check {
         return Ok(());
     }
     say(format!("\n{}", words::is_restarted(EN)))?;
     let keep = match &args.keep {
         Some(keep) => keep.clone(),
-        None if checked.module.is_mirror() => choose_data(args, talk, site, &checked)?,
-        None if talk == Dialogue::Asking && !talk.agrees(&words::go_on(EN))? => return Ok(()),
+        None if checked.module.is_mirror() => choose_data(args, dialogue, site, &checked)?,
+        None if dialogue == Dialogue::Asking && !dialogue.agrees(&words::go_on(EN))? => {
+            return Ok(());
+        }
         None => String::new(),
     };
     checked.protect(site, &keep, args.confirm).await?;
@@ -51,7 +59,7 @@ pub(super) async fn protect(args: &SetupCommand, talk: Dialogue, site: &SetupSit
 
 fn choose(
     args: &SetupCommand,
-    talk: Dialogue,
+    dialogue: Dialogue,
     found: &FoundApplications,
 ) -> Result<Option<SetupPlan>> {
     if let Some(file) = &args.package {
@@ -67,9 +75,13 @@ fn choose(
             let place = place.map_or(String::new(), |place| format!("\n{:14}{place}", ""));
             say(format!("  {:<12}{}{place}", known.key, (known.about)(EN)))?;
         }
-        chosen = talk.until("Application (Enter: none now)", "--application", "", |key| {
+        chosen = dialogue.until("Application (Enter: none now)", "--application", "", |key| {
             let known = KnownApplication::named(key);
-            if known.is_some() || key.is_empty() { Ok(known) } else { Err("Type one of the list.") }
+            if known.is_some() || key.is_empty() {
+                Ok(known)
+            } else {
+                Err("Type a name from the list.")
+            }
         })?;
     }
     Ok(chosen.map(|known| SetupPlan::of(known, found.values(known))))
@@ -77,30 +89,32 @@ fn choose(
 
 fn answer(
     args: &SetupCommand,
-    talk: Dialogue,
+    dialogue: Dialogue,
     site: &SetupSite,
     plan: &mut SetupPlan,
 ) -> Result<()> {
     let questions = plan.questions(site);
     let names: Vec<&str> = questions.iter().map(|question| question.name.as_str()).collect();
     if let Some((name, _)) = args.set.iter().find(|(name, _)| !names.contains(&name.as_str())) {
-        bail!("--set {name}: there is no such value; there is: {}", names.join(", "));
+        bail!("--set {name}: there is no such value; the known names are: {}", names.join(", "));
     }
     plan.values.extend(args.set.iter().cloned());
     for question in questions.iter().filter(|one| args.set.iter().all(|set| set.0 != one.name)) {
         let (label, option) = (question.label(EN), format!("--set {}=...", question.name));
         let read = |typed: &str| question.take(EN, typed);
-        let value = talk.until(&label, &option, plan.answer(question), read)?;
+        let value = dialogue.until(&label, &option, plan.answer(question), read)?;
         plan.values.insert(question.name.clone(), value);
     }
-    plan.name = args.module.clone().map_or_else(|| talk.ask(&words::name(EN), &plan.name), Ok)?;
+    plan.name =
+        args.module.clone().map_or_else(|| dialogue.ask(&words::name(EN), &plan.name), Ok)?;
     Ok(())
 }
 
-/// Checks again after each repair, which may change what the others would do.
+/// Checks the servers and offers repairs. The checks run again after each repair, because one
+/// repair may change what the other repairs would do.
 async fn check(
     args: &SetupCommand,
-    talk: Dialogue,
+    dialogue: Dialogue,
     site: &SetupSite,
     plan: &SetupPlan,
 ) -> Result<CheckedPlan> {
@@ -108,7 +122,7 @@ async fn check(
     loop {
         let checked = CheckedPlan::of(site, plan.clone()).await?;
         say(format!("\n{}", words::checked_on(EN, checked.module.members.join(", "))))?;
-        let Some(offer) = tell(args, talk, &checked, &mut offered)? else {
+        let Some(offer) = print_findings(args, dialogue, &checked, &mut offered)? else {
             checked.check_passed(site)?;
             return Ok(checked);
         };
@@ -116,10 +130,11 @@ async fn check(
     }
 }
 
-/// Tells the findings up to the first offer that is taken. None is made twice.
-fn tell<'a>(
+/// Prints the findings of the checks and offers their repairs. Stops at the first repair that the
+/// user accepts, and returns it. No repair is offered twice.
+fn print_findings<'a>(
     args: &SetupCommand,
-    talk: Dialogue,
+    dialogue: Dialogue,
     checked: &'a CheckedPlan,
     offered: &mut Vec<String>,
 ) -> Result<Option<&'a RepairOffer>> {
@@ -130,7 +145,9 @@ fn tell<'a>(
             say(format!("       {}: {}", offer.label, offer.command))?;
             if !offered.contains(&offer.digest()) {
                 offered.push(offer.digest());
-                if (args.repair && finding.tone == Tone::Bad) || talk.agrees("       Do that")? {
+                if (args.repair && finding.tone == Tone::Bad)
+                    || dialogue.agrees("       Apply this repair")?
+                {
                     return Ok(Some(offer));
                 }
             }
@@ -141,7 +158,7 @@ fn tell<'a>(
 
 fn choose_data(
     args: &SetupCommand,
-    talk: Dialogue,
+    dialogue: Dialogue,
     site: &SetupSite,
     checked: &CheckedPlan,
 ) -> Result<String> {
@@ -159,34 +176,39 @@ fn choose_data(
     say(words::other_is_replaced(EN))?;
     let read =
         |typed: &str| checked.check_choice(site, typed, args.confirm).map(|()| typed.to_owned());
-    talk.until(&words::type_name(EN), "--keep", "", read)
+    dialogue.until(&words::type_name(EN), "--keep", "", read)
 }
 
-/// Tells the verdict as it changes, until it is "protected" or somebody must act.
+/// Waits until the module is protected or needs manual action. Meanwhile, prints the verdict
+/// (whether and why the module is protected) each time it changes.
 async fn follow(site: &SetupSite, module: &PlannedModule) -> Result<()> {
     let (name, client) = (&module.name, site.client(site.membership.name()));
-    let (mut told, mut moving) = (String::new(), Instant::now());
-    while moving.elapsed() < STUCK_LIMIT {
+    let (mut last_cause, mut progressed_at) = (String::new(), Instant::now());
+    while progressed_at.elapsed() < STUCK_LIMIT {
         tokio::time::sleep(PROGRESS_PERIOD).await;
         let all = client.verdicts().await?;
-        let Some(its) = all.iter().find(|one| one.name == *name) else { continue };
-        if its.verdict.protection == Protection::Protected {
+        let Some(module_verdict) = all.iter().find(|one| one.name == *name) else { continue };
+        if module_verdict.verdict.protection == Protection::Protected {
             say(format!("{}. {}", words::is_protected(EN, name), words::now_try(EN)))?;
-            if !its.sentences.remedy.is_empty() {
-                say(format!("{} {}", its.sentences.cause, its.sentences.remedy))?;
+            if !module_verdict.sentences.remedy.is_empty() {
+                say(format!(
+                    "{} {}",
+                    module_verdict.sentences.cause, module_verdict.sentences.remedy
+                ))?;
             }
             let mut addresses = virtual_addresses(&module.config).into_iter();
             return addresses.try_for_each(|address| say(words::point_users(EN, address)));
         }
-        match its.verdict.responsible {
-            // A package may be made for one server alone.
-            Responsible::Nobody => return say(&its.sentences.cause),
-            Responsible::Havre => moving = Instant::now(),
+        match module_verdict.verdict.responsible {
+            // A package may be designed for a single server. Its module is never reported as
+            // protected.
+            Responsible::Nobody => return say(&module_verdict.sentences.cause),
+            Responsible::Havre => progressed_at = Instant::now(),
             Responsible::Technician | Responsible::DataOwner => {}
         }
-        if its.sentences.cause != told {
-            told.clone_from(&its.sentences.cause);
-            say(format!("  {told}"))?;
+        if module_verdict.sentences.cause != last_cause {
+            last_cause.clone_from(&module_verdict.sentences.cause);
+            say(format!("  {last_cause}"))?;
         }
     }
     bail!("{}: see `havre state -m {name}` and `havre log -m {name}`", words::not_yet(EN, name))

@@ -1,4 +1,4 @@
-//! Step 1 in a terminal: shows this machine's code, and connects the servers.
+//! Step 1 of the setup in a terminal: shows this machine's setup code, and connects the servers.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -15,7 +15,7 @@ use havre_console::{
             founding::{ClusterFounding, InvitedMachine},
             words,
         },
-        site::patiently,
+        site::retry_for,
     },
 };
 use havre_runtime::{api::NodeDescription, system::host::ENABLE_DAEMON, terminal::say};
@@ -24,14 +24,15 @@ use tokio::net::TcpStream;
 use super::{EN, SetupCommand};
 use crate::dialogue::Dialogue;
 
-/// For a daemon that was started a moment ago.
+/// How long to wait for a daemon that has only just been started.
 const START_WAIT_LIMIT: Duration = Duration::from_secs(3);
 
-/// Joins nothing if no other server is named.
+/// Shows the setup code and creates the cluster. If no other server is named, no cluster is
+/// created.
 pub(super) async fn connect(args: &SetupCommand, dialogue: Dialogue, dir: &Path) -> Result<()> {
-    let notice = patiently(START_WAIT_LIMIT, || notice(dir)).await.context(format!(
-        "no havre daemon waits for a set-up here; start it with `{ENABLE_DAEMON}`, \
-         or give the right --state-dir",
+    let notice = retry_for(START_WAIT_LIMIT, || notice(dir)).await.context(format!(
+        "no havre daemon is waiting for a setup on this machine; start it with `{ENABLE_DAEMON}`, \
+         or pass the correct --state-dir",
     ))?;
     say(format!("Setup code of {}: {}", NodeDescription::own().host, notice.code))?;
     for address in &notice.addresses {
@@ -42,7 +43,8 @@ pub(super) async fn connect(args: &SetupCommand, dialogue: Dialogue, dir: &Path)
     let mut witness = args.witness.as_ref().map(typed).transpose()?;
     if servers.is_empty() {
         say("Open the first server's address in a browser; it asks for the code of each machine.")?;
-        let second = ask(dialogue, "\nOr go on here. Address of server 2 (Enter: not here)")?;
+        let second =
+            ask(dialogue, "\nOr continue here. Address of server 2 (Enter: use the browser)")?;
         let Some(second) = second else { return Ok(()) };
         servers.push(second);
         say(format!("{}: {}", words::witness(EN), words::why_witness(EN)))?;
@@ -58,7 +60,9 @@ pub(super) async fn connect(args: &SetupCommand, dialogue: Dialogue, dir: &Path)
     say(format!("At the console, {name} signs in with the password {password}"))
 }
 
-/// The notice outlives a daemon that was stopped; its code does not.
+/// Reads the file in which the daemon announces its setup code. The function first checks that the
+/// daemon is listening. If the daemon has stopped, the file still exists but its code is no longer
+/// valid.
 async fn notice(dir: &Path) -> Result<SetupNotice> {
     TcpStream::connect((Ipv4Addr::LOCALHOST, SetupNotice::read(dir)?.port)).await?;
     SetupNotice::read(dir)

@@ -1,7 +1,9 @@
-//! The part of `havre state` that shows resources, the rule that decides, and the loop guard.
+//! The part of `havre state` that shows the resources, the active failover rule and the restart
+//! limit.
 
 use havre_core::{
     checks_record::{ChecksStatus, RuleStatus, SwitchPositions},
+    rules::RuleAction,
     status::ModuleStatus,
     time::Instant,
 };
@@ -9,7 +11,8 @@ use havre_core::{
 use super::{line, span};
 use crate::checks::{described, detections};
 
-/// Lists what was switched off by hand and therefore does not protect the application.
+/// Lists the checks that an administrator has switched off. These checks do not protect the
+/// application.
 pub(super) fn switched_off(text: &mut String, switches: &SwitchPositions) {
     let SwitchPositions { errd, checker, failover, .. } = *switches;
     let all = [("errd", errd), ("checker", checker), ("failover", failover.unwrap_or(true))];
@@ -18,7 +21,7 @@ pub(super) fn switched_off(text: &mut String, switches: &SwitchPositions) {
     }
 }
 
-/// Lists the safeguards that are configured and do nothing.
+/// Lists the safeguards that are configured but have no effect.
 pub(super) fn unused(text: &mut String, module: &ModuleStatus) {
     for idle in module.checks.never_enabled.iter().filter(|_| module.application) {
         let (resource, class) = (&idle.resource, &idle.class);
@@ -27,12 +30,12 @@ pub(super) fn unused(text: &mut String, module: &ModuleStatus) {
         line(text, format_args!("  not watched    {resource}: {why}; {remedy}"));
     }
     if module.safeguards.as_ref().is_some_and(|known| known.witness_switched_off) {
-        let remedy = "to use it again, remove quorum= from <service> on both nodes";
+        let remedy = "to use the witness again, remove quorum= from <service> on both nodes";
         line(text, format_args!("  switched off   the witness, for this module; {remedy}"));
     }
 }
 
-/// Every resource, the rule that fires, the loop counter.
+/// Lists every resource, the active failover rule and the count of the restart limit.
 pub(super) fn details(text: &mut String, checks: &ChecksStatus, now: Instant) {
     for resource in &checks.resources {
         line(text, format_args!("  resource       {}", described(resource, now)));
@@ -40,17 +43,22 @@ pub(super) fn details(text: &mut String, checks: &ChecksStatus, now: Instant) {
     if let Some(rule) = &checks.rule {
         line(text, format_args!("  rule           {}", fired(rule, now)));
     }
-    line(text, format_args!("  loop guard     {}", detections(&checks.restart_limit, now)));
+    line(text, format_args!("  restart limit  {}", detections(&checks.restart_limit, now)));
 }
 
-/// `c_disk: wait because of custom.disk, in 12 s`
-fn fired(rule: &RuleStatus, now: Instant) -> String {
-    let mut text = format!("{}: {}", rule.rule, rule.action);
-    if !rule.resources.is_empty() {
-        text += &format!(" because of {}", rule.resources.join(", "));
-    }
-    if let Some(at) = rule.at {
-        text += &format!(", in {}", span(at.since(now)));
+/// Formats a failover rule, as in
+/// `c_disk will trigger the action "wait" in 12 s, because custom.disk is down`.
+fn fired(status: &RuleStatus, now: Instant) -> String {
+    let RuleStatus { rule, action, resources, at } = status;
+    let mut text = match at {
+        Some(at) => {
+            format!("{rule} will trigger the action \"{action}\" in {}", span(at.since(now)))
+        }
+        None => format!("{rule} has triggered the action \"{action}\""),
+    };
+    // For a wakeup, `resources` still describes why the module began to wait.
+    if !resources.is_empty() && action != RuleAction::Wakeup.word() {
+        text += &format!(", because {}", resources.join(" and "));
     }
     text
 }

@@ -1,4 +1,5 @@
-//! The part of `havre state` that shows how a farm shares its clients.
+//! The part of `havre state` that shows how a farm distributes its clients. Clients are hashed into
+//! 256 *buckets*, and each bucket belongs to one node.
 
 use std::fmt::Write as _;
 
@@ -11,12 +12,12 @@ use havre_runtime::system::filter::{FilterStatus, GroupPackets};
 
 use super::line;
 
-/// The members and this node's share of each group.
+/// Lists this node's share of each group, and the members of the farm.
 pub(super) fn describe(text: &mut String, farm: &FarmStatus) {
     for group in &farm.groups {
         let withheld = match group.withheld {
             0 => String::new(),
-            count => format!(", {count} not taken yet: another node must let go first"),
+            count => format!(", {count} not taken yet: another node must release them first"),
         };
         line(text, format_args!("  share          {}{withheld}", share(group)));
     }
@@ -41,7 +42,7 @@ pub(super) fn describe(text: &mut String, farm: &FarmStatus) {
     }
 }
 
-/// Whether this node takes new clients, and who owns which buckets.
+/// Shows whether this node accepts new clients, and which node owns which buckets.
 pub(super) fn details(text: &mut String, farm: &FarmStatus) {
     let open = if farm.open { "taken" } else { "not taken" };
     line(text, format_args!("  new clients    {open}"));
@@ -61,7 +62,7 @@ pub(super) fn details(text: &mut String, farm: &FarmStatus) {
     }
 }
 
-/// How a filter is attached and what it counted.
+/// Shows how a packet filter is attached, and its packet counters.
 pub(super) fn filter(text: &mut String, filter: &FilterStatus) {
     let mode = filter.mode.as_deref().unwrap_or("not attached");
     line(text, format_args!("  packet filter  {} {mode}", filter.interface));
@@ -71,7 +72,7 @@ pub(super) fn filter(text: &mut String, filter: &FilterStatus) {
     }
 }
 
-/// `230 foreign, 120 accepted`, the most first.
+/// Formats packet counters in descending order, as in `230 foreign, 120 accepted`.
 fn packets(group: &GroupPackets) -> String {
     let counted = group.packets.iter().filter(|(_, count)| **count > 0);
     let mut counted: Vec<(&String, &u64)> = counted.collect();
@@ -83,13 +84,13 @@ fn packets(group: &GroupPackets) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-/// `web 128/256 50%`
+/// Formats this node's share of a group, as in `web 128/256 50%`.
 fn share(group: &GroupStatus) -> String {
     let percent = usize::from(group.share) * 100 / BUCKETS;
     format!("{} {}/{BUCKETS} {percent}%", group.name, group.share)
 }
 
-/// The buckets of an owner, adjacent ones joined: `0-41 128 200-255`.
+/// Formats the buckets of one owner as ranges, as in `0-41 128 200-255`.
 fn ranges(group: &GroupStatus, owner: Option<NodeId>) -> String {
     let mut text = String::new();
     let mut bucket = 0;
@@ -167,7 +168,8 @@ mod tests {
         let text = text_of(&snapshot, &[], true, false);
         for part in [
             "web              UP Ready\n",
-            "  share          web 127/256 49%, 2 not taken yet: another node must let go first\n",
+            "  share          web 127/256 49%, 2 not taken yet: another node must release them \
+             first\n",
             "  member         node1 sharing\n",
             "  member         node2 sharing, leads\n",
             "  member         node3 other configuration: install the same module there\n",

@@ -1,4 +1,5 @@
-//! The verdict in `havre state`: the same sentences as in the console and in alarms.
+//! The part of `havre state` that shows the *verdict*, which says whether a module would survive a
+//! failure now. The console and the alarms use the same sentences.
 
 use std::time::Duration;
 
@@ -7,10 +8,11 @@ use havre_runtime::api::{ModuleVerdict, NodeSnapshot, client::AdminClient};
 
 use super::line;
 
-/// The state is shown without a verdict that takes longer.
+/// If fetching the verdict takes longer than this, the state is shown without it.
 const VERDICT_LIMIT: Duration = Duration::from_secs(2);
 
-/// Empty if the daemon gives none, as those of an earlier release.
+/// Fetches the verdicts. The list is empty if the daemon provides none. Daemons of an earlier
+/// release never provide any.
 pub(super) async fn ask(client: &AdminClient) -> Vec<ModuleVerdict> {
     let answer = tokio::time::timeout(VERDICT_LIMIT, client.verdicts()).await;
     answer.ok().and_then(Result::ok).unwrap_or_default()
@@ -30,7 +32,7 @@ pub(super) fn describe(text: &mut String, verdict: &ModuleVerdict, verbose: bool
     }
 }
 
-/// The URL of the node's web console, or `None` if the daemon does not tell it in time.
+/// Returns the URL of the node's web console, or `None` if the daemon does not report it in time.
 pub(super) async fn console(client: &AdminClient, snapshot: &NodeSnapshot) -> Option<String> {
     let answer =
         tokio::time::timeout(VERDICT_LIMIT, client.get::<AccessSummary>(ACCESS_PATH)).await;

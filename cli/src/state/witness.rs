@@ -1,4 +1,4 @@
-//! `havre state` on a witness, which has no interface to ask.
+//! `havre state` on a witness. A witness has no API, so the command reads the state directory.
 
 use std::path::Path;
 
@@ -14,7 +14,10 @@ use super::StateArgs;
 
 pub(super) fn show(dir: &Path, clusters: &[ClusterMembership], args: &StateArgs) -> Result<()> {
     let of_modules = args.module.module.is_some() || args.level || args.quiet;
-    ensure!(!of_modules, "this machine is a witness and runs no modules: ask a node");
+    ensure!(
+        !of_modules,
+        "this machine is a witness and runs no modules: run the command on a node"
+    );
     ensure!(
         StateLock::is_taken(dir),
         "this machine is a witness, and the witness is not running: start it with \
@@ -28,5 +31,7 @@ pub(super) fn show(dir: &Path, clusters: &[ClusterMembership], args: &StateArgs)
     }
     let lines: String =
         clusters.map(|(id, nodes)| format!("  cluster {id}: {}\n", nodes.join(", "))).collect();
-    print(&format!("the witness runs\n{lines}`havre state` on a node says whether it is heard\n"))
+    print(&format!(
+        "the witness runs\n{lines}`havre state` on a node shows whether that node can reach it\n"
+    ))
 }

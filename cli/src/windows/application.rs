@@ -1,6 +1,8 @@
-//! `havre application`: what the scripts of a module do with the services in their variable
-//! `SERVICES`. cmd.exe cannot tell the state of a service in every language, and PowerShell is too
-//! slow to start for a checker.
+//! `havre application` lets a module's scripts start, stop and check the Windows services that are
+//! listed in the variable `SERVICES`.
+//!
+//! Scripts cannot easily do this themselves. In cmd.exe, the state of a service is reported in the
+//! system's language. PowerShell starts too slowly for a checker.
 
 use std::{io, process::ExitCode, time::Duration};
 
@@ -18,32 +20,32 @@ use windows_sys::Win32::Foundation::{
     ERROR_DEPENDENT_SERVICES_RUNNING, ERROR_SERVICE_ALREADY_RUNNING,
 };
 
-/// For the service manager to notice that a process was killed.
+/// How long the service manager may take to notice that a process was killed.
 const KILL_LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example, in start_prim.cmd: \"%SAFE%havre\" application start")]
 pub(crate) struct ApplicationCommand {
     step: ApplicationStep,
-    /// Their names in the order of their start, separated by commas.
+    /// The names of the services, separated by commas. They start in this order.
     #[arg(long, env = "SERVICES")]
     services: String,
-    /// Seconds in which each must start or stop.
+    /// The time limit in seconds for each service to start or stop.
     #[arg(long, env = "SERVICE_LIMIT_S", default_value_t = 270)]
     limit: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ApplicationStep {
-    /// Start them in order, up to the first that fails.
+    /// Start the services in order, and stop at the first failure.
     Start,
-    /// Stop them in reverse order.
+    /// Stop the services in reverse order.
     Stop,
-    /// Kill those that have not stopped.
+    /// Kill the services that have not stopped.
     Kill,
-    /// Fail unless all run.
+    /// Fail unless all the services are running.
     Check,
-    /// Fail unless all are there and are started by hand.
+    /// Fail unless all the services exist and have the startup type Manual.
     Confcheck,
 }
 
@@ -58,7 +60,7 @@ impl ApplicationCommand {
         let mut code = ExitCode::SUCCESS;
         for name in names {
             let Err(error) = self.take_step(name) else { continue };
-            tell(name, &error.to_string());
+            report(name, &error.to_string());
             code = ExitCode::FAILURE;
             if self.step == ApplicationStep::Start {
                 break;
@@ -71,7 +73,7 @@ impl ApplicationCommand {
         let service = match manager::open(name, ServiceAccess::START | ServiceAccess::QUERY_CONFIG)
         {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                bail!("{error}: install it, or correct SERVICES")
+                bail!("{error}: install the service, or correct SERVICES")
             }
             service => service?,
         };
@@ -81,13 +83,16 @@ impl ApplicationCommand {
             ApplicationStep::Start => {
                 let advise = |error| anyhow!("does not start ({error}): see Windows' event log");
                 start(&service, limit).map_err(advise)?;
-                tell(name, "started");
+                report(name, "started");
             }
             ApplicationStep::Stop | ApplicationStep::Kill if state == ServiceState::Stopped => {}
             ApplicationStep::Stop => match manager::stop(name, limit) {
-                Ok(()) => tell(name, "stopped"),
+                Ok(()) => report(name, "stopped"),
                 Err(error) if is_code(&error, ERROR_DEPENDENT_SERVICES_RUNNING) => {
-                    bail!("other services need it: name them after it in SERVICES")
+                    bail!(
+                        "other services depend on this service: list them after this service in \
+                        SERVICES"
+                    )
                 }
                 Err(error) => bail!("does not stop: {error}"),
             },
@@ -95,17 +100,20 @@ impl ApplicationCommand {
                 let killed = manager::kill(name);
                 let ended = manager::await_state(&service, ServiceState::Stopped, KILL_LIMIT);
                 ended.or_else(|late| killed.and(Err(late)))?;
-                tell(name, "killed");
+                report(name, "killed");
             }
-            ApplicationStep::Check => ensure!(state == ServiceState::Running, "it is {state:?}"),
+            ApplicationStep::Check => {
+                ensure!(state == ServiceState::Running, "the service is in state {state:?}")
+            }
             ApplicationStep::Confcheck => check_settings(name, &service)?,
         }
         Ok(())
     }
 }
 
-fn tell(name: &str, text: &str) {
-    // The other services must be stopped even when the disk of the log is full.
+fn report(name: &str, text: &str) {
+    // Ignore print errors. The remaining services must be stopped even if the disk that holds the
+    // log is full.
     let _ = print(&format!("{name}: {text}\n"));
 }
 
@@ -119,14 +127,15 @@ fn start(service: &Service, limit: Duration) -> io::Result<()> {
 fn check_settings(name: &str, service: &Service) -> Result<()> {
     let recovery = service.get_failure_actions().ok().and_then(|recovery| recovery.actions);
     if recovery.iter().flatten().any(|action| action.action_type != ServiceActionType::None) {
-        tell(
+        report(
             name,
-            "warning: Windows too acts when it fails: set its recovery to \"Take no action\"",
+            "warning: Windows has its own recovery actions for this service: in the service's \
+             Properties, on the Recovery tab, choose \"Take no action\"",
         );
     }
     ensure!(
         service.query_config().map_err(plain)?.start_type == ServiceStartType::OnDemand,
-        "its start must be left to Havre: Set-Service {} -StartupType Manual",
+        "only Havre may start this service: run Set-Service {} -StartupType Manual",
         quoted(name)
     );
     Ok(())

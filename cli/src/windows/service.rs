@@ -1,4 +1,4 @@
-//! `havre service`: makes, restarts and removes the Windows service.
+//! `havre service` installs, restarts and removes the Windows service.
 
 use std::{ffi::OsString, io, path::Path, process::ExitCode, time::Duration};
 
@@ -33,29 +33,33 @@ use windows_service::{
 };
 
 const STOP_LIMIT: Duration = STOP_TIMEOUT.saturating_add(MORE_TIME);
-/// Before each start after a failure. The first is short, so that the daemon is back before its
-/// guard acts; the last is repeated for ever.
+/// How long Windows waits before it restarts the service after the first, second and any further
+/// failure. The first delay is short, so that the daemon is back before its watchdog acts.
 const RESTART_DELAYS_MS: [u64; 3] = [100, 1_000, 5_000];
-/// After so long without a failure the delays begin anew.
-const CALM: Duration = Duration::from_secs(60);
+/// After this long without a failure, Windows treats the next failure as the first one again.
+const FAILURE_RESET_PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServiceCommand {
-    /// Make the service, or change it, and start it. It starts with Windows and after a crash.
+    /// Install or update the service, and start it.
+    ///
+    /// The service then starts with Windows, and restarts after a crash.
     #[command(after_help = "Examples:\n  havre service install\n  \
         havre service install --witness\n  havre service install -- --console-port 8443")]
     Install {
         /// Run `havre witness` instead of `havre daemon`.
         #[arg(long)]
         witness: bool,
-        /// Options for that command.
+        /// Options to pass to `havre daemon` or `havre witness`.
         #[arg(last = true)]
         options: Vec<OsString>,
     },
-    /// Restart the daemon. Applications without replicated data go on; the others start again.
+    /// Restart the daemon.
+    ///
+    /// Applications without replicated data keep running. The other applications are restarted.
     #[command(after_help = "Example: havre service restart")]
     Restart,
-    /// Stop the service and its modules, and remove it. State and data stay.
+    /// Stop the service and its modules, and remove it. State and data are kept.
     #[command(after_help = "Example: havre service remove")]
     Remove,
 }
@@ -78,10 +82,11 @@ fn install(state_dir: &Path, role: &str, options: Vec<OsString>) -> Result<()> {
     let state_dir = std::path::absolute(state_dir)?;
     let words = [COMMAND.into(), "--state-dir".into(), state_dir.clone().into(), role.into()];
     let launch_arguments = [words.to_vec(), options].concat();
-    // A mistake would otherwise show only at the next start, perhaps after a power cut.
-    havre_console::COMMANDS.whole().bin_name("havre").try_get_matches_from(&launch_arguments)?;
+    // Check the arguments now. Otherwise a mistake would show only at the next start, perhaps after
+    // a power cut.
+    crate::help::command().bin_name("havre").try_get_matches_from(&launch_arguments)?;
     rights::prepare_state(&state_dir)?;
-    event_log::install_source().context("its source in the event log")?;
+    event_log::install_source().context("cannot register Havre as a source in the event log")?;
     let service = define(&ServiceInfo {
         name: NAME.into(),
         display_name: NAME.into(),
@@ -98,7 +103,7 @@ fn install(state_dir: &Path, role: &str, options: Vec<OsString>) -> Result<()> {
     if service.query_status().map_err(plain)?.current_state == ServiceState::Stopped {
         return start(&service);
     }
-    print("The service Havre runs already. Changes apply after: havre service restart\n")
+    print("The service Havre is already running. Changes apply after: havre service restart\n")
 }
 
 fn define(info: &ServiceInfo) -> windows_service::Result<Service> {
@@ -112,7 +117,7 @@ fn define(info: &ServiceInfo) -> windows_service::Result<Service> {
     service.set_preshutdown_timeout(STOP_LIMIT)?;
     let restart = |delay| ServiceAction { action_type: ServiceActionType::Restart, delay };
     service.update_failure_actions(ServiceFailureActions {
-        reset_period: ServiceFailureResetPeriod::After(CALM),
+        reset_period: ServiceFailureResetPeriod::After(FAILURE_RESET_PERIOD),
         reboot_msg: None,
         command: None,
         actions: Some(RESTART_DELAYS_MS.map(Duration::from_millis).map(restart).to_vec()),
@@ -124,11 +129,12 @@ fn start(service: &Service) -> Result<()> {
     let started = service.start::<&str>(&[]).map_err(plain);
     let runs =
         started.and_then(|()| manager::await_state(service, ServiceState::Running, MORE_TIME));
-    runs.with_context(|| format!("it does not start (`{SHOW_TRACE}` says why)"))?;
+    runs.with_context(|| format!("the service does not start (`{SHOW_TRACE}` says why)"))?;
     print("The service Havre runs.\n")
 }
 
-/// Returns when the process has ended too, and with it its ports and its lock.
+/// Stops the service and waits until its process has exited. Only then are its ports and its lock
+/// released.
 fn stop() -> Result<()> {
     let process = manager::status(NAME)?.process_id.map(ProcessHandle::open);
     print("Stopping the service Havre ...\n")?;
@@ -141,12 +147,12 @@ fn stop() -> Result<()> {
 
 fn restart(state_dir: &Path) -> Result<()> {
     let service = manager::open(NAME, ServiceAccess::START);
-    let service = service.context("`havre service install` makes it")?;
+    let service = service.context("create the service with `havre service install`")?;
     if service.query_status().map_err(plain)?.current_state != ServiceState::Stopped {
         let name = state_dir.display();
         anyhow::ensure!(
             StateLock::is_taken(state_dir),
-            "it does not use {name}: give its --state-dir"
+            "the service does not use {name}: pass the service's --state-dir"
         );
         let sign = open_private(&state_dir.join(RESTART_LOCK))?;
         sign.lock()?;
@@ -163,6 +169,6 @@ fn remove() -> Result<()> {
             service?.delete().map_err(plain)?;
         }
     }
-    event_log::remove_source().context("its source in the event log")?;
-    print("There is no service Havre any more. State and data are where they were.\n")
+    event_log::remove_source().context("cannot unregister Havre as a source in the event log")?;
+    print("The service Havre is removed. Its state and data were not deleted.\n")
 }

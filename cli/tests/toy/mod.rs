@@ -1,5 +1,5 @@
-//! A toy operating system under whole daemons: scripts, addresses and data paths succeed at once,
-//! records and logs are real.
+//! A stub operating system for tests of whole daemons. Scripts, address changes and replication
+//! succeed immediately. State files and logs are really written to disk.
 
 use std::{
     net::IpAddr,
@@ -28,7 +28,7 @@ use havre_runtime::{
 };
 use tokio::sync::watch;
 
-/// Tells daemons to end.
+/// A signal that makes daemons exit.
 #[derive(Debug, Clone)]
 pub(crate) struct Stop(Arc<watch::Sender<bool>>);
 
@@ -48,19 +48,19 @@ impl Stop {
     }
 }
 
-/// Runs one exchange with a daemon.
+/// Runs `exchange` with a daemon's API client and blocks until it has finished.
 pub(crate) fn ask<T>(client: &AdminClient, exchange: impl AsyncFnOnce(&AdminClient) -> T) -> T {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(exchange(client))
 }
 
-/// The state of a node, if its daemon answers.
+/// Returns the state of a node, or `None` if its daemon does not answer.
 pub(crate) fn status(client: &AdminClient) -> Option<NodeSnapshot> {
     ask(client, async |client| client.status().await.ok())
 }
 
-/// Repeats `probe` until it finds something, for at most 20 s.
+/// Repeats `probe` until it returns a value, for at most 20 s.
 #[track_caller]
 pub(crate) fn until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let end = Moment::now() + Duration::from_secs(20);
@@ -73,13 +73,14 @@ pub(crate) fn until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// The clock of all nodes.
+/// The clock that all nodes share.
 pub(crate) fn clock() -> Instant {
     static START: std::sync::OnceLock<Moment> = std::sync::OnceLock::new();
     Instant::from_millis(3_600_000) + START.get_or_init(Moment::now).elapsed()
 }
 
-/// Does everything it is told, at once; keeps records and news on disk.
+/// An operating system in which every operation succeeds immediately. It stores records and events
+/// on disk.
 pub(crate) struct ToyOs {
     records: ModuleRecords,
     reporter: std::sync::Arc<Reporter>,
@@ -89,8 +90,8 @@ impl Os for ToyOs {
     fn now(&self) -> Instant {
         clock()
     }
-    async fn load(&self) -> Result<SavedState, String> {
-        self.records.load().map(|(saved, _)| saved).map_err(|e| e.to_string())
+    async fn load(&self) -> anyhow::Result<SavedState> {
+        Ok(self.records.load()?.0)
     }
     async fn persist(&self, record: Record) -> Outcome {
         match self.records.save(&record) {
@@ -134,9 +135,9 @@ impl Os for ToyOs {
     }
 }
 
-/// Makes toy operating systems.
+/// Creates toy operating systems.
 pub(crate) struct ToyPlatform {
-    /// Told when the daemon is to end.
+    /// The signal that makes the daemon exit.
     pub(crate) stop: Stop,
 }
 

@@ -1,4 +1,4 @@
-//! The cluster's own accounts, in the settings that every node keeps.
+//! The cluster's local accounts. They are stored in the shared settings, so every node has a copy.
 
 use std::{collections::BTreeMap, num::NonZeroU32};
 
@@ -14,7 +14,8 @@ const PREFIX: &str = "people/";
 pub(super) const NAME_CHARS_MAX: usize = 40;
 pub(crate) const PASSWORD_CHARS_MIN: usize = 10;
 pub(super) const PASSWORD_CHARS_MAX: usize = 200;
-/// Source: OWASP, Password Storage Cheat Sheet (2023), for PBKDF2 with SHA-512.
+/// The number of hash iterations. Source: OWASP, Password Storage Cheat Sheet (2023), for PBKDF2
+/// with SHA-512.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(210_000).expect("not zero");
 
 #[derive(Serialize, Deserialize)]
@@ -30,7 +31,7 @@ pub(super) struct PasswordHash {
     hash: String,
 }
 
-/// Somebody who has given the right password.
+/// A user who has entered the correct password.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct KnownPerson {
     pub(super) name: String,
@@ -39,21 +40,22 @@ pub(super) struct KnownPerson {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum PersonProof {
-    /// Holds as long as the account has the password with this salt.
+    /// A local account. The proof is valid as long as the account has this salt. A password change
+    /// also changes the salt.
     Local { salt: String },
-    /// Holds as long as the directory's settings have this version.
+    /// An LDAP account. The proof is valid as long as the LDAP settings have this version.
     Directory { role: AccountRole, version: u64 },
 }
 
 impl AccountRole {
-    /// As the command line has it; the same in every language.
+    /// Returns the role's name on the command line. It is not translated.
     pub const fn word(self) -> &'static str {
         ["monitor", "control", "admin"][self as usize]
     }
 }
 
 impl KnownPerson {
-    /// What the person may do now; `None` if the proof holds no longer.
+    /// Returns the user's current role, or `None` if the authentication is no longer valid.
     pub(super) fn role(&self, shared: &SharedSettings) -> Option<AccountRole> {
         match &self.proof {
             PersonProof::Local { salt } => {
@@ -75,7 +77,7 @@ impl LocalAccount {
 }
 
 impl PasswordHash {
-    /// Matches no password, and takes as long as any other to say so.
+    /// Returns a hash that matches no password. Checking it takes as long as checking a real hash.
     pub(super) fn of_nobody() -> Self {
         Self { rounds: ROUNDS, salt: String::new(), hash: STANDARD.encode([0; 32]) }
     }
@@ -100,7 +102,7 @@ impl PasswordHash {
     }
 }
 
-/// Phones capitalise what is typed, and add a space.
+/// Normalises a user name, because phones capitalise input and append a space.
 pub(super) fn normal(name: &str) -> String {
     name.trim().to_lowercase()
 }
@@ -117,12 +119,12 @@ pub(super) fn named(shared: &SharedSettings, name: &str) -> Result<LocalAccount,
     shared.get(&key(name)).ok_or_else(|| AccessError::NoAccount(name.to_owned()))
 }
 
-/// Whether an account may have this name and this password.
+/// Checks that the name and the password are acceptable for an account.
 pub(crate) fn check(name: &str, password: &str) -> Result<(), AccessError> {
     let name = normal(name);
     let is_plain = name.starts_with(char::is_alphanumeric)
         && name.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
-    // In the command log, `root` is whoever uses the command line.
+    // The name `root` is reserved, because the command log uses it for the command line.
     if !is_plain || name.chars().count() > NAME_CHARS_MAX || name == "root" {
         return Err(AccessError::BadName);
     }
@@ -161,18 +163,18 @@ pub(super) async fn set_role(
     role: AccountRole,
 ) -> Result<(), AccessError> {
     if role != AccountRole::Admin {
-        check_dispensable(shared, name)?;
+        check_not_last_admin(shared, name)?;
     }
     let account = LocalAccount { role, ..named(shared, name)? };
     Ok(shared.set(&key(name), &account).await?)
 }
 
 pub(super) async fn remove(shared: &SharedSettings, name: &str) -> Result<(), AccessError> {
-    check_dispensable(shared, name)?;
+    check_not_last_admin(shared, name)?;
     Ok(shared.remove(&key(name)).await?)
 }
 
-fn check_dispensable(shared: &SharedSettings, name: &str) -> Result<(), AccessError> {
+fn check_not_last_admin(shared: &SharedSettings, name: &str) -> Result<(), AccessError> {
     let is_admin = |account: &LocalAccount| account.role == AccountRole::Admin;
     let admins = all(shared).into_values().filter(is_admin).count();
     if is_admin(&named(shared, name)?) && admins == 1 {
@@ -182,9 +184,10 @@ fn check_dispensable(shared: &SharedSettings, name: &str) -> Result<(), AccessEr
     }
 }
 
-/// 80 random bits, as `k3vq-8mzp-w2hd-r7ta`, without the characters that look alike.
+/// Generates a password with 80 random bits, such as `k3vq-8mzp-w2hd-r7ta`. It avoids characters
+/// that look alike.
 pub fn generate_password() -> String {
-    const SIGNS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-    let sign = |byte: u8| char::from(SIGNS[usize::from(byte) % SIGNS.len()]);
-    [(); 4].map(|()| String::from_iter(secrets::random::<4>().map(sign))).join("-")
+    const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+    let character = |byte: u8| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()]);
+    [(); 4].map(|()| String::from_iter(secrets::random::<4>().map(character))).join("-")
 }

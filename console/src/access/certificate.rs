@@ -1,9 +1,10 @@
-//! The certificate that this node shows to browsers: one that was installed, or else one of the
-//! console's [`authority`], renewed by itself.
+//! The certificate that this node presents to browsers. An administrator may install one. Otherwise
+//! the console's CA (see [`authority`]) issues the certificate and renews it automatically.
 //!
-//! A browser that was told to accept a certificate warns again at another one, so it is replaced
-//! only when it must be. That of a machine without a cluster even outlasts the set-up: the key that
-//! signed it becomes the key of the cluster's authority.
+//! The certificate is replaced only when necessary, because a browser warns again after each
+//! change, even if the user accepted the old certificate. A machine even keeps its certificate
+//! through the set-up of a new cluster. That works because the key that signed the certificate
+//! becomes the key of the CA.
 
 pub(super) mod authority;
 
@@ -34,10 +35,12 @@ const INSTALLED_RECORD: &str = "installed-certificate";
 const UNJOINED_RECORD: &str = "unjoined-authority";
 const DAY_MS: u64 = 86_400_000;
 const RENEW_BEFORE_MS: u64 = 60 * DAY_MS;
-/// Short enough for a clock that is set after the daemon's start.
+/// How often the certificate is checked. The period is short, because the clock may be set after
+/// the daemon has started.
 const REVIEW_PERIOD: Duration = Duration::from_secs(600);
 
-/// Certificates, the machine's own first, and its private key; both PEM.
+/// A certificate chain, which begins with the machine's own certificate, and the private key. Both
+/// are in PEM format.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateFiles {
     pub chain: String,
@@ -56,7 +59,8 @@ pub(crate) struct ShownCertificate {
 #[derive(Default)]
 pub(super) struct CertificateState {
     shown: watch::Sender<Option<ShownCertificate>>,
-    /// An authority that a full disk did not take. Held during a review.
+    /// A CA that could not be stored, for example because the disk was full. `review` holds this
+    /// lock while it runs.
     unsaved: Mutex<Option<ConsoleCa>>,
 }
 
@@ -70,7 +74,8 @@ impl ShownCertificate {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(chain.collect::<Result<_, _>>()?, key)?;
-        // Without it, two connections of TLS 1.2 can be given the same exported key (RFC 7627).
+        // Require the extended master secret. Without it, an attacker can make two TLS 1.2
+        // connections export the same key (RFC 7627).
         tls.require_ems = true;
         let (_, parsed) = x509_parser::parse_x509_certificate(&der)
             .map_err(|_| rustls::Error::from(CertificateError::BadEncoding))?;
@@ -100,8 +105,11 @@ impl ShownCertificate {
     }
 }
 
-/// What a machine without a cluster shows; the same after a restart. `addresses` are all that it
-/// has: the certificate outlasts the set-up if those of `cluster.xml` are among them.
+/// Returns the TLS configuration of a machine that is not in a cluster yet. The certificate stays
+/// the same across restarts.
+///
+/// `addresses` are all addresses of the machine. The set-up keeps the certificate, provided that it
+/// later writes only addresses from this list into `cluster.xml` for this machine.
 pub(crate) async fn unjoined(
     state_dir: &Path,
     addresses: &[String],
@@ -122,7 +130,8 @@ pub(crate) async fn unjoined(
     Ok(ShownCertificate::of(&files)?.tls)
 }
 
-/// Makes what signed the certificate of [`unjoined`] the authority of a new cluster.
+/// Creates the console's CA for a new cluster. It reuses the CA that signed the certificate of
+/// [`unjoined`].
 pub(super) async fn adopt(
     state_dir: &Path,
     own: &ClusterMembership,
@@ -136,28 +145,31 @@ pub(super) async fn adopt(
     secrets::store(state_dir, UNJOINED_RECORD, &()).await
 }
 
-/// Keeps the certificate current. Returns once there is one, with what gives the current one.
+/// Starts the task that keeps the certificate valid. Waits for the first certificate, then returns
+/// a function that gives the current TLS configuration.
 pub(super) async fn start(console: &Arc<Console>) -> impl Fn() -> Arc<ServerConfig> + use<> {
     let mut shown = console.state::<AccessState>().certificate.shown.subscribe();
     let (console, mut changes) = (Arc::clone(console), console.shared.changes());
     tokio::spawn(async move {
         loop {
             if let Err(error) = review(&console).await {
-                warn!(%error, "the console's certificate is not renewed, or not stored");
+                warn!(%error, "cannot renew or store the console's certificate");
             }
             drop(timeout(REVIEW_PERIOD, changes.changed()).await);
         }
     });
     drop(shown.wait_for(Option::is_some).await);
-    move || Arc::clone(&shown.borrow().as_ref().expect("it was waited for").tls)
+    move || Arc::clone(&shown.borrow().as_ref().expect("the first certificate was awaited").tls)
 }
 
-/// `None` if this node serves no browsers.
+/// Returns the current certificate, or `None` if this node does not serve browsers.
 pub(crate) fn shown(console: &Console) -> Option<ShownCertificate> {
     console.state::<AccessState>().certificate.shown.borrow().clone()
 }
 
-/// Shows a certificate even if the disk is full: that is when people need the console.
+/// Selects the certificate to present, and issues a new one if necessary. The new certificate is
+/// used even if it cannot be stored, because a full disk is exactly when operators need the
+/// console.
 async fn review(console: &Console) -> Result<(), AccessError> {
     let Console { membership: own, shared, .. } = console;
     let (state, state_dir, now) =
@@ -187,7 +199,8 @@ async fn review(console: &Console) -> Result<(), AccessError> {
     secrets::store(state_dir, ISSUED_RECORD, &files).await
 }
 
-/// Makes this node show the company's own certificate; `None` goes back to the console's.
+/// Installs the company's own certificate on this node. With `None`, the node goes back to a
+/// certificate from the console's CA.
 pub(super) async fn install(
     console: &Console,
     files: Option<&CertificateFiles>,
@@ -201,7 +214,7 @@ pub(super) async fn install(
     review(console).await
 }
 
-/// Replaces the authority by one for the names and addresses of today.
+/// Replaces the console's CA with a new one that covers the cluster's current names and addresses.
 pub(super) async fn renew_authority(console: &Console) -> Result<(), AccessError> {
     let Console { membership: own, shared, .. } = console;
     let mut new = ConsoleCa::create(hosts::of_cluster(own, shared), now_ms())?;
@@ -210,7 +223,7 @@ pub(super) async fn renew_authority(console: &Console) -> Result<(), AccessError
     review(console).await
 }
 
-/// Two lines; Windows shows only the second.
+/// Returns the SHA-256 and SHA-1 fingerprints on two lines. Windows displays only SHA-1.
 pub fn fingerprints(pem: &str) -> String {
     let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return String::new() };
     let lines = [("SHA-256", &SHA256), ("SHA-1", &SHA1_FOR_LEGACY_USE_ONLY)].map(|(name, kind)| {

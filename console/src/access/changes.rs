@@ -1,5 +1,6 @@
-//! Every change of who gets in and how, whether a page or a command asks for it: made here, written
-//! into the command log, and brought to the nodes that answer.
+//! Applies changes to accounts and access settings, whether they come from a page or from the
+//! command line. Each change is made on this node, written to the command log, and sent to all
+//! nodes that respond.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -48,32 +49,32 @@ pub enum AccessChange {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AccessChanged {
-    /// Nodes that get the change when they answer again.
+    /// The nodes that did not respond. They receive the change when they are back.
     pub unreached: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AccessSummary {
     pub accounts: BTreeMap<String, AccountRole>,
-    /// Where browsers reach each node.
+    /// The URL of the console on each node.
     pub addresses: BTreeMap<String, String>,
-    /// Whether the answering node serves the console. `--console-port off` switches that off.
+    /// Whether the node that sent this reply serves the console. `--console-port off` disables the
+    /// console.
     #[serde(default)]
     pub is_served: bool,
-    /// The servers that are asked for company accounts.
+    /// The LDAP servers that authenticate company accounts.
     pub directory: Option<String>,
     pub sessions: SessionTimes,
-    /// The certificate of the console's authority, PEM.
+    /// The certificate of the console's CA, in PEM format.
     pub authority: Option<String>,
-    /// Hosts of `addresses` for which that authority may not vouch.
+    /// The hosts in `addresses` that the CA cannot certify because of its name constraints.
     pub uncovered: Vec<String>,
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = ApiOperation::get(PATH, "The console's accounts, addresses and authority.");
+    let operation = ApiOperation::get(PATH, "The console's accounts, addresses and CA.");
     table.api(operation.answers::<AccessSummary>(), get(summary));
-    let operation =
-        ApiOperation::post(PATH, "Changes the console's accounts, or how it is reached.");
+    let operation = ApiOperation::post(PATH, "Changes the console's accounts or access settings.");
     table.api(operation.takes::<AccessChange>().answers::<AccessChanged>(), post(take));
 }
 
@@ -102,7 +103,8 @@ async fn take(
     Ok(Json(spread(&console).await))
 }
 
-/// Waits until the nodes that answer have the settings of this one.
+/// Sends this node's shared settings to the other nodes. Waits until each node has received them or
+/// has timed out.
 pub(super) async fn spread(console: &Console) -> AccessChanged {
     let mut exchanges = Vec::new();
     for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
@@ -115,7 +117,8 @@ pub(super) async fn spread(console: &Console) -> AccessChanged {
 }
 
 impl AccessChange {
-    /// In a task of its own: hanging up must not leave a change without its line in the log.
+    /// Applies and logs the change. This runs in a separate task, so the change is logged even if
+    /// the client disconnects.
     pub(super) async fn make(
         self,
         console: &Arc<Console>,
@@ -152,7 +155,7 @@ impl AccessChange {
         }
     }
 
-    /// Without its secrets.
+    /// Returns the change as a command line, without secrets.
     fn command(&self) -> String {
         use accounts::normal;
         match self {

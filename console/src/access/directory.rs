@@ -1,5 +1,6 @@
-//! Company accounts: people of an LDAP directory or of Active Directory, whose groups give them a
-//! role. `lookup` asks the directory; [`page`] and [`command`] set it up.
+//! Company accounts. These are users in an LDAP directory or in Active Directory. A user's groups
+//! determine the user's role. `lookup` queries the directory. An administrator configures the
+//! directory on [`page`] or with `havre console directory`.
 
 mod lookup;
 pub(super) mod page;
@@ -33,22 +34,24 @@ use crate::{
 pub(super) const KEY: &str = "directory";
 pub const TEST_PATH: &str = "/api/v1/access/directory/test";
 const SERVERS_MAX: usize = 3;
-/// The directory does not tell when a person leaves, so a session must ask it again after this.
+/// The maximum age of a session that belongs to a company account. The directory does not announce
+/// that a user has left the company, so the user must sign in again after this time.
 pub(super) const PROOF_LIFE_MS: u64 = 12 * 3_600_000;
 
-/// An empty text is a setting that is not used.
+/// The settings of the directory. An empty string means that a setting is not used.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DirectorySettings {
-    /// `ldaps://HOST`, or `ldap://HOST` for StartTLS; several are separated by spaces.
+    /// `ldaps://HOST`, or `ldap://HOST` for StartTLS. Several servers are separated by spaces.
     pub servers: String,
-    /// The authority of the servers' certificates, PEM; without it, those of the system.
+    /// The CA of the servers' certificates, in PEM format. If empty, the system's CAs are used.
     pub authority: String,
-    /// Below which people and groups are searched.
+    /// The base DN below which users and groups are searched.
     pub base: String,
-    /// Of Active Directory, as `example.org`.
+    /// The Active Directory domain, such as `example.org`.
     pub domain: String,
-    /// The account that searches; without it the person does, or nobody in particular.
+    /// The account that is used for searches. If this is empty and `domain` is set, the search runs
+    /// as the user who is signing in. If both are empty, the search is anonymous.
     pub reader: String,
     pub reader_password: String,
     pub admin_group: String,
@@ -65,7 +68,7 @@ pub(crate) enum DirectoryError {
     Failed(String),
     NotFound,
     NoRole,
-    /// What a stranger is told instead of the details.
+    /// A generic error that hides the details from an unauthenticated client.
     Unavailable,
     ChangedMeanwhile,
 }
@@ -93,7 +96,7 @@ impl DirectoryError {
 }
 
 impl DirectorySettings {
-    /// The highest role first.
+    /// Returns the group of each role, highest role first.
     fn groups(&self) -> [(AccountRole, &str); 3] {
         [
             (AccountRole::Admin, &self.admin_group),
@@ -102,7 +105,8 @@ impl DirectorySettings {
         ]
     }
 
-    /// Checks the settings, and returns how to speak to the servers: never without TLS.
+    /// Validates the settings, and returns the TLS configuration for the servers. Connections
+    /// always use TLS.
     async fn checked(&self) -> Result<Arc<ClientConfig>, AccessError> {
         let is_server = |url: &str| {
             let is_ldap = url.starts_with("ldaps://") || url.starts_with("ldap://");
@@ -137,7 +141,7 @@ impl DirectorySettings {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = ApiOperation::post(TEST_PATH, "Asks the directory for the role of a person.");
+    let operation = ApiOperation::post(TEST_PATH, "Looks up the role of a user in the directory.");
     table.api(operation.takes::<DirectoryTrial>().answers::<AccountRole>(), post(test));
     page::routes(table);
 }
@@ -150,7 +154,8 @@ async fn test(
     Ok(Json(lookup::role_of(&settings, &trial.name, &trial.password).await?))
 }
 
-/// Any change ends the sessions of company accounts. `seen` is the version that a form showed.
+/// Stores the settings. Any change ends the sessions of company accounts. `seen` is the version of
+/// the settings that the form showed. It is used to detect concurrent changes.
 pub(super) async fn set(
     shared: &SharedSettings,
     settings: Option<&DirectorySettings>,
@@ -165,7 +170,8 @@ pub(super) async fn set(
     Ok(shared.set(KEY, &settings).await?)
 }
 
-/// For a sign-in, whose errors tell neither who exists nor how the directory is set up.
+/// Authenticates a user at sign-in. The errors reveal neither which users exist nor how the
+/// directory is configured.
 pub(super) async fn identify(
     shared: &SharedSettings,
     name: &str,

@@ -1,4 +1,4 @@
-//! Why a request was refused, as a status and as a sentence.
+//! The reasons for refusing a request, each with its HTTP status and its message.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use tokio::task::JoinError;
 use super::{accounts, directory::DirectoryError, words};
 use crate::{page::answer::FormRefusal, shared::SharedError, visit::AccountRole, words::Language};
 
-/// Nothing was done.
+/// Why a request was refused. The request has had no effect.
 #[derive(Debug, Error)]
 pub(crate) enum AccessError {
     BadName,

@@ -1,7 +1,8 @@
-//! Stands before every route: finds out who asks, and whether they may.
+//! The middleware in front of every route. It identifies the caller and checks the caller's role.
 //!
-//! An order of a browser must come from our own origin, with the token of its session, and with a
-//! number that no order had before. A program has no session: it sends its password.
+//! A command from a browser must come from the console's own origin, carry the token of its
+//! session, and have a nonce that no earlier command used. A program has no session, and sends its
+//! password with each request instead.
 
 use std::sync::Arc;
 
@@ -40,18 +41,19 @@ pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     headers.get(name)?.to_str().ok()
 }
 
-/// Whether a page of this very host and port has sent the request.
+/// Returns whether the request comes from a page of exactly this host and port.
 pub(crate) fn is_own_origin(headers: &HeaderMap) -> bool {
     let origin = header(headers, "origin").and_then(|origin| origin.strip_prefix("https://"));
     origin.is_some() && origin == header(headers, "host")
 }
 
-/// No page can leave these headers out, and every POST of a browser has the first.
+/// Returns whether a browser sent the request. A page cannot suppress these headers, and browsers
+/// send `Origin` with every POST.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     headers.contains_key("origin") || headers.contains_key("sec-fetch-site")
 }
 
-/// Whether a page asks by itself, without its person.
+/// Returns whether a page sent the request automatically, without any action by the user.
 fn is_background(head: &Parts) -> bool {
     head.headers.contains_key("havre-refresh") || head.uri.path() == "/live"
 }
@@ -102,15 +104,18 @@ fn without_session(head: &Parts, language: Language) -> Response {
     } else if !head.method.is_safe() || is_background(head) {
         AccessError::NoSession.in_form(language).into_response()
     } else if header(&head.headers, "sec-fetch-site") == Some("cross-site") {
-        // A link in a mail comes without the cookie; asked for by our own page, it has it.
+        // When the user follows a link from another site or from a mail, the browser omits the
+        // cookie. Serve a page that requests the same path again. That second request includes the
+        // cookie.
         tickets::onward(language, to, "").into_response()
     } else {
         signin::redirect(to).into_response()
     }
 }
 
-/// Adds what a page needs to continue on another node. Only the first node gets a ticket, because
-/// the page's event stream brings fresh tickets for all nodes a moment later.
+/// Adds the data that a page needs to continue on another node. A sign-in ticket is issued only for
+/// the first of the other nodes. A moment later, the page's event stream delivers fresh tickets for
+/// all nodes.
 fn with_other_consoles(visit: Visit) -> Visit {
     let console = &visit.console;
     let session = sessions::of_visit(&visit).map(|found| found.session);
@@ -153,7 +158,8 @@ async fn with_session(
     let mut response = next.run(Request::from_parts(head, body)).await;
     let kind = header(response.headers(), "content-type");
     let is_file = kind.is_some_and(|kind| !kind.starts_with("text/html"));
-    // Pages stay live under the lock, but files that not everybody may have stay here.
+    // Pages keep updating while a session is locked, but downloads that need more than the monitor
+    // role are refused.
     if found.is_locked && needed > AccountRole::Monitor && is_file {
         return refuse_page(&visit, &AccessError::Locked);
     }
@@ -170,7 +176,7 @@ fn check_command(
     head: &Parts,
 ) -> Result<(), AccessError> {
     let [token, once] = ["havre-token", "havre-once"].map(|name| header(&head.headers, name));
-    // Hashes are compared in constant time.
+    // Compare the hashes of the tokens, because comparing hashes takes constant time.
     let hash = |token: &str| blake3::hash(token.as_bytes());
     if !is_own_origin(&head.headers) {
         Err(AccessError::OtherOrigin)
@@ -199,7 +205,8 @@ async fn program(
     head: &Parts,
     needed: AccountRole,
 ) -> Result<Caller, AccessError> {
-    // A browser that was once given a password sends it along for any site that asks.
+    // Refuse browsers. If a browser has cached a password, it also sends that password with
+    // requests that other sites trigger.
     if !head.method.is_safe() && is_from_browser(&head.headers) {
         return Err(AccessError::OtherOrigin);
     }
@@ -215,7 +222,7 @@ async fn program(
     Ok(refusals::caller(&person.name, place.address))
 }
 
-/// Name and password of RFC 7617.
+/// Returns the name and password of HTTP Basic authentication (RFC 7617).
 fn basic(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, encoded) = header(headers, "authorization")?.split_once(' ')?;
     let both = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;

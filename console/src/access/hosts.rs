@@ -1,7 +1,8 @@
-//! Under which names and addresses browsers reach the nodes.
+//! The names and addresses at which browsers reach the nodes.
 //!
-//! A request for a foreign name is refused: another site could point its own name here (DNS
-//! rebinding). That cannot be done with a bare address, so any is served, as NAT needs it.
+//! A request for an unknown host name is refused, because another site could point its own name at
+//! this node (DNS rebinding). That attack does not work with an IP address, so requests for any IP
+//! address are accepted. This is necessary behind NAT.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -56,13 +57,16 @@ impl WebOrigin {
         }
     }
 
-    /// A content policy can name neither an IPv6 address nor a name with an underscore.
+    /// Returns this origin as a source for the content security policy. Such a policy cannot name
+    /// an IPv6 address, nor a host whose name contains an underscore. In these cases the host is
+    /// replaced by a wildcard.
     fn in_policy(&self) -> String {
         if self.host.contains([':', '_']) { format!("https://*:{}", self.port) } else { self.url() }
     }
 }
 
-/// A name or address as certificates have it; `None` if it is neither.
+/// Normalises a name or address to the form used in certificates. Returns `None` if `host` is
+/// neither.
 fn normal(host: &str) -> Option<String> {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).trim_end_matches('.')).ok()?;
     Some(name.to_str().to_ascii_lowercase())
@@ -72,17 +76,18 @@ fn chosen(shared: &SharedSettings, node: &str) -> Option<WebOrigin> {
     WebOrigin::parse(&shared.get::<String>(&format!("{PREFIX}{node}"))?)
 }
 
-/// Where browsers reach a node: `https://HOST:PORT`.
+/// Returns the URL at which browsers reach a node: `https://HOST:PORT`.
 pub(crate) fn url_of(console: &Console, node: &str) -> String {
     WebOrigin::of(console, node).url()
 }
 
-/// The host of [`url_of`].
+/// Returns the host part of [`url_of`].
 pub(super) fn host_of(console: &Console, node: &str) -> String {
     WebOrigin::of(console, node).host
 }
 
-/// `None` goes back to the node's first address in `cluster.xml`.
+/// Sets the URL of a node's console. With `None`, the URL uses the node's first address in
+/// `cluster.xml` again.
 pub(super) async fn choose(
     console: &Console,
     node: &str,
@@ -95,7 +100,7 @@ pub(super) async fn choose(
     Ok(console.shared.set(&format!("{PREFIX}{node}"), &origin.map(|origin| origin.url())).await?)
 }
 
-/// What `cluster.xml` and `havre console address` say of a node.
+/// Returns a node's addresses from `cluster.xml` and from `havre console address`.
 pub(super) fn addresses_of(
     own: &ClusterMembership,
     shared: &SharedSettings,
@@ -109,7 +114,7 @@ pub(super) fn addresses_of(
     configured.chain(chosen(shared, node).map(|origin| origin.host)).collect()
 }
 
-/// The host name, loopback, and `further`.
+/// Returns this machine's host name, the loopback names, and `further`.
 pub(super) fn of_this_machine(further: impl Iterator<Item = String>) -> BTreeSet<String> {
     let all = further.chain(LOOPBACK.map(String::from)).chain([NodeDescription::own().host]);
     all.filter_map(|host| normal(&host)).collect()
@@ -130,7 +135,7 @@ fn is_of_node(console: &Console, node: &str, host: &str) -> bool {
         || addresses_of(&console.membership, &console.shared, node).iter().any(|own| own == host)
 }
 
-/// Whether an `Origin` header names the console of one of the nodes.
+/// Returns whether an `Origin` header names the console of one of the nodes.
 pub(super) fn is_console(console: &Console, origin: &str) -> bool {
     let Some(origin) = WebOrigin::parse(origin) else { return false };
     console.nodes().iter().any(|node| {
@@ -149,7 +154,9 @@ pub(super) async fn check(State(console): ConsoleState, request: Request, next: 
     let node = console.own_name();
     if !is_of_node(&console, node, &host) {
         let (address, own) = (host.parse::<IpAddr>().ok(), url_of(&console, node));
-        // Cookies ignore ports: the application at that address would be sent the session.
+        // If the request is addressed to a virtual IP, redirect it to the node's own address.
+        // Cookies ignore ports, so the browser would also send the session cookie to the
+        // application on the virtual IP.
         if address.is_some_and(|address| is_virtual(&console, address)) {
             return Redirect::to(&(own + super::signin::path_of(request.uri()))).into_response();
         }

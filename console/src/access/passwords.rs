@@ -1,5 +1,7 @@
-//! Checks passwords. Each address has one check at a time, and after wrong passwords a growing
-//! pause before the next. Nothing is counted against an account, so nobody can lock a person out.
+//! Checks passwords, and slows down guessing.
+//!
+//! Each client address gets one check at a time, with a growing pause after wrong passwords.
+//! Failures are never counted against an account, so an attacker cannot lock a user out.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -25,10 +27,10 @@ use crate::{access::AccessState, context::Console};
 
 const FREE_FAILURES: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-const FORGIVEN_AFTER: Duration = Duration::from_secs(900);
+const FAILURES_EXPIRE_AFTER: Duration = Duration::from_secs(900);
 const ADDRESSES_MAX: usize = 1_024;
 const WAITING_OF_ADDRESS_MAX: usize = 8;
-/// For how long, and for how many programs, a right password is not checked again.
+/// How long a program's correct password is cached, and how many such passwords are cached.
 const REMEMBERED_FOR: Duration = Duration::from_secs(300);
 const REMEMBERED_MAX: usize = 64;
 
@@ -41,7 +43,7 @@ struct Failures {
 
 pub(super) struct PasswordChecks {
     addresses: Mutex<BTreeMap<IpAddr, AddressTurn>>,
-    /// One hash at a time: the other cores are the application's.
+    /// Allows one hash at a time, which leaves the other CPU cores to the application.
     hashing: tokio::sync::Mutex<()>,
     remembered: Mutex<VecDeque<(blake3::Hash, Instant, KnownPerson)>>,
     key: [u8; 32],
@@ -60,15 +62,16 @@ impl Failures {
         self.count.checked_sub(FREE_FAILURES).map_or(Duration::ZERO, doubled)
     }
 
-    /// A right password forgives nothing: whoever has one account could guess at another.
+    /// Counts a failure. A correct password does not reset the count. Otherwise the owner of one
+    /// account could keep guessing the password of another account.
     fn add(&mut self, now: Instant) {
-        let earlier = if now - self.last < FORGIVEN_AFTER { self.count } else { 0 };
+        let earlier = if now - self.last < FAILURES_EXPIRE_AFTER { self.count } else { 0 };
         *self = Self { count: earlier.saturating_add(1), last: now };
     }
 }
 
 impl PasswordChecks {
-    fn line_up(&self, address: IpAddr) -> Option<AddressTurn> {
+    fn join_queue(&self, address: IpAddr) -> Option<AddressTurn> {
         let mut all = held(&self.addresses);
         if all.len() >= ADDRESSES_MAX && !all.contains_key(&address) {
             let idle = all.iter().filter_map(|(at, turn)| Some((turn.try_lock().ok()?.last, *at)));
@@ -94,7 +97,7 @@ async fn await_turn(
     console: &Console,
     place: &ConnectionPlace,
 ) -> Result<OwnedMutexGuard<Failures>, AccessError> {
-    let turn = console.state::<AccessState>().passwords.line_up(network(place.address));
+    let turn = console.state::<AccessState>().passwords.join_queue(network(place.address));
     let turn = turn.ok_or(AccessError::TooManyAttempts)?;
     place.raise(ConnectionStanding::SigningIn);
     let failures = turn.lock_owned().await;
@@ -110,11 +113,12 @@ async fn check_in_turn(
     password: &str,
 ) -> Result<KnownPerson, AccessError> {
     let (console, name, text) = (Arc::clone(console), accounts::normal(name), password.to_owned());
-    // A task of its own, so that hanging up neither frees the turn nor hides the failure.
+    // Use a separate task. Even if the client disconnects, its check then runs to the end and a
+    // failure is counted.
     let checked = tokio::spawn(async move {
         identify(&console, &name, &text).await.inspect_err(|error| {
             failures.add(Instant::now());
-            // An unknown name may be a password that was typed into the wrong field.
+            // Do not log an unknown name, because it may be a password typed into the wrong field.
             let known = accounts::named(&console.shared, &name).map(|_| format!(" as {name}"));
             let what = format!("sign in{}", known.unwrap_or_default());
             refusals::note(&console, "(unknown)", address, &what, error);
@@ -137,8 +141,9 @@ async fn identify(console: &Console, name: &str, text: &str) -> Result<KnownPers
     }
 }
 
-/// As [`check`], for programs, which send their password with every request. They wait for
-/// their turn all the same: a quick answer would confirm a guess without the pause.
+/// Like [`check`], but caches the result, because programs send their password with every request.
+/// A request with a cached password still waits for its turn. Otherwise a quick reply would confirm
+/// a guess, and an attacker could skip the pauses.
 pub(super) async fn check_program(
     console: &Arc<Console>,
     place: &ConnectionPlace,
@@ -167,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_grows_to_a_bound_and_is_forgiven_in_time() {
+    fn the_pause_grows_to_a_limit_and_resets_after_a_while() {
         let now = Instant::now();
         let mut failures = Failures { count: 0, last: now };
         let mut pause_after = |at| {
@@ -175,15 +180,16 @@ mod tests {
             failures.pause().as_secs()
         };
         assert_eq!([now; 8].map(&mut pause_after), [0, 0, 1, 2, 4, 8, 10, 10]);
-        assert_eq!(pause_after(now + FORGIVEN_AFTER), 0);
+        assert_eq!(pause_after(now + FAILURES_EXPIRE_AFTER), 0);
     }
 
     #[test]
     fn an_address_fills_only_its_own_queue() {
         let checks = PasswordChecks::default();
-        let line: Vec<_> = (0..99).filter_map(|_| checks.line_up([192, 0, 2, 1].into())).collect();
+        let line: Vec<_> =
+            (0..99).filter_map(|_| checks.join_queue([192, 0, 2, 1].into())).collect();
         assert_eq!(line.len(), WAITING_OF_ADDRESS_MAX);
-        assert!((0..2_000u32).all(|host| checks.line_up(host.to_be_bytes().into()).is_some()));
+        assert!((0..2_000u32).all(|host| checks.join_queue(host.to_be_bytes().into()).is_some()));
         assert_eq!(held(&checks.addresses).len(), ADDRESSES_MAX);
     }
 }

@@ -1,4 +1,5 @@
-//! The screen "People": who may do what, and the `record` of who did what. `forms` change accounts.
+//! The Accounts page, which shows the accounts with their roles, and the audit log (`record`).
+//! `forms` has the forms that change accounts.
 
 mod forms;
 mod record;
@@ -30,7 +31,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     record::routes(table);
 }
 
-/// Makes the change that a form asks for, and goes back to this screen.
+/// Applies the change that a form requests, then returns to the Accounts page.
 pub(super) async fn carry_out(visit: &Visit, change: AccessChange) -> FormResult {
     let made = change.make(&visit.console, visit.caller()).await;
     made.map_err(|error| error.in_form(visit.language))?;
@@ -50,7 +51,7 @@ async fn show(visit: Visit, RawQuery(query): RawQuery) -> Markup {
         section #accounts .card data-region {
             h1 { (words::who_may(l)) }
             @if visit.may(AccountRole::Admin) {
-                (everybody(&visit))
+                (all_accounts(&visit))
             } @else {
                 p { (visit.name) " · " (rights(l, visit.role)) }
             }
@@ -64,7 +65,7 @@ async fn show(visit: Visit, RawQuery(query): RawQuery) -> Markup {
     page::whole(&visit, Screen::People, &page::words::people(l), content)
 }
 
-fn everybody(visit: &Visit) -> Markup {
+fn all_accounts(visit: &Visit) -> Markup {
     let (l, shared, cluster_status) =
         (visit.language, &visit.console.shared, visit.console.cluster_status());
     html! {
@@ -80,7 +81,7 @@ fn everybody(visit: &Visit) -> Markup {
                         td { (rights(l, account.role)) }
                         td {
                             a href={ "/people/accounts/" (name) } {
-                                (words::change(l)) span.unobserved { " " (name) }
+                                (words::change(l)) span.sr-only { " " (name) }
                             }
                         }
                     }

@@ -1,5 +1,5 @@
-//! Refusals in the command log. Anybody can cause them, so only so many are written: they must not
-//! push the record of real orders out of the log.
+//! Writes refused requests to the command log. Any client can cause refusals, so these log lines
+//! are rate-limited. Otherwise they could push real commands out of the log.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,8 @@ pub(super) struct RefusalBudget {
 }
 
 impl RefusalBudget {
-    /// If a line may be written: how many were left out before it.
+    /// Returns `None` if the line must be suppressed. Otherwise returns how many lines were
+    /// suppressed since a line was last written.
     fn take(&mut self, address: IpAddr, now: Instant) -> Option<u64> {
         if self.begun.is_none_or(|begun| now - begun >= PERIOD) {
             self.begun = Some(now);

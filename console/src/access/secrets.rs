@@ -1,4 +1,5 @@
-//! Random texts, values sealed with the cluster's key, and records that this node keeps to itself.
+//! Helpers for secrets. They generate random strings, seal values (encrypt and authenticate them)
+//! with the cluster key, and store private records on this node only.
 
 use std::path::Path;
 
@@ -18,12 +19,13 @@ pub(super) fn random<const N: usize>() -> [u8; N] {
     cluster::random().expect("the operating system gives random numbers")
 }
 
-/// 192 random bits, fit for cookies and addresses.
+/// Returns 192 random bits as a string that is safe in cookies and URLs.
 pub(super) fn random_text() -> String {
     URL_SAFE_NO_PAD.encode(random::<24>())
 }
 
-/// Hides and vouches for values of one purpose. `havre cluster renew --keys` makes them void.
+/// Encrypts and authenticates values for one purpose. `havre cluster renew --keys` invalidates all
+/// sealed values.
 pub(super) struct ClusterSeal(LessSafeKey);
 
 impl ClusterSeal {
@@ -48,11 +50,13 @@ impl ClusterSeal {
     }
 }
 
-/// A damaged record counts as absent: none is worth a console that does not start.
+/// Loads a record. A damaged record counts as absent, because the console must start even without
+/// it.
 pub(super) async fn load<T: DeserializeOwned>(state_dir: &Path, record: &'static str) -> Option<T> {
     let dir = state_dir.join("console");
     let read = spawn_blocking(move || Store::open(dir)?.read(record)).await.ok()?;
-    let bytes = read.inspect_err(|error| warn!(%error, "a record of the console is ignored"));
+    let bytes =
+        read.inspect_err(|error| warn!(%error, "ignoring an unreadable record of the console"));
     serde_json::from_slice(&bytes.ok()??).ok()
 }
 

@@ -1,8 +1,9 @@
-//! Who is signed in at this node. Sessions are stored, so that they outlast the daemon; of a cookie
-//! only its hash is kept.
+//! The sessions of the users who are signed in on this node. Sessions are stored on disk, so that
+//! they survive a restart of the daemon. Only the hash of each cookie is stored.
 //!
-//! A session *locks* when its person has done nothing for a while: pages go on, orders need the
-//! password. It *ends* when no page of it has been open for a longer while, or with its proof.
+//! A session *locks* when its user has been inactive for a while. Pages then keep updating, but
+//! commands need the password. A session *ends* when no page has been open for a longer time. It
+//! also ends when its authentication becomes invalid, for example after a password change.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -36,33 +37,35 @@ const PURPOSE: &str = "havre console sessions 1";
 const TIMES_KEY: &str = "sessions";
 const SESSIONS_MAX: usize = 1_024;
 const SESSIONS_OF_ONE_MAX: usize = 64;
-/// Orders of a session that are remembered, to refuse their repetition.
+/// The number of command nonces that are remembered for each session, so that replays can be
+/// refused.
 const COMMANDS_MAX: usize = 1_024;
 const USED_TICKETS_MAX: usize = 1_024;
 const SAVE_PERIOD: Duration = Duration::from_secs(60);
-/// The longest that browsers keep a cookie; each page sets it anew.
+/// The longest lifetime that browsers allow for a cookie. Each page sets the cookie again.
 const COOKIE_SECONDS: u32 = 400 * 86_400;
 
-/// Tokens of an earlier run are void, because the orders of that run are forgotten.
+/// The key for session tokens. The daemon generates a new key at each start. A restart forgets the
+/// used nonces, so old commands could be replayed if the old tokens stayed valid.
 static TOKEN_KEY: LazyLock<[u8; 32]> = LazyLock::new(secrets::random);
 
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct SessionTimes {
-    /// Without activity, after which orders need the password.
+    /// If the user is inactive for this long, commands need the password.
     pub lock_seconds: u32,
-    /// Without an open page, after which a session ends.
+    /// If no page is open for this long, the session ends.
     pub end_seconds: u32,
 }
 
-/// Its times are this node's wall clock, in milliseconds since 1970.
+/// A user's session. Times are in milliseconds since 1970 on the local wall clock.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct BrowserSession {
     pub(super) person: KnownPerson,
-    /// When the password was last given.
+    /// When the user last entered the password.
     pub(super) proven_ms: u64,
-    /// When the person last did something.
+    /// When the user was last active.
     pub(super) active_ms: u64,
-    /// When a page last asked.
+    /// When a page of the session last sent a request.
     pub(super) seen_ms: u64,
 }
 
@@ -93,12 +96,14 @@ pub(super) struct OpenSessions {
 
 impl SessionTimes {
     pub(super) fn of(shared: &SharedSettings) -> Self {
-        // A wall display may be switched off over a long weekend.
+        // With the default lifetime, the session of a wall display survives being switched off for
+        // a long weekend.
         shared.get(TIMES_KEY).unwrap_or(Self { lock_seconds: 900, end_seconds: 7 * 86_400 })
     }
 
     pub(super) async fn set(self, shared: &SharedSettings) -> Result<(), AccessError> {
-        // Open pages show themselves every two seconds.
+        // An open page refreshes its session every two seconds, so the lifetime must be longer than
+        // that.
         if self.lock_seconds == 0 || self.end_seconds < 5 {
             return Err(AccessError::BadTimes);
         }
@@ -112,10 +117,10 @@ impl BrowserSession {
         Self { person, proven_ms: now, active_ms: now, seen_ms: now }
     }
 
-    /// `None` if it has ended.
+    /// Returns the user's role, or `None` if the session has ended.
     pub(super) fn role(&self, shared: &SharedSettings, now: u64) -> Option<AccountRole> {
-        let unobserved_seconds = now.saturating_sub(self.seen_ms) / 1_000;
-        let lasts = unobserved_seconds < u64::from(SessionTimes::of(shared).end_seconds);
+        let closed_seconds = now.saturating_sub(self.seen_ms) / 1_000;
+        let lasts = closed_seconds < u64::from(SessionTimes::of(shared).end_seconds);
         let is_stale = matches!(self.person.proof, PersonProof::Directory { .. })
             && now.abs_diff(self.proven_ms) >= directory::PROOF_LIFE_MS;
         self.person.role(shared).filter(|_| lasts && !is_stale)
@@ -127,7 +132,7 @@ impl FoundSession {
         format!("{}.{}", self.id, blake3::keyed_hash(&TOKEN_KEY, self.id.as_bytes()))
     }
 
-    /// Puts off the lock; it never opens it.
+    /// Postpones the idle lock. It never unlocks a session that is already locked.
     pub(super) fn note_activity(&self, console: &Console) {
         let mut table = held(&console.state::<AccessState>().sessions.table);
         if let Some(session) = table.sessions.get_mut(&self.id).filter(|_| !self.is_locked) {
@@ -140,7 +145,7 @@ impl FoundSession {
         is_first_use(table.commands.entry(self.id.clone()).or_default(), once, COMMANDS_MAX)
     }
 
-    /// The password was given again, which opens the lock.
+    /// Unlocks the session after the user has entered the password again.
     pub(super) async fn renew(self, console: &Arc<Console>, person: KnownPerson) {
         held(&console.state::<AccessState>().sessions.table)
             .sessions
@@ -155,14 +160,14 @@ impl FoundSession {
 }
 
 impl SessionTable {
-    /// Returns the secret for the cookie.
+    /// Adds a session, and returns the secret for its cookie.
     fn add(&mut self, new: BrowserSession) -> String {
         let is_same = |session: &BrowserSession| session.person.name == new.person.name;
         let has_many = self.sessions.values().filter(|s| is_same(s)).count() >= SESSIONS_OF_ONE_MAX;
         let is_full = self.sessions.len() >= SESSIONS_MAX;
-        let may_go =
+        let evictable =
             self.sessions.iter().filter(|(_, s)| if has_many { is_same(s) } else { is_full });
-        if let Some(id) = may_go.min_by_key(|(_, s)| s.seen_ms).map(|(id, _)| id.clone()) {
+        if let Some(id) = evictable.min_by_key(|(_, s)| s.seen_ms).map(|(id, _)| id.clone()) {
             self.sessions.remove(&id);
         }
         let secret = secrets::random_text();
@@ -194,7 +199,9 @@ fn id_of(secret: &str) -> String {
     blake3::hash(secret.as_bytes()).to_hex()[..32].to_owned()
 }
 
-/// One for each node: behind NAT they share a host, and cookies ignore ports.
+/// Returns the name of the session cookie. The name differs for each node. Nodes behind NAT share a
+/// host name, and cookies ignore ports, so the nodes would otherwise overwrite each other's
+/// cookies.
 fn cookie_name(own: &ClusterMembership) -> String {
     format!("__Host-havre-{}", &id_of(&format!("{} {}", own.cluster().0, own.name()))[..8])
 }
@@ -203,7 +210,7 @@ pub(super) fn secret_in<'a>(console: &Console, headers: &'a HeaderMap) -> Option
     cookie(headers, &cookie_name(&console.membership))
 }
 
-/// The value of `Set-Cookie`; an empty secret removes the cookie.
+/// Returns the value of `Set-Cookie`. An empty secret removes the cookie.
 pub(super) fn cookie_line(own: &ClusterMembership, secret: &str) -> String {
     let (name, seconds) = (cookie_name(own), if secret.is_empty() { 0 } else { COOKIE_SECONDS });
     format!("{name}={secret}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict")
@@ -222,21 +229,21 @@ fn find(console: &Console, id: &str) -> Option<FoundSession> {
     let session = table.sessions.get_mut(id)?;
     let role = session.role(&console.shared, now)?;
     (session.seen_ms, table.has_changed) = (now, true);
-    // A clock that was set back must not keep the buttons open.
+    // Use the absolute difference, so that setting the clock back cannot keep the session unlocked.
     let idle_seconds = now.abs_diff(session.active_ms) / 1_000;
     let is_idle = idle_seconds >= u64::from(SessionTimes::of(&console.shared).lock_seconds);
     let is_locked = is_idle && role > AccountRole::Monitor;
     Some(FoundSession { id: id.to_owned(), session: session.clone(), role, is_locked })
 }
 
-/// Returns the value of `Set-Cookie`.
+/// Opens a session, and returns the value of `Set-Cookie`.
 pub(super) async fn open(console: &Arc<Console>, session: BrowserSession) -> String {
     let secret = held(&console.state::<AccessState>().sessions.table).add(session);
     save(console).await;
     cookie_line(&console.membership, &secret)
 }
 
-/// As [`open`], for a console that has not started yet.
+/// Like [`open`], for a console that has not started yet.
 pub(super) async fn store_first(
     state_dir: &Path,
     own: &ClusterMembership,
@@ -248,7 +255,7 @@ pub(super) async fn store_first(
     Ok(cookie_line(own, &secret))
 }
 
-/// Reads the stored sessions, and stores their times now and then.
+/// Loads the stored sessions, and starts a task that saves their timestamps periodically.
 pub(super) async fn start(console: &Arc<Console>) {
     let sealed: String = secrets::load(console.state_dir(), RECORD).await.unwrap_or_default();
     let stored = ClusterSeal::new(&console.membership, PURPOSE).open(&sealed);
@@ -264,7 +271,8 @@ pub(super) async fn start(console: &Arc<Console>) {
     });
 }
 
-/// People must get in when the disk is full or hangs, so this neither fails nor waits long.
+/// Saves the sessions. This function never fails and does not wait long, because users must be able
+/// to sign in even if the disk is full or hangs.
 async fn save(console: &Arc<Console>) {
     const WAIT_LIMIT: Duration = Duration::from_secs(2);
     let console = Arc::clone(console);
@@ -281,7 +289,7 @@ async fn save(console: &Arc<Console>) {
         };
         if let Err(error) = secrets::store(console.state_dir(), RECORD, &sealed).await {
             held(&state.table).has_changed = true;
-            warn!(%error, "the console's sessions are not stored");
+            warn!(%error, "cannot store the console's sessions");
         }
     });
     drop(tokio::time::timeout(WAIT_LIMIT, saved).await);

@@ -46,7 +46,8 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Monitor, "/signout", post(sign_out));
 }
 
-/// `to` if it is a path of this server; links must not lead people elsewhere by way of us.
+/// Returns `to` if it is a path on this server, and `/` otherwise. This prevents open redirects to
+/// other sites.
 pub(super) fn own_path(to: &str) -> &str {
     let is_plain = to.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_plain && to.starts_with('/') && !to.starts_with("//") { to } else { "/" }
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sign_in_leads_to_no_other_site() {
+    fn a_sign_in_never_redirects_to_another_site() {
         assert_eq!(own_path("/history?search=a%20b"), "/history?search=a%20b");
         for bad in ["", "//x.example", "/\\x.example", "/\t/x.example", "https://x", "javascript:1"]
         {

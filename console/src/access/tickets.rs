@@ -1,8 +1,11 @@
-//! Going on at another node without a second password. While its node lives, a page is given
-//! tickets: its session, sealed with the cluster's key, for one node, once, and for five minutes.
+//! Lets a user continue on another node without entering the password again.
 //!
-//! A ticket's times are those of the clock of the node that takes it. They include the last
-//! activity, so a locked session arrives locked.
+//! An open page regularly receives *tickets* from its node, for as long as that node is alive. A
+//! ticket is a copy of the session, sealed with the cluster key. It is valid on one node, for one
+//! use, and for five minutes.
+//!
+//! The times in a ticket are converted to the clock of the node that will accept it. They include
+//! the time of the last activity, so a locked session stays locked on the other node.
 
 use axum::{
     Extension, Form,
@@ -29,14 +32,15 @@ use crate::{context::ConsoleState, page, routes::RouteTable, visit::Visit, words
 pub(super) const PATH: &str = "/continue";
 const PURPOSE: &str = "havre console tickets 1";
 const LIFE_MS: u64 = 300_000;
-/// Mostly what was being typed; `access.js` leaves out a draft that would not fit.
+/// The size limit for the request body. Most of the body is the draft, that is, the user's unsaved
+/// form input. `access.js` omits a draft that would not fit.
 const BODY_BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Serialize, Deserialize)]
 struct Ticket {
     node: String,
     language: Language,
-    /// Last seen when the ticket was made.
+    /// The session. Its `seen_ms` is the time at which the ticket was issued.
     session: BrowserSession,
 }
 
@@ -72,7 +76,8 @@ pub(super) fn issue(visit: &Visit, session: &BrowserSession, node: &str) -> Stri
     ClusterSeal::new(&visit.console.membership, PURPOSE).close(&ticket)
 }
 
-/// Without a good ticket the browser goes on all the same, and meets the sign-in.
+/// Accepts a ticket. Without a valid ticket the browser is still forwarded, and arrives at the
+/// sign-in page.
 async fn arrive(
     State(console): ConsoleState,
     Extension(connection): Extension<BrowserConnection>,
@@ -81,7 +86,7 @@ async fn arrive(
 ) -> Response {
     let (language, now) = (Language::of(&headers), now_ms());
     if !header(&headers, "origin").is_some_and(|origin| hosts::is_console(&console, origin)) {
-        // Another site must not fill in our forms.
+        // Drop the draft, because another site must not be able to fill in the console's forms.
         return (StatusCode::FORBIDDEN, onward(language, "/", "")).into_response();
     }
     let ticket = ClusterSeal::new(&console.membership, PURPOSE).open::<Ticket>(&text);
@@ -100,7 +105,8 @@ async fn arrive(
     (AppendHeaders(cookies), onward(language, &to, &draft)).into_response()
 }
 
-/// A page that opens `to` by itself. After a redirect, browsers would hold the cookie back.
+/// Renders a page that opens `to` automatically. An HTTP redirect would not work, because browsers
+/// withhold the session cookie after a cross-site redirect.
 pub(super) fn onward(language: Language, to: &str, draft: &str) -> Markup {
     let (title, to) = (words::go_on(language), signin::own_path(to));
     let content = html! { h1 #carried data-to=(to) data-draft=(draft) { a href=(to) { (title) } } };

@@ -1,5 +1,6 @@
-//! The page that ends the browser's warning. It is open to all, so that people can make sure of the
-//! server before they type a password.
+//! The page that explains how to make a browser trust the console's CA (certificate authority). The
+//! browser then stops warning about the certificate. The page needs no sign-in, so that users can
+//! verify the server before they type a password.
 
 mod words;
 

@@ -1,143 +1,172 @@
-//! The words of the sign-in, the lock and the refusals.
+//! The texts for signing in, for the idle lock, and for refused requests.
 
 use havre_runtime::system::host::{ROOT, ROOT_FIRST};
 
 crate::words::words! {
-    sign_in() "Sign in" "Se connecter" "Anmelden" "Entrar";
+    sign_in() "Sign in" "Se connecter" "Anmelden" "Iniciar sesión";
     sign_in_at(node)
-        "Sign in at {node}" "Connexion à {node}" "Anmelden bei {node}" "Entrar en {node}";
-    name() "Name" "Nom" "Name" "Nombre";
+        "Sign in to {node}" "Connexion à {node}" "An {node} anmelden" "Iniciar sesión en {node}";
+    name() "User name" "Nom d’utilisateur" "Benutzername" "Nombre de usuario";
     password() "Password" "Mot de passe" "Passwort" "Contraseña";
-    go_on() "Go on" "Continuer" "Weiter" "Seguir";
+    go_on() "Continue" "Continuer" "Weiter" "Continuar";
     no_accounts()
-        "There is no account yet. Make the first one as {ROOT} on this server:"
+        "There are no accounts yet. Create the first one as {ROOT} on this server:"
         "Il n’y a pas encore de compte. Créez le premier en tant que {ROOT} sur ce serveur :"
         "Es gibt noch kein Konto. Legen Sie das erste als {ROOT} auf diesem Server an:"
         "Aún no hay ninguna cuenta. Cree la primera como {ROOT} en este servidor:";
     forgotten()
-        "Password forgotten? An admin can set a new one, and so can {ROOT} on this server:"
-        "Mot de passe oublié ? Un admin peut en définir un autre, ou {ROOT} sur ce serveur :"
-        "Passwort vergessen? Ein Admin kann ein neues setzen, ebenso {ROOT} auf diesem Server:"
-        "¿Olvidó la contraseña? Un admin puede poner otra, y también {ROOT} en este servidor:";
-    not_allowed() "Not allowed" "Non autorisé" "Nicht erlaubt" "No permitido";
+        "Forgot your password? An administrator can reset it, or {ROOT} can run this on the \
+         server:"
+        "Mot de passe oublié ? Un administrateur peut le réinitialiser, ou {ROOT} peut exécuter \
+         ceci sur le serveur :"
+        "Passwort vergessen? Ein Administrator kann es zurücksetzen, oder {ROOT} führt auf dem \
+         Server Folgendes aus:"
+        "¿Ha olvidado la contraseña? Un administrador puede restablecerla, o {ROOT} puede \
+         ejecutar esto en el servidor:";
+    not_allowed() "Access denied" "Accès refusé" "Zugriff verweigert" "Acceso denegado";
     use_https()
         "Put https:// in front of the address." "Ajoutez https:// devant l’adresse."
         "Setzen Sie https:// vor die Adresse." "Ponga https:// delante de la dirección.";
     other_host(url, node)
-        "The console does not know this name. Open {url}, or add the name as {ROOT}: havre console \
-         address {node} URL"
-        "La console ne connaît pas ce nom. Ouvrez {url}, ou ajoutez le nom en tant que {ROOT} : \
+        "The console does not recognise this host name. Open {url}, or add the name as {ROOT}: \
          havre console address {node} URL"
-        "Die Konsole kennt diesen Namen nicht. Öffnen Sie {url}, oder tragen Sie ihn als {ROOT} \
-         ein: havre console address {node} URL"
-        "La consola no conoce este nombre. Abra {url}, o añada el nombre como {ROOT}: havre \
-         console address {node} URL";
+        "La console ne reconnaît pas ce nom d’hôte. Ouvrez {url}, ou ajoutez le nom en tant que \
+         {ROOT} : havre console address {node} URL"
+        "Die Konsole kennt diesen Hostnamen nicht. Öffnen Sie {url} oder tragen Sie den Namen als \
+         {ROOT} ein: havre console address {node} URL"
+        "La consola no reconoce este nombre de host. Abra {url} o añada el nombre como {ROOT}: \
+         havre console address {node} URL";
     bad_name(most)
-        "A name has up to {most} letters, digits, dots, hyphens or underscores, begins with a \
-         letter or digit, and is not “root”."
-        "Un nom compte jusqu’à {most} lettres, chiffres, points, tirets ou tirets bas, commence \
-         par une lettre ou un chiffre, et n’est pas « root »."
-        "Ein Name hat bis zu {most} Buchstaben, Ziffern, Punkte, Binde- oder Unterstriche, \
-         beginnt mit Buchstabe oder Ziffer und lautet nicht „root“."
-        "Un nombre tiene hasta {most} letras, cifras, puntos, guiones o guiones bajos, empieza \
-         por letra o cifra y no es «root».";
+        "A user name can have up to {most} letters, digits, dots, hyphens or underscores. It must \
+         begin with a letter or digit and cannot be “root”."
+        "Un nom d’utilisateur peut comporter jusqu’à {most} lettres, chiffres, points, tirets ou \
+         tirets bas. Il doit commencer par une lettre ou un chiffre et ne peut pas être « root »."
+        "Ein Benutzername darf bis zu {most} Buchstaben, Ziffern, Punkte, Binde- oder \
+         Unterstriche enthalten. Er muss mit einem Buchstaben oder einer Ziffer beginnen und darf \
+         nicht „root“ lauten."
+        "Un nombre de usuario puede tener hasta {most} letras, cifras, puntos, guiones o guiones \
+         bajos. Debe empezar por una letra o una cifra y no puede ser «root».";
     bad_password(least, most)
-        "A password has {least} to {most} characters and differs from the name."
-        "Un mot de passe compte de {least} à {most} caractères et diffère du nom."
-        "Ein Passwort hat {least} bis {most} Zeichen und unterscheidet sich vom Namen."
-        "Una contraseña tiene de {least} a {most} caracteres y es distinta del nombre.";
+        "The password must have {least} to {most} characters and differ from the user name."
+        "Le mot de passe doit comporter de {least} à {most} caractères et être différent du nom \
+         d’utilisateur."
+        "Das Passwort muss {least} bis {most} Zeichen lang sein und sich vom Benutzernamen \
+         unterscheiden."
+        "La contraseña debe tener entre {least} y {most} caracteres y ser distinta del nombre de \
+         usuario.";
     name_taken(name)
-        "There is already an account “{name}”. Choose another name."
+        "The account “{name}” already exists. Choose another name."
         "Le compte « {name} » existe déjà. Choisissez un autre nom."
-        "Das Konto „{name}“ gibt es schon. Wählen Sie einen anderen Namen."
+        "Das Konto „{name}“ existiert bereits. Wählen Sie einen anderen Namen."
         "Ya existe la cuenta «{name}». Elija otro nombre.";
     no_account(name)
         "There is no account “{name}”." "Le compte « {name} » n’existe pas."
         "Es gibt kein Konto „{name}“." "No existe la cuenta «{name}».";
     last_admin()
-        "This is the last admin. Make somebody else an admin first."
-        "C’est le dernier admin. Donnez d’abord ce rôle à quelqu’un d’autre."
-        "Das ist der letzte Admin. Machen Sie zuerst jemand anderen zum Admin."
-        "Es el último admin. Dé antes ese rol a otra persona.";
+        "This is the last admin account. Give another account the admin role first."
+        "Il s’agit du dernier compte admin. Attribuez d’abord ce rôle à un autre compte."
+        "Dies ist das letzte Admin-Konto. Weisen Sie die Rolle admin zuerst einem anderen Konto \
+         zu."
+        "Es la última cuenta admin. Asigne antes ese rol a otra cuenta.";
     no_node(name)
-        "cluster.xml names no server “{name}”."
-        "cluster.xml ne nomme aucun serveur « {name} »."
-        "cluster.xml nennt keinen Server „{name}“."
-        "cluster.xml no nombra ningún servidor «{name}».";
+        "There is no server “{name}” in cluster.xml."
+        "Le serveur « {name} » ne figure pas dans cluster.xml."
+        "In cluster.xml gibt es keinen Server „{name}“."
+        "El servidor «{name}» no figura en cluster.xml.";
     bad_address()
-        "Write the address as https://NAME:PORT, with nothing after it."
-        "Écrivez l’adresse sous la forme https://NOM:PORT, sans rien après."
-        "Schreiben Sie die Adresse als https://NAME:PORT, ohne etwas dahinter."
-        "Escriba la dirección como https://NOMBRE:PUERTO, sin nada detrás.";
+        "Enter the address as https://NAME:PORT, without a path."
+        "Saisissez l’adresse sous la forme https://NOM:PORT, sans chemin."
+        "Geben Sie die Adresse als https://NAME:PORT ein, ohne Pfad."
+        "Escriba la dirección como https://NOMBRE:PUERTO, sin ruta.";
     bad_times()
-        "Sessions lock after 1 s at the earliest, and end after 5 s at the earliest."
-        "Une session se verrouille au plus tôt après 1 s, et prend fin au plus tôt après 5 s."
-        "Sitzungen werden frühestens nach 1 s gesperrt und enden frühestens nach 5 s."
-        "Una sesión se bloquea como pronto tras 1 s y termina como pronto tras 5 s.";
+        "The time before a session locks must be at least 1 s, and the time before it ends at \
+         least 5 s."
+        "Le délai de verrouillage d’une session doit être d’au moins 1 s, et son délai \
+         d’expiration d’au moins 5 s."
+        "Die Zeit bis zur Sperre einer Sitzung muss mindestens 1 s betragen, die Zeit bis zu \
+         ihrem Ablauf mindestens 5 s."
+        "El tiempo de bloqueo de una sesión debe ser de al menos 1 s, y el de caducidad, de al \
+         menos 5 s.";
     wrong_password()
-        "Name or password is wrong." "Le nom ou le mot de passe est incorrect."
-        "Name oder Passwort ist falsch." "El nombre o la contraseña no son correctos.";
+        "Incorrect user name or password." "Nom d’utilisateur ou mot de passe incorrect."
+        "Benutzername oder Passwort ist falsch." "Nombre de usuario o contraseña incorrectos.";
     too_many_attempts()
-        "Too many sign-ins from your address are waiting. Try again in a minute."
-        "Trop de connexions depuis votre adresse sont en attente. Réessayez dans une minute."
-        "Zu viele Anmeldungen von Ihrer Adresse warten. Versuchen Sie es in einer Minute wieder."
-        "Hay demasiados intentos en espera desde su dirección. Repita dentro de un minuto.";
+        "Too many sign-in attempts from your address. Try again in a minute."
+        "Trop de tentatives de connexion depuis votre adresse. Réessayez dans une minute."
+        "Zu viele Anmeldeversuche von Ihrer Adresse. Versuchen Sie es in einer Minute erneut."
+        "Demasiados intentos de inicio de sesión desde su dirección. Vuelva a intentarlo en un \
+         minuto.";
     no_session()
-        "Nothing was done: you are no longer signed in. Sign in again."
-        "Rien n’a été fait : votre session a pris fin. Reconnectez-vous."
-        "Nichts wurde getan: Sie sind nicht mehr angemeldet. Melden Sie sich erneut an."
-        "No se ha hecho nada: su sesión ha terminado. Vuelva a entrar.";
+        "Nothing was done, because your session has ended. Sign in again."
+        "Action non effectuée : votre session a pris fin. Reconnectez-vous."
+        "Die Aktion wurde nicht ausgeführt, weil Ihre Sitzung beendet ist. Melden Sie sich erneut \
+         an."
+        "No se ha realizado la acción porque su sesión ha finalizado. Vuelva a iniciar sesión.";
     locked()
-        "Nothing was done: the buttons were locked. Once they are unlocked, try again."
-        "Rien n’a été fait : les boutons étaient verrouillés. Réessayez après le déverrouillage."
-        "Nichts wurde getan: die Schaltflächen waren gesperrt. Wiederholen Sie es nach dem \
-         Entsperren."
-        "No se ha hecho nada: los botones estaban bloqueados. Repita tras desbloquearlos.";
+        "Nothing was done, because your session was locked. Unlock it and try again."
+        "Action non effectuée : votre session était verrouillée. Déverrouillez-la, puis réessayez."
+        "Die Aktion wurde nicht ausgeführt, weil Ihre Sitzung gesperrt war. Entsperren Sie sie \
+         und versuchen Sie es erneut."
+        "No se ha realizado la acción porque su sesión estaba bloqueada. Desbloquéela y vuelva a \
+         intentarlo.";
     needs_role(role)
-        "This needs the role “{role}”. An admin can give it to you."
-        "Il faut pour cela le rôle « {role} ». Un admin peut vous le donner."
-        "Dazu ist die Rolle „{role}“ nötig. Ein Admin kann sie Ihnen geben."
-        "Para esto hace falta el rol «{role}». Un admin puede dárselo.";
+        "This requires the role “{role}”. An administrator can assign it to you."
+        "Cette action nécessite le rôle « {role} ». Un administrateur peut vous l’attribuer."
+        "Dafür ist die Rolle „{role}“ erforderlich. Ein Administrator kann sie Ihnen zuweisen."
+        "Esta acción requiere el rol «{role}». Un administrador puede asignárselo.";
     other_origin()
-        "Nothing was done: the order came from another site. Give it in the console itself."
-        "Rien n’a été fait : l’ordre venait d’un autre site. Donnez-le dans la console même."
-        "Nichts wurde getan: der Auftrag kam von einer fremden Seite. Geben Sie ihn in der Konsole."
-        "No se ha hecho nada: la orden venía de otro sitio. Dela en la propia consola.";
+        "Nothing was done, because the request came from another site. Repeat the action in the \
+         console itself."
+        "Action non effectuée : la requête provenait d’un autre site. Recommencez depuis la \
+         console."
+        "Die Aktion wurde nicht ausgeführt, weil die Anfrage von einer fremden Website kam. \
+         Wiederholen Sie sie direkt in der Konsole."
+        "No se ha realizado la acción porque la petición procedía de otro sitio. Repítala desde \
+         la propia consola.";
     wrong_token()
-        "Nothing was done: the page was out of date. Try again, or reload it."
-        "Rien n’a été fait : la page n’était plus à jour. Réessayez, ou rechargez-la."
-        "Nichts wurde getan: die Seite war veraltet. Wiederholen Sie es, oder laden Sie sie neu."
-        "No se ha hecho nada: la página estaba desfasada. Repita, o vuelva a cargarla.";
+        "Nothing was done, because the page was out of date. Try again, or reload the page."
+        "Action non effectuée : la page n’était plus à jour. Réessayez, ou rechargez la page."
+        "Die Aktion wurde nicht ausgeführt, weil die Seite veraltet war. Versuchen Sie es erneut \
+         oder laden Sie die Seite neu."
+        "No se ha realizado la acción porque la página estaba desactualizada. Vuelva a intentarlo \
+         o recargue la página.";
     repeated()
-        "This order arrived twice; only the first counts. Look at what it did."
-        "Cet ordre est arrivé deux fois ; seul le premier compte. Vérifiez son effet."
-        "Dieser Auftrag kam zweimal an; nur der erste zählt. Sehen Sie nach, was er bewirkt hat."
-        "Esta orden llegó dos veces; solo cuenta la primera. Compruebe su efecto.";
+        "This request arrived twice, and the duplicate was ignored. Check the result of the first \
+         one."
+        "Cette requête a été reçue deux fois ; le doublon a été ignoré. Vérifiez le résultat de \
+         la première."
+        "Diese Anfrage kam zweimal an; das Duplikat wurde ignoriert. Prüfen Sie das Ergebnis der \
+         ersten."
+        "Esta petición se ha recibido dos veces y se ha ignorado el duplicado. Compruebe el \
+         resultado de la primera.";
     bad_certificate(error)
-        "The certificate cannot be used ({error}). It must be valid and in PEM form; a key must \
-         belong to it and not be encrypted."
-        "Le certificat est inutilisable ({error}). Il doit être valide et au format PEM ; une \
-         clé doit lui correspondre et ne pas être chiffrée."
-        "Das Zertifikat ist unbrauchbar ({error}). Es muss gültig und im PEM-Format sein; ein \
-         Schlüssel muss dazu passen und unverschlüsselt sein."
-        "El certificado no sirve ({error}). Debe ser válido y estar en formato PEM; una clave \
-         debe corresponderle y no estar cifrada.";
+        "The certificate cannot be used ({error}). It must be valid and in PEM format. A private \
+         key must match the certificate and be unencrypted."
+        "Le certificat est inutilisable ({error}). Il doit être valide et au format PEM. La clé \
+         privée doit correspondre au certificat et ne pas être chiffrée."
+        "Das Zertifikat kann nicht verwendet werden ({error}). Es muss gültig sein und im \
+         PEM-Format vorliegen. Der private Schlüssel muss zum Zertifikat passen und \
+         unverschlüsselt sein."
+        "No se puede usar el certificado ({error}). Debe ser válido y estar en formato PEM. La \
+         clave privada debe corresponder al certificado y no estar cifrada.";
     failed(error)
         "Nothing was changed: {error}" "Rien n’a été modifié : {error}"
         "Nichts wurde geändert: {error}" "No se ha cambiado nada: {error}";
     unreached(node)
-        "{node} does not answer: changes follow when it is back, or has been updated."
-        "{node} ne répond pas : les modifications suivront à son retour ou après sa mise à \
-         jour."
-        "{node} antwortet nicht: Änderungen folgen, wenn er zurück oder aktualisiert ist."
-        "{node} no responde: los cambios llegarán cuando vuelva o se haya actualizado.";
+        "{node} is not responding. It will receive the changes when it is back online or has been \
+         upgraded."
+        "{node} est injoignable. Il recevra les modifications à son retour ou après sa mise à \
+         niveau."
+        "{node} antwortet nicht. Der Server erhält die Änderungen, sobald er wieder erreichbar \
+         oder aktualisiert ist."
+        "{node} no responde. Recibirá los cambios cuando vuelva a estar disponible o se actualice.";
     uncovered(host)
-        "The console’s authority may not vouch for {host}. {ROOT_FIRST} can make a new one \
-         that may:"
-        "L’autorité de la console ne peut pas garantir {host}. {ROOT_FIRST} peut en créer \
-         une qui le peut :"
-        "Die Zertifizierungsstelle der Konsole gilt nicht für {host}. {ROOT_FIRST} kann \
-         eine neue anlegen:"
-        "La autoridad de la consola no puede avalar {host}. {ROOT_FIRST} puede crear otra \
-         que sí pueda:";
+        "The console’s CA is not valid for {host}. {ROOT_FIRST} can create a new CA that covers \
+         it:"
+        "L’AC de la console n’est pas valable pour {host}. {ROOT_FIRST} peut en créer une \
+         nouvelle qui couvre cet hôte :"
+        "Die CA der Konsole gilt nicht für {host}. {ROOT_FIRST} kann eine neue CA erzeugen, die \
+         diesen Host abdeckt:"
+        "La CA de la consola no es válida para {host}. {ROOT_FIRST} puede crear una nueva que \
+         incluya ese host:";
 }

@@ -1,4 +1,4 @@
-//! The routes of alarms, and what pages share with them.
+//! The API routes for alarms. The Alarms page uses some of the same functions.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -36,17 +36,18 @@ pub const TEST: &str = "/api/v1/alarms/test";
 pub(super) const DELIVERIES: &str = "/api/v1/alarms/deliveries";
 const TEST_HERE: &str = "/api/v1/alarms/test-here";
 
-/// Shorter than the time that one node waits for another.
+/// The timeout of a test alarm. It must be shorter than the timeout of requests between nodes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(12);
 const SHOWN_MAX: usize = 30;
-/// How long pages wait for the other nodes' deliveries, and how long they use them.
+/// How long a page waits for the other nodes to report their deliveries, and how long these reports
+/// are cached.
 const SHOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const SHOWN_FRESH: Duration = Duration::from_secs(3);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AlarmsReply {
     pub receivers: Vec<ShownReceiver>,
-    /// The last ones of the nodes that answer, newest first.
+    /// The latest deliveries of the nodes that respond, newest first.
     pub deliveries: Vec<AlarmDelivery>,
 }
 
@@ -54,7 +55,7 @@ pub struct AlarmsReply {
 pub struct ShownReceiver {
     pub name: String,
     pub language: Language,
-    /// Where messages go, without secrets.
+    /// The destination of the messages, without secrets.
     pub target: String,
 }
 
@@ -66,7 +67,7 @@ pub struct ReceiverName {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AlarmTestResult {
     pub(super) node: String,
-    /// Absent if the message was sent.
+    /// Why the test failed. Absent if the message was sent.
     pub failure: Option<AlarmFailure>,
 }
 
@@ -74,7 +75,7 @@ impl AlarmTestResult {
     pub fn told(&self, l: Language) -> String {
         match &self.failure {
             None => words::test_sent(l, &self.node),
-            Some(failure) => words::test_failed(l, &self.node, failure.told(l)),
+            Some(failure) => words::test_failed(l, &self.node, failure.describe(l)),
         }
     }
 }
@@ -89,7 +90,8 @@ pub(super) fn routes(table: &mut RouteTable) {
     let operation =
         ApiOperation::post(TEST, "Sends a test from every node.").takes::<ReceiverName>();
     table.api(operation.open_to(Control).answers::<Vec<AlarmTestResult>>(), post(test));
-    let operation = ApiOperation::post(TEST_HERE, "Sends a test from this node; answers why not.");
+    let operation =
+        ApiOperation::post(TEST_HERE, "Sends a test from this node, and returns any failure.");
     let operation = operation.takes::<NewAlarmChannel>().answers::<Option<AlarmFailure>>();
     table.api(operation, post(test_here));
     let operation = ApiOperation::get(DELIVERIES, "The alarms that this node sends or has sent.");
@@ -112,7 +114,7 @@ pub(super) async fn overview(console: &Console, l: Language) -> AlarmsReply {
     deliveries.sort_by_key(|one| Reverse(one.raised_ms));
     deliveries.truncate(SHOWN_MAX);
     let receivers = channel::all(console).into_iter().map(|(name, channel)| {
-        let target = channel.shown(l).unwrap_or_else(|failure| failure.told(l));
+        let target = channel.shown(l).unwrap_or_else(|failure| failure.describe(l));
         ShownReceiver { name, language: channel.language, target }
     });
     AlarmsReply { receivers: receivers.collect(), deliveries }
@@ -143,7 +145,8 @@ async fn test(
     Ok(Json(test_everywhere(&console, &caller, name, channel).await?))
 }
 
-/// The settings go along, so that they can be tried before they are saved.
+/// Sends a test alarm from every node. The request includes the receiver's settings, so that they
+/// can be tested before they are saved.
 pub(super) async fn test_everywhere(
     console: &Console,
     caller: &Caller,

@@ -1,5 +1,8 @@
-//! Which changes of one module's verdict are worth a message. Pure: time is an argument, and counts
-//! from when the daemon first saw the module.
+//! Decides which changes of a module's verdict deserve an alarm. The verdict says whether the
+//! module is protected.
+//!
+//! The code is pure. The time is passed as an argument, and is zero when the daemon first sees the
+//! module.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -7,18 +10,20 @@ use havre_core::verdict::{Protection, Responsible, Verdict};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How long a verdict must last; a swap passes through others on its way.
+/// How long a verdict must last before it is reported. A switchover passes through short-lived
+/// verdicts, which must not raise alarms.
 const SETTLED: Duration = Duration::from_secs(5);
-/// The same for one that ends by itself, and the time that a daemon has to find the other nodes.
+/// If Havre is expected to fix a problem automatically, the verdict must last this long before it
+/// is reported. A daemon that has just started also gets this long to find the other nodes.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
-/// After this, a verdict that never settles is told as it is.
-const UNREST_MAX: Duration = Duration::from_secs(120);
-/// After so many messages within an hour, there is a pause before each further one.
+/// A verdict that keeps changing is reported after this time anyway.
+const FLAPPING_MAX: Duration = Duration::from_secs(120);
+/// After this many alarms within an hour, each further alarm is preceded by a pause.
 const BURST_MAX: usize = 10;
 const HOUR: Duration = Duration::from_secs(3_600);
 const PAUSE: Duration = Duration::from_secs(300);
 
-/// The part of a verdict whose changes are told.
+/// The part of a verdict that matters for alarms. Only a change of this part raises an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(super) struct AlarmLevel {
     pub(super) protection: Protection,
@@ -33,35 +38,43 @@ impl AlarmLevel {
         Self { protection: verdict.protection, responsible: verdict.responsible }
     }
 
-    /// That a repair has begun is no news; that it now needs a person is.
-    pub(super) fn is_new_after(self, told: Self) -> bool {
-        self.protection != told.protection
-            || (self.responsible != told.responsible && self.responsible != Responsible::Havre)
+    /// Returns whether this level deserves an alarm, given that `reported` was sent last. If the
+    /// protection is unchanged, the start of an automatic repair raises no alarm, but the need for
+    /// an operator does.
+    pub(super) fn is_new_after(self, reported: Self) -> bool {
+        self.protection != reported.protection
+            || (self.responsible != reported.responsible && self.responsible != Responsible::Havre)
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AlarmNeed {
     Tell,
-    /// Something has happened and left no news. The history knows whether it was a failure.
+    /// Something has happened, but the level needs no alarm. Raise one only if the history shows a
+    /// failure.
     TellIfFailed,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ChangeFilter {
-    /// What receivers believe; `None` while the daemon starts.
-    told: Option<AlarmLevel>,
-    /// The last level, the starts of the application until then, and since when both are so.
+    /// The level in the last alarm to the receivers. `None` while the daemon is starting.
+    reported: Option<AlarmLevel>,
+    /// The level and the number of application starts, as last observed. `seen_since` is the time
+    /// of the last change to either.
     seen: Option<(AlarmLevel, u64)>,
     seen_since: Duration,
-    /// Since when there are changes that were neither told nor found to have passed.
-    unrest_since: Option<Duration>,
-    has_looked: bool,
+    /// The time of the oldest open change. A change stays open until it is reported or turns out to
+    /// have been temporary.
+    changing_since: Option<Duration>,
+    has_checked_history: bool,
     messages: VecDeque<Duration>,
 }
 
 impl ChangeFilter {
-    /// `stored` is what any node told last. `starts` shows a restart between two calls.
+    /// Records an observation, and returns whether an alarm is needed.
+    ///
+    /// `stored` is the last level that any node reported. `starts` counts how often the application
+    /// has started. That count reveals a restart that happened between two calls.
     pub(super) fn observe(
         &mut self,
         now: Duration,
@@ -70,32 +83,33 @@ impl ChangeFilter {
         stored: Option<AlarmLevel>,
     ) -> Option<AlarmNeed> {
         if self.seen.replace((level, starts)) != Some((level, starts)) {
-            (self.seen_since, self.has_looked) = (now, false);
-            self.unrest_since.get_or_insert(now);
+            (self.seen_since, self.has_checked_history) = (now, false);
+            self.changing_since.get_or_insert(now);
         }
         let is_calm = level.responsible == Responsible::Nobody;
-        if self.told.is_none() && (is_calm || now >= WAIT_LIMIT) {
-            self.told = stored.or(Some(if is_calm { level } else { AlarmLevel::PROTECTED }));
+        if self.reported.is_none() && (is_calm || now >= WAIT_LIMIT) {
+            self.reported = stored.or(Some(if is_calm { level } else { AlarmLevel::PROTECTED }));
         }
-        let is_restless = now - self.unrest_since? >= UNREST_MAX;
-        let has_lasted = |span| is_restless || now - self.seen_since >= span;
+        let is_flapping = now - self.changing_since? >= FLAPPING_MAX;
+        let has_lasted = |span| is_flapping || now - self.seen_since >= span;
         if !has_lasted(SETTLED) || self.pauses(now) {
             return None;
         }
-        let passes = level.responsible == Responsible::Havre;
-        match self.told.map(|told| level.is_new_after(told)) {
-            Some(true) if !passes || has_lasted(WAIT_LIMIT) => return Some(AlarmNeed::Tell),
-            Some(false) => self.unrest_since = None,
+        let is_transient = level.responsible == Responsible::Havre;
+        match self.reported.map(|reported| level.is_new_after(reported)) {
+            Some(true) if !is_transient || has_lasted(WAIT_LIMIT) => return Some(AlarmNeed::Tell),
+            Some(false) => self.changing_since = None,
             _ => {}
         }
-        // A takeover is told when it is done, with the time that it took.
-        let is_under_way = passes && level.protection >= Protection::NotRunning;
-        let looks = !is_under_way && !std::mem::replace(&mut self.has_looked, true);
-        looks.then_some(AlarmNeed::TellIfFailed)
+        // A failover is reported only when it is complete, so that the alarm can give its duration.
+        let is_under_way = is_transient && level.protection >= Protection::NotRunning;
+        let checks_history =
+            !is_under_way && !std::mem::replace(&mut self.has_checked_history, true);
+        checks_history.then_some(AlarmNeed::TellIfFailed)
     }
 
-    pub(super) fn told(&mut self, now: Duration, level: AlarmLevel) {
-        (self.told, self.unrest_since) = (Some(level), None);
+    pub(super) fn reported(&mut self, now: Duration, level: AlarmLevel) {
+        (self.reported, self.changing_since) = (Some(level), None);
         self.messages.push_front(now);
         self.messages.truncate(BURST_MAX);
     }
@@ -119,8 +133,9 @@ mod tests {
     const COPIES: AlarmLevel = level(Protection::Unprotected, Responsible::Havre);
     const ALONE: AlarmLevel = level(Protection::Unprotected, Responsible::Technician);
 
-    /// The messages, with their seconds, for levels that last so many seconds each.
-    fn told(
+    /// Plays a sequence of levels, each lasting the given number of seconds. Returns the alarms
+    /// with their times.
+    fn reported(
         stored: Option<AlarmLevel>,
         mut failure_at: Option<u64>,
         course: &[(AlarmLevel, usize)],
@@ -131,7 +146,7 @@ mod tests {
             let now = Duration::from_secs(second);
             let Some(need) = filter.observe(now, level, 0, stored) else { continue };
             if failure_at.take_if(|at| *at <= second).is_some() || need == AlarmNeed::Tell {
-                filter.told(now, level);
+                filter.reported(now, level);
                 all.push((second, level));
             }
         }
@@ -139,38 +154,38 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_is_not_told_and_a_takeover_that_looks_the_same_is() {
+    fn a_switchover_raises_no_alarm_but_a_failover_with_the_same_levels_does() {
         let course = [(FINE, 10), (MOVES, 20), (ALONE, 1), (COPIES, 2), (FINE, 300)];
-        assert_eq!(told(None, None, &course), []);
-        assert_eq!(told(None, Some(10), &course), [(38, FINE)]);
+        assert_eq!(reported(None, None, &course), []);
+        assert_eq!(reported(None, Some(10), &course), [(38, FINE)]);
     }
 
     #[test]
-    fn a_death_and_its_repair_are_two_messages() {
+    fn a_failure_and_its_repair_are_two_alarms() {
         let course = [(FINE, 10), (MOVES, 10), (ALONE, 200), (COPIES, 200), (FINE, 200)];
-        assert_eq!(told(None, Some(10), &course), [(25, ALONE), (425, FINE)]);
+        assert_eq!(reported(None, Some(10), &course), [(25, ALONE), (425, FINE)]);
     }
 
     #[test]
-    fn what_should_end_by_itself_is_told_when_it_lasts_and_when_it_fails() {
+    fn an_automatic_repair_is_reported_if_it_takes_long_or_fails() {
         let course = [(FINE, 10), (COPIES, 90), (ALONE, 200)];
-        assert_eq!(told(None, None, &course), [(70, COPIES), (105, ALONE)]);
+        assert_eq!(reported(None, None, &course), [(70, COPIES), (105, ALONE)]);
     }
 
     #[test]
-    fn a_daemon_that_starts_tells_only_what_receivers_do_not_know() {
+    fn a_starting_daemon_reports_only_what_receivers_do_not_know() {
         let boot = [(STOPPED, 40), (COPIES, 10), (FINE, 200)];
-        assert_eq!(told(Some(FINE), None, &boot), []);
-        assert_eq!(told(Some(STOPPED), None, &boot), [(55, FINE)]);
-        assert_eq!(told(Some(STOPPED), None, &[(STOPPED, 200)]), []);
-        assert_eq!(told(None, None, &[(STOPPED, 200)]), [(60, STOPPED)]);
+        assert_eq!(reported(Some(FINE), None, &boot), []);
+        assert_eq!(reported(Some(STOPPED), None, &boot), [(55, FINE)]);
+        assert_eq!(reported(Some(STOPPED), None, &[(STOPPED, 200)]), []);
+        assert_eq!(reported(None, None, &[(STOPPED, 200)]), [(60, STOPPED)]);
     }
 
     #[test]
-    fn flapping_is_neither_kept_secret_nor_a_flood_and_its_end_is_told() {
-        assert!(!told(None, None, &[(STOPPED, 2), (MOVES, 2)].repeat(40)).is_empty());
+    fn flapping_is_reported_at_a_limited_rate_and_so_is_its_end() {
+        assert!(!reported(None, None, &[(STOPPED, 2), (MOVES, 2)].repeat(40)).is_empty());
         let hour = [[(FINE, 10), (ALONE, 10)].repeat(180), vec![(STOPPED, 310)]].concat();
-        let all = told(None, None, &hour);
+        let all = reported(None, None, &hour);
         assert!(all.len() <= 23 && all[all.len() - 1].1 == STOPPED, "{all:?}");
     }
 }

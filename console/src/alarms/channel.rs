@@ -1,5 +1,6 @@
-//! The receivers of alarms, which every node keeps. They hold secrets, so they have no `Debug`, and
-//! only [`AlarmChannel::shown`] goes to people.
+//! The receivers of alarms. They are stored in the settings that all nodes share. A receiver's
+//! settings contain secrets, so the types do not implement `Debug`, and only
+//! [`AlarmChannel::shown`] is displayed.
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
@@ -40,7 +41,7 @@ pub enum AlarmTarget {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct NewAlarmChannel {
     pub name: String,
-    /// Whether it may take the place of one with this name.
+    /// Whether to replace an existing receiver with this name.
     #[serde(default)]
     pub replace: bool,
     #[serde(flatten)]
@@ -48,7 +49,7 @@ pub struct NewAlarmChannel {
 }
 
 impl AlarmChannel {
-    /// Where its messages go, without secrets. Fails if a setting is wrong.
+    /// Describes the destination of the messages, without secrets. Fails if a setting is invalid.
     pub(super) fn shown(&self, l: Language) -> Result<String, AlarmFailure> {
         match &self.target {
             AlarmTarget::Mail(mail) => mail.shown(l),
@@ -57,7 +58,7 @@ impl AlarmChannel {
         }
     }
 
-    /// One attempt.
+    /// Makes one attempt to send a message.
     pub(super) async fn send(
         &self,
         console: &Console,
@@ -75,7 +76,7 @@ impl AlarmChannel {
     }
 }
 
-/// By name.
+/// Returns all receivers by name.
 pub(crate) fn all(console: &Console) -> BTreeMap<String, AlarmChannel> {
     console.shared.under(PREFIX)
 }
@@ -118,13 +119,13 @@ pub(super) async fn remove(
     Ok(())
 }
 
-/// Host and port of `HOST`, `HOST:PORT` or `[IPv6]:PORT`.
-pub(super) fn host_and_port(text: &str, usual: u16) -> Result<(String, u16), AlarmFailure> {
+/// Parses `HOST`, `HOST:PORT` or `[IPv6]:PORT`.
+pub(super) fn host_and_port(text: &str, default_port: u16) -> Result<(String, u16), AlarmFailure> {
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if text.parse::<IpAddr>().is_err() && !text.ends_with(']') => {
             (host, port.parse().unwrap_or(0))
         }
-        _ => (text, usual),
+        _ => (text, default_port),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
     if port == 0 || ServerName::try_from(host).is_err() {
@@ -133,7 +134,7 @@ pub(super) fn host_and_port(text: &str, usual: u16) -> Result<(String, u16), Ala
     Ok((host.to_owned(), port))
 }
 
-/// The certificates of a PEM text, which may be empty.
+/// Parses the CA certificates in a PEM text, which may be empty.
 pub(super) fn authorities(pem: &str) -> Result<Vec<CertificateDer<'static>>, AlarmFailure> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     let all = all.map_err(|_| AlarmFailure::Authority)?;
@@ -183,8 +184,8 @@ mod tests {
             assert!(matches!(mail("to", to), Err(AlarmFailure::MailAddress(_))));
         }
         let webhook = |url| shown(json!({ "kind": "webhook", "url": url }));
-        let told = webhook("https://u:SECRET@a.example/SECRET?SECRET");
-        assert_eq!(told.as_deref(), Ok("Webhook to https://a.example/…"));
+        let description = webhook("https://u:SECRET@a.example/SECRET?SECRET");
+        assert_eq!(description.as_deref(), Ok("Webhook to https://a.example/…"));
         for url in ["a.example", "ftp://a.example", "https://a.example:x/", "https://a/b c"] {
             assert_eq!(webhook(url), Err(AlarmFailure::Url));
         }

@@ -1,7 +1,8 @@
-//! Sends the alarms of one receiver, in their order.
+//! Sends the alarms for one receiver, in order.
 //!
-//! A node first marks a delivery as being sent and then asks the others for theirs, so of two that
-//! try at once at least one sees the other, and steps back. A node that fails frees the way.
+//! To avoid duplicates, a node first marks its delivery as being sent, and then fetches the
+//! deliveries of the other nodes. If two nodes try at the same time, at least one of them sees the
+//! other and backs off. If a node fails to send, another node can try.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,40 +19,44 @@ use super::{
     api::DELIVERIES,
     channel,
     failure::AlarmFailure,
-    outbox::{AlarmDelivery, AlarmLetter, DeliveryStage},
-    watcher::told_key,
+    outbox::{AlarmDelivery, DeliveryStage, OutboxEntry},
+    watcher::reported_key,
 };
 use crate::{alarms::AlarmState, cluster_status::NodeOverview, context::Console, words::Language};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 const ASKING_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pauses after failed attempts: the first, doubled up to the last.
+/// The first and the longest pause after a failed attempt. The pause doubles each time.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// An alarm of this age is given up when it fails.
+/// If an attempt fails and the alarm is older than this, the alarm is abandoned.
 const AGE_MAX: Duration = Duration::from_secs(3_600);
-/// A node steps back for this, times its place in the cluster; and at most so long in all.
+/// A node backs off for `STEP_BACK` multiplied by its position in the cluster. If it has backed off
+/// for `YIELDING_MAX` in total, it sends anyway.
 const STEP_BACK: Duration = Duration::from_millis(400);
 const YIELDING_MAX: Duration = Duration::from_secs(45);
 
-/// Ends when nothing is left to send.
+/// Sends the receiver's pending alarms, and returns when none is left.
 pub(super) async fn work(console: Arc<Console>, receiver: String) {
     let mut pause = PAUSE_MIN;
-    while let Some(mut letter) = next(&console, &receiver) {
-        if !take_turn(&console, &mut letter).await {
-            advance(&console, &mut letter, DeliveryStage::Needless);
+    while let Some(mut alarm) = next(&console, &receiver) {
+        if !take_turn(&console, &mut alarm).await {
+            advance(&console, &mut alarm, DeliveryStage::Needless);
             continue;
         }
-        // Read at each attempt: somebody may have corrected it.
+        // Read the receiver's settings again for each attempt, because an administrator may have
+        // corrected them.
         let Ok(channel) = channel::named(&console, &receiver) else { return };
-        let outcome = channel.send(&console, &letter.message, ATTEMPT_TIMEOUT).await;
-        record(&console, &mut letter, outcome.err());
-        match (letter.delivery.stage, &letter.delivery.about) {
+        let outcome = channel.send(&console, &alarm.message, ATTEMPT_TIMEOUT).await;
+        record(&console, &mut alarm, outcome.err());
+        match (alarm.delivery.stage, &alarm.delivery.about) {
             (DeliveryStage::Sent, Some(about)) => {
                 pause = PAUSE_MIN;
-                if let Err(error) = console.shared.set(&told_key(&about.module), &about.level).await
+                if let Err(error) =
+                    console.shared.set(&reported_key(&about.module), &about.level).await
                 {
-                    warn!(module = about.module, %error, "a restart may repeat an alarm");
+                    warn!(module = about.module, %error, "cannot record that the alarm was sent, \
+                        so it may be sent again after a restart");
                 }
             }
             (DeliveryStage::Waiting, _) => {
@@ -63,30 +68,31 @@ pub(super) async fn work(console: Arc<Console>, receiver: String) {
     }
 }
 
-pub(super) fn next(console: &Console, receiver: &str) -> Option<AlarmLetter> {
+pub(super) fn next(console: &Console, receiver: &str) -> Option<OutboxEntry> {
     let outboxes = console.state::<AlarmState>().outboxes();
-    outboxes.get(receiver)?.letters.iter().find(|letter| letter.delivery.is_open()).cloned()
+    outboxes.get(receiver)?.alarms.iter().find(|alarm| alarm.delivery.is_open()).cloned()
 }
 
-/// Waits while another node sends to this receiver; returns whether the letter is still needed.
-async fn take_turn(console: &Console, letter: &mut AlarmLetter) -> bool {
+/// Waits while another node is sending to this receiver. Returns whether the alarm still needs to
+/// be sent.
+async fn take_turn(console: &Console, alarm: &mut OutboxEntry) -> bool {
     let begun = Instant::now();
     loop {
-        advance(console, letter, DeliveryStage::Sending);
+        advance(console, alarm, DeliveryStage::Sending);
         let mut all = of_other_nodes(console, ASKING_TIMEOUT).await;
-        let mut rivals = all.iter().filter(|other| other.receiver == letter.delivery.receiver);
+        let mut rivals = all.iter().filter(|other| other.receiver == alarm.delivery.receiver);
         let is_free = rivals.all(|other| other.stage != DeliveryStage::Sending);
         all.extend(console.state::<AlarmState>().deliveries());
-        let is_needless = letter.delivery.is_needless(&all);
+        let is_needless = alarm.delivery.is_needless(&all);
         if is_needless || is_free || begun.elapsed() > YIELDING_MAX {
             return !is_needless;
         }
-        advance(console, letter, DeliveryStage::Waiting);
+        advance(console, alarm, DeliveryStage::Waiting);
         sleep(STEP_BACK * (u32::from(console.membership.node().0) + 1)).await;
     }
 }
 
-/// The deliveries of the other nodes that answer in time, on this node's clock.
+/// Returns the deliveries of the other nodes that reply in time, with times on the local clock.
 pub(super) async fn of_other_nodes(console: &Console, limit: Duration) -> Vec<AlarmDelivery> {
     let cluster_status = console.cluster_status();
     let others = cluster_status.nodes.iter().filter(|node| node.name != console.own_name());
@@ -101,18 +107,20 @@ async fn of_node(console: &Console, node: &NodeOverview) -> Option<Vec<AlarmDeli
     Some(all)
 }
 
-/// Notes an attempt in the outbox, and in the node's log unless it repeats the one before.
-fn record(console: &Console, letter: &mut AlarmLetter, failure: Option<AlarmFailure>) {
+/// Records an attempt in the outbox. Also writes the attempt to the node's log, unless it failed in
+/// the same way as the previous attempt.
+fn record(console: &Console, alarm: &mut OutboxEntry, failure: Option<AlarmFailure>) {
     let (stage, level, word) = match failure {
         None => (DeliveryStage::Sent, EventLevel::Event, "sent"),
-        Some(_) if letter.raised.elapsed() < AGE_MAX => {
+        Some(_) if alarm.raised.elapsed() < AGE_MAX => {
             (DeliveryStage::Waiting, EventLevel::Warning, "not sent yet")
         }
         Some(_) => (DeliveryStage::GivenUp, EventLevel::Critical, "given up"),
     };
-    let AlarmDelivery { receiver, title, .. } = &letter.delivery;
-    if stage != DeliveryStage::Waiting || failure != letter.delivery.failure {
-        let why = failure.as_ref().map(|failure| failure.told(Language::En)).unwrap_or_default();
+    let AlarmDelivery { receiver, title, .. } = &alarm.delivery;
+    if stage != DeliveryStage::Waiting || failure != alarm.delivery.failure {
+        let why =
+            failure.as_ref().map(|failure| failure.describe(Language::En)).unwrap_or_default();
         let text = format!("Alarm \"{title}\" to {receiver}: {word}. {why}");
         console.api.log.write(NODE_LOG, LogEntry::of_text(level, "alarm", text.trim_end()));
     }
@@ -121,15 +129,15 @@ fn record(console: &Console, letter: &mut AlarmLetter, failure: Option<AlarmFail
         outbox.counts.failed_attempts += u64::from(failure.is_some());
         outbox.counts.given_up += u64::from(stage == DeliveryStage::GivenUp);
     }
-    letter.delivery.failure = failure;
-    advance(console, letter, stage);
+    alarm.delivery.failure = failure;
+    advance(console, alarm, stage);
 }
 
-fn advance(console: &Console, letter: &mut AlarmLetter, stage: DeliveryStage) {
-    (letter.delivery.stage, letter.delivery.stage_ms) = (stage, now_ms());
+fn advance(console: &Console, alarm: &mut OutboxEntry, stage: DeliveryStage) {
+    (alarm.delivery.stage, alarm.delivery.stage_ms) = (stage, now_ms());
     let mut outboxes = console.state::<AlarmState>().outboxes();
-    let Some(outbox) = outboxes.get_mut(&letter.delivery.receiver) else { return };
-    if let Some(kept) = outbox.letters.iter_mut().find(|kept| kept.number == letter.number) {
-        kept.delivery = letter.delivery.clone();
+    let Some(outbox) = outboxes.get_mut(&alarm.delivery.receiver) else { return };
+    if let Some(kept) = outbox.alarms.iter_mut().find(|kept| kept.number == alarm.number) {
+        kept.delivery = alarm.delivery.clone();
     }
 }

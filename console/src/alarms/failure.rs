@@ -1,4 +1,5 @@
-//! Why a receiver was not accepted, or a message did not reach it.
+//! The errors of alarms. Either a receiver's settings were refused, or a message did not reach the
+//! receiver.
 
 use std::fmt::Display;
 
@@ -10,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::{channel::CHANNELS_MAX, message::one_line, words};
 use crate::words::Language;
 
-/// Its detail is what was typed, or the words of the system or of the receiver.
+/// An alarm error. The detail holds the invalid input, or an error text from the system or from the
+/// receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", content = "detail", rename_all = "snake_case")]
 pub enum AlarmFailure {
@@ -30,7 +32,7 @@ pub enum AlarmFailure {
     Encryption(String),
     Refused(String),
     Late,
-    /// The node that was to send a test did not answer.
+    /// This node was asked to send a test alarm, but did not respond.
     NotAsked(String),
 }
 
@@ -47,7 +49,7 @@ impl AlarmFailure {
         Self::Refused(one_line(&error.to_string()))
     }
 
-    pub(super) fn told(&self, l: Language) -> String {
+    pub(super) fn describe(&self, l: Language) -> String {
         match self {
             Self::Name => words::bad_name(l),
             Self::NameTaken(name) => words::name_taken(l, name),
@@ -78,6 +80,6 @@ impl From<AlarmFailure> for RefusedRequest {
             AlarmFailure::NotStored(_) => StatusCode::INSUFFICIENT_STORAGE,
             _ => StatusCode::BAD_REQUEST,
         };
-        Self::new(status, failure.told(Language::En))
+        Self::new(status, failure.describe(Language::En))
     }
 }

@@ -1,4 +1,4 @@
-//! The forms that add a receiver. What was typed can be tried before it is saved.
+//! The forms that add a receiver of alarms. The settings can be tested before they are saved.
 
 use axum::{Form, extract::Path};
 use maud::{Markup, html};
@@ -39,7 +39,7 @@ pub(super) struct ReceiverForm {
     from: String,
     to: String,
     user: String,
-    /// The password, the address of a webhook, or the community.
+    /// The mail password, the URL of a webhook, or the SNMP community.
     secret: String,
     format: WebhookFormat,
     authority: String,
@@ -69,12 +69,12 @@ pub(super) async fn sent(
     };
     let channel = AlarmChannel { language, target };
     if form.test {
-        // Without a name, so that it is not taken for a test of a saved receiver.
+        // Pass no name, so that this is not recorded as a test of a saved receiver.
         return tested(&visit, String::new(), channel).await;
     }
     let new = NewAlarmChannel { name, replace, channel };
     let added = channel::add(&visit.console, &visit.caller(), new).await;
-    added.map_err(|why| why.told(visit.language))?;
+    added.map_err(|why| why.describe(visit.language))?;
     Ok(FormAnswer::GoTo("/alarms".to_owned()))
 }
 

@@ -1,4 +1,4 @@
-//! Alarms by e-mail. Encryption that was asked for is never given up.
+//! Sends alarms by e-mail. If encryption is configured, a mail is never sent in plain text instead.
 
 use lettre::{
     Address, AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor,
@@ -26,12 +26,12 @@ use crate::words::Language;
 )]
 #[serde(rename_all = "lowercase")]
 pub enum MailSecurity {
-    /// Encrypted after the greeting; port 587.
+    /// Upgrade to TLS after the greeting (port 587).
     #[default]
     Starttls,
-    /// Encrypted from the start; port 465.
+    /// Use TLS from the start (port 465).
     Tls,
-    /// Not encrypted; port 25.
+    /// Do not encrypt (port 25).
     Plain,
 }
 
@@ -57,7 +57,7 @@ pub struct MailTarget {
     pub user: String,
     #[serde(default)]
     pub password: String,
-    /// PEM; trusted beside the system's authorities.
+    /// CA certificates in PEM format, which are trusted in addition to the system's CAs.
     #[serde(default)]
     pub authority: String,
 }
@@ -79,7 +79,7 @@ impl MailTarget {
             MailSecurity::Tls => Tls::Wrapper(self.trust(&host).await?),
             MailSecurity::Plain => Tls::None,
         };
-        // Many servers refuse a greeting without a whole domain name.
+        // Many servers refuse a greeting without a fully qualified domain name.
         let own = ClientId::Domain(address(&self.from)?.domain().to_owned());
         let server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host);
         let mut server = server.port(port).tls(tls).hello_name(own);
@@ -88,7 +88,8 @@ impl MailTarget {
         }
         let server = server.build::<Tokio1Executor>();
         let mut sent = server.send(self.letter(message, &self.to)?).await;
-        // A mailbox that was closed must not silence an alarm for everybody; a test reports it.
+        // Retry each address separately, so that one closed mailbox does not block the alarm for
+        // all recipients. A test is not retried, so that it reveals the bad address.
         let is_refused = sent.as_ref().is_err_and(|error| error.status().is_some());
         if is_refused && message.module.is_some() && self.to.len() > 1 {
             for one in self.to.chunks(1) {
@@ -113,7 +114,7 @@ impl MailTarget {
             trust =
                 trust.add_root_certificate(Certificate::from_der(own.to_vec()).map_err(failure)?);
         }
-        // It reads the system's authorities from the disk.
+        // This blocks, because it reads the system's CAs from disk.
         let built = tokio::task::spawn_blocking(|| trust.build_rustls()).await;
         built.map_err(AlarmFailure::encryption)?.map_err(failure)
     }
@@ -136,9 +137,11 @@ fn address(text: &str) -> Result<Address, AlarmFailure> {
 }
 
 fn failure(error: smtp::Error) -> AlarmFailure {
-    // A failed handshake comes as an error of the connection.
-    let cause = std::error::Error::source(&error).and_then(|e| e.downcast_ref::<std::io::Error>());
-    let is_handshake = cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::InvalidData);
+    // lettre reports a failed TLS handshake as a connection error, which has an I/O error of the
+    // kind `InvalidData` somewhere among its causes.
+    let causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
+    let mut io_errors = causes.filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+    let is_handshake = io_errors.any(|cause| cause.kind() == std::io::ErrorKind::InvalidData);
     if error.is_tls() || is_handshake {
         AlarmFailure::encryption(error)
     } else if error.status().is_some() || error.is_client() {

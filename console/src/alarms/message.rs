@@ -1,4 +1,4 @@
-//! What an alarm says, whichever way it goes.
+//! The content of an alarm, which is the same for mail, webhooks and traps.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -19,16 +19,16 @@ use crate::{
 
 const LINE_CHARS_MAX: usize = 600;
 
-/// Also the fields of a webhook.
+/// The content of an alarm. The serialised fields are also those of a webhook's body.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct AlarmMessage {
     pub(super) title: String,
     #[serde(skip)]
     pub(super) lines: Vec<String>,
-    /// `None` in a test, as `protection` is.
+    /// `module` and `protection` are `None` in a test alarm.
     pub(super) module: Option<String>,
     pub(super) protection: Option<Protection>,
-    /// The node that sends it.
+    /// The node that sends the alarm.
     pub(super) node: String,
     pub(super) time_ms: u64,
 }
@@ -41,14 +41,14 @@ impl AlarmMessage {
         module: &ModuleOverview,
         failure: Option<String>,
     ) -> Self {
-        let said = sentences::of(l, cluster_status, module);
+        let texts = sentences::of(l, cluster_status, module);
         let protection = module.verdict.protection;
         let title = match &failure {
-            // "Protected" alone would not say why there is a message.
+            // The headline "protected" alone would not explain why an alarm is sent.
             Some(_) if protection == Protection::Protected => words::healed(l, &module.name),
-            _ => format!("{}: {}", module.name, said.headline),
+            _ => format!("{}: {}", module.name, texts.headline),
         };
-        let lines = failure.into_iter().chain([said.cause, said.remedy]).collect();
+        let lines = failure.into_iter().chain([texts.cause, texts.remedy]).collect();
         let plain = Self::new(console, l, &title, lines);
         Self { module: Some(module.name.clone()), protection: Some(protection), ..plain }
     }
@@ -66,7 +66,7 @@ impl AlarmMessage {
     }
 }
 
-/// Text that may come from a script or a receiver, as one bounded line.
+/// Reduces text from a script or a receiver to one line of limited length.
 pub(super) fn one_line(text: &str) -> String {
     terminal::line(&text.chars().take(LINE_CHARS_MAX).collect::<String>()).into_owned()
 }

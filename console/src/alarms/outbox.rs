@@ -1,5 +1,8 @@
-//! The alarms that this node has to send or has sent, and whether another node's make one needless.
-//! They are kept in memory: a new daemon raises again what receivers do not know.
+//! The alarms that this node has sent or has yet to send. This file also decides whether an alarm
+//! is redundant because of what another node has sent.
+//!
+//! The outbox is kept only in memory. After a restart, the daemon raises a new alarm unless the
+//! receivers already know the current state.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,11 +15,13 @@ use tokio::time::Instant;
 
 use super::{changes::AlarmLevel, failure::AlarmFailure, message::AlarmMessage};
 
-/// Deliveries that are kept for each receiver.
+/// The maximum number of deliveries that are kept for each receiver.
 const KEPT_MAX: usize = 64;
-/// How much earlier another node may have raised the alarm of the same change.
+/// If two nodes raise alarms within this time of each other, the alarms count as being about the
+/// same change.
 const SAME_CHANGE_MS: u64 = 90_000;
-/// How far two nodes, or one at two times, may differ about the beginning of a failure.
+/// The start time of a failure is only an estimate, which varies between nodes and over time. If
+/// two estimates differ by less than this, they refer to the same failure.
 pub(super) const SAME_FAILURE_MS: u64 = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -25,22 +30,22 @@ pub(super) enum DeliveryStage {
     Waiting,
     Sending,
     Sent,
-    /// Another node has told it.
+    /// Another node has already sent this alarm.
     Needless,
     GivenUp,
 }
 
-/// One alarm for one receiver on one node. Moments are milliseconds since 1970.
+/// The delivery of one alarm to one receiver by one node. Times are in milliseconds since 1970.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct AlarmDelivery {
     pub(super) receiver: String,
     pub(super) node: String,
     pub title: String,
-    /// Absent in a test.
+    /// What the alarm is about. Absent for a test alarm.
     pub(super) about: Option<AlarmSubject>,
     pub raised_ms: u64,
     pub(super) stage: DeliveryStage,
-    /// When it reached this stage.
+    /// When the delivery reached this stage.
     pub(super) stage_ms: u64,
     /// Why the last attempt failed.
     pub(super) failure: Option<AlarmFailure>,
@@ -50,7 +55,7 @@ pub struct AlarmDelivery {
 pub(super) struct AlarmSubject {
     pub(super) module: String,
     pub(super) level: AlarmLevel,
-    /// The beginning of the incident that it tells of.
+    /// The start of the incident that the alarm reports.
     pub(super) incident_ms: Option<u64>,
 }
 
@@ -72,7 +77,7 @@ impl AlarmDelivery {
         matches!(self.stage, DeliveryStage::Waiting | DeliveryStage::Sending)
     }
 
-    /// Takes its moments from a clock that is so far ahead to this node's.
+    /// Converts the times to the local clock. They come from a clock that is `offset_ms` ahead.
     pub(super) fn correct(&mut self, offset_ms: i64) {
         let incident = self.about.as_mut().and_then(|about| about.incident_ms.as_mut());
         for ms in [&mut self.raised_ms, &mut self.stage_ms].into_iter().chain(incident) {
@@ -80,8 +85,8 @@ impl AlarmDelivery {
         }
     }
 
-    /// Whether the receiver has this news, or later news, from another node. `all` are the
-    /// deliveries of every node.
+    /// Returns whether the receiver has already got this state, or a later state, from another
+    /// node. `all` contains the deliveries of every node.
     pub(super) fn is_needless(&self, all: &[Self]) -> bool {
         let Some(own) = &self.about else { return false };
         let mut sent = all.iter().filter_map(|other| {
@@ -103,22 +108,22 @@ impl AlarmDelivery {
 }
 
 #[derive(Clone)]
-pub(super) struct AlarmLetter {
+pub(super) struct OutboxEntry {
     pub(super) number: u64,
     pub(super) raised: Instant,
     pub(super) delivery: AlarmDelivery,
     pub(super) message: AlarmMessage,
 }
 
-/// What concerns one receiver.
+/// The alarms and counters for one receiver.
 #[derive(Default)]
 pub(super) struct AlarmOutbox {
-    /// Oldest first.
-    pub(super) letters: VecDeque<AlarmLetter>,
+    /// The alarms, oldest first.
+    pub(super) alarms: VecDeque<OutboxEntry>,
     pub(super) counts: AlarmCounts,
 }
 
-/// Since the daemon started, without tests.
+/// Counts since the daemon started. Test alarms are not counted.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct AlarmCounts {
     pub(crate) sent: u64,
@@ -128,12 +133,12 @@ pub(crate) struct AlarmCounts {
 
 impl AlarmOutbox {
     pub(super) fn add(&mut self, delivery: AlarmDelivery, message: AlarmMessage) {
-        let number = self.letters.back().map_or(0, |last| last.number + 1);
-        self.letters.push_back(AlarmLetter { number, raised: Instant::now(), delivery, message });
-        if self.letters.len() > KEPT_MAX {
-            let done = self.letters.iter().position(|letter| !letter.delivery.is_open());
+        let number = self.alarms.back().map_or(0, |last| last.number + 1);
+        self.alarms.push_back(OutboxEntry { number, raised: Instant::now(), delivery, message });
+        if self.alarms.len() > KEPT_MAX {
+            let done = self.alarms.iter().position(|alarm| !alarm.delivery.is_open());
             self.counts.given_up += u64::from(done.is_none());
-            self.letters.remove(done.unwrap_or(0));
+            self.alarms.remove(done.unwrap_or(0));
         }
     }
 }
@@ -141,19 +146,19 @@ impl AlarmOutbox {
 #[derive(Default)]
 pub(crate) struct AlarmState {
     outboxes: Mutex<BTreeMap<String, AlarmOutbox>>,
-    /// The other nodes' deliveries as pages show them, and when they were asked for.
+    /// The other nodes' deliveries, cached for pages, and when they were fetched.
     pub(super) shown: tokio::sync::Mutex<Option<(Instant, Vec<AlarmDelivery>)>>,
 }
 
 impl AlarmState {
-    /// By receiver.
+    /// Returns the outboxes by the name of their receiver.
     pub(super) fn outboxes(&self) -> MutexGuard<'_, BTreeMap<String, AlarmOutbox>> {
         self.outboxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn deliveries(&self) -> Vec<AlarmDelivery> {
         let outboxes = self.outboxes();
-        outboxes.values().flat_map(|one| &one.letters).map(|one| one.delivery.clone()).collect()
+        outboxes.values().flat_map(|one| &one.alarms).map(|one| one.delivery.clone()).collect()
     }
 
     pub(crate) fn counts(&self, receiver: &str) -> AlarmCounts {
@@ -187,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_receiver_has_from_another_node_is_needless() {
+    fn an_alarm_is_needless_only_if_another_node_has_sent_it() {
         let (own, same) = (sent("a", 500, Unprotected, None), || sent("b", 490, Unprotected, None));
         assert!(own.is_needless(&[same()]));
         assert!(own.is_needless(&[sent("b", 520, Protected, None)]), "it is out of date");
@@ -198,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_takeover_is_told_once_even_after_its_repair_was() {
+    fn a_failover_is_reported_once_even_if_its_repair_was_reported_first() {
         let own = sent("a", 500, Unprotected, Some(490_000));
         assert!(!own.is_needless(&[sent("b", 520, Protected, None)]));
         let mut ahead = sent("b", 4_099, Unprotected, Some(4_089_900));
@@ -207,12 +212,12 @@ mod tests {
     }
 
     #[test]
-    fn a_full_outbox_drops_what_is_done_first_and_counts_the_rest() {
+    fn a_full_outbox_drops_finished_alarms_first_and_counts_unsent_ones() {
         let (mut outbox, message) = (AlarmOutbox::default(), AlarmMessage::default());
         for _ in 0..=KEPT_MAX {
             outbox.add(sent("a", 0, Protected, None), message.clone());
             outbox.add(AlarmDelivery::new("r", &message, None), message.clone());
         }
-        assert_eq!((outbox.letters.len(), outbox.counts.given_up), (KEPT_MAX, 1));
+        assert_eq!((outbox.alarms.len(), outbox.counts.given_up), (KEPT_MAX, 1));
     }
 }

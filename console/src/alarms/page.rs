@@ -1,4 +1,4 @@
-//! The page of alarms: who is told, and whether that works.
+//! The Alarms page, which shows the receivers and whether recent alarms reached them.
 
 use axum::Form;
 use maud::{Markup, html};
@@ -30,7 +30,7 @@ pub(super) async fn show(visit: Visit) -> Markup {
     let content = html! {
         div { h1 { (title) } p.soft { (words::introduction(l)) } }
         div #receivers .stacked data-region {
-            @if receivers.is_empty() { (note(Tone::Warn, words::nobody_is_told(l))) }
+            @if receivers.is_empty() { (note(Tone::Warn, words::no_receivers(l))) }
             @for receiver in &receivers { (card(&visit, receiver)) }
         }
         section.card {
@@ -93,10 +93,12 @@ fn card(visit: &Visit, ShownReceiver { name, language, target }: &ShownReceiver)
 
 pub fn outcome(l: Language, delivery: &AlarmDelivery) -> (Tone, String) {
     let AlarmDelivery { node, receiver, .. } = delivery;
-    // Bad news do not look good for having been delivered.
-    let event = delivery.about.as_ref().map_or(Tone::Ok, |about| Tone::of(about.level.protection));
-    match (delivery.stage, delivery.failure.as_ref().map(|failure| failure.told(l))) {
-        (DeliveryStage::Sent, _) => (event, words::sent(l, node, receiver)),
+    // Use the tone of the alarm's content, so that a delivered alarm about a failure is not shown
+    // in green.
+    let alarm_tone =
+        delivery.about.as_ref().map_or(Tone::Ok, |about| Tone::of(about.level.protection));
+    match (delivery.stage, delivery.failure.as_ref().map(|failure| failure.describe(l))) {
+        (DeliveryStage::Sent, _) => (alarm_tone, words::sent(l, node, receiver)),
         (_, None) => (Tone::Off, words::sending(l, node, receiver)),
         (DeliveryStage::GivenUp, Some(why)) => (Tone::Bad, words::not_sent(l, node, receiver, why)),
         (DeliveryStage::Needless, Some(why)) => {
@@ -110,13 +112,14 @@ pub(super) async fn test(
     visit: Visit,
     Form(ReceiverName { name }): Form<ReceiverName>,
 ) -> FormResult {
-    let channel = channel::named(&visit.console, &name).map_err(|why| why.told(visit.language))?;
+    let channel =
+        channel::named(&visit.console, &name).map_err(|why| why.describe(visit.language))?;
     tested(&visit, name, channel).await
 }
 
 pub(super) async fn tested(visit: &Visit, name: String, channel: AlarmChannel) -> FormResult {
     let results = api::test_everywhere(&visit.console, &visit.caller(), name, channel).await;
-    let results = results.map_err(|why| why.told(visit.language))?;
+    let results = results.map_err(|why| why.describe(visit.language))?;
     Ok(FormAnswer::Show(html! {
         @for result in results {
             @let tone = if result.failure.is_none() { Tone::Ok } else { Tone::Bad };
@@ -127,6 +130,6 @@ pub(super) async fn tested(visit: &Visit, name: String, channel: AlarmChannel) -
 
 pub(super) async fn remove(visit: Visit, Form(receiver): Form<ReceiverName>) -> FormResult {
     let removed = channel::remove(&visit.console, &visit.caller(), &receiver.name).await;
-    removed.map_err(|why| why.told(visit.language))?;
+    removed.map_err(|why| why.describe(visit.language))?;
     Ok(FormAnswer::GoTo("/alarms".to_owned()))
 }

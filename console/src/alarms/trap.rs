@@ -1,4 +1,5 @@
-//! Alarms as SNMPv2c traps. Nobody answers a trap, so "sent" says only that it has left.
+//! Sends alarms as SNMPv2c traps. Traps are not acknowledged, so "sent" means only that the packet
+//! has left this node.
 
 use async_snmp::{Auth, Client, Oid, VarBind};
 use havre_core::{time::Instant, verdict::Protection};
@@ -9,19 +10,20 @@ use super::{channel::host_and_port, failure::AlarmFailure, message::AlarmMessage
 use crate::words::Language;
 
 const PORT: u16 = 162;
-/// Havre has no enterprise number. This is below `netSnmpPlaypen`, which is free for local use.
+/// The default root OID. Havre has no enterprise number, so it uses a subtree of `netSnmpPlaypen`.
+/// That OID is free for local use.
 pub const OID_DEFAULT: &str = "1.3.6.1.4.1.8072.9999.9999.9452";
-/// Of each text, so that a trap fits into one frame.
+/// The maximum length of each text, so that a trap fits into one Ethernet frame.
 const TEXT_BYTES_MAX: usize = 450;
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TrapTarget {
     /// `HOST` or `HOST:PORT`.
     pub receiver: String,
-    /// Empty: `public`.
+    /// The SNMP community. If empty, `public` is used.
     #[serde(default)]
     pub community: String,
-    /// The root of the trap's identifiers; empty: the default.
+    /// The root of the trap's OIDs. If empty, the default is used.
     #[serde(default)]
     pub oid: String,
 }
@@ -49,7 +51,7 @@ impl TrapTarget {
         let community = if self.community.is_empty() { "public" } else { &self.community };
         let client = Client::builder(host_and_port(&self.receiver, PORT)?, Auth::v2c(community));
         let client = client.connect().await.map_err(AlarmFailure::unreachable)?;
-        // Hundredths of a second, which wrap around.
+        // The uptime is in hundredths of a second, and wraps around.
         let uptime = (now.as_nanos() / 10_000_000) as u32;
         let sent = client.send_trap(&root.child(0).child(1), uptime, values).await;
         sent.map_err(AlarmFailure::unreachable)

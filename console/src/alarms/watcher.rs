@@ -1,5 +1,5 @@
-//! Looks at the verdicts every second, raises alarms, and keeps a courier at work for each receiver
-//! that has some, so that a slow one holds up no other.
+//! Checks the verdicts every second and raises alarms. Each receiver with pending alarms gets its
+//! own sending task (courier), so that a slow receiver does not delay the others.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -27,12 +27,14 @@ const PERIOD: Duration = Duration::from_secs(1);
 struct Watched {
     since: Instant,
     filter: ChangeFilter,
-    /// Failures up to this moment were told, or are older than the watch.
-    failures_told_ms: u64,
+    /// Failures up to this time need no alarm. They were either reported already, or happened
+    /// before this task began to watch the module.
+    failures_reported_ms: u64,
 }
 
-/// The shared setting with the level that receivers were told last.
-pub(super) fn told_key(module: &str) -> String {
+/// Returns the key of a shared setting. That setting stores the level in the last alarm about
+/// `module`.
+pub(super) fn reported_key(module: &str) -> String {
     format!("alarms/told/{module}")
 }
 
@@ -53,7 +55,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
             let watched = modules.entry(module.name.clone()).or_insert_with(|| Watched {
                 since: Instant::now(),
                 filter: ChangeFilter::default(),
-                failures_told_ms: now_ms(),
+                failures_reported_ms: now_ms(),
             });
             watched.look(&console, &cluster_status, module).await;
         }
@@ -78,16 +80,16 @@ impl Watched {
         let serving = module.verdict.serving.iter();
         let starts =
             serving.filter_map(|node| Some(cluster_status.status(node, name)?.starts)).sum();
-        let stored = console.shared.get(&told_key(name));
+        let stored = console.shared.get(&reported_key(name));
         let Some(need) = self.filter.observe(now, level, starts, stored) else { return };
-        let failure = history::failure_after(console, name, self.failures_told_ms).await;
+        let failure = history::failure_after(console, name, self.failures_reported_ms).await;
         let incident_ms = failure.as_ref().map(|(began_ms, _)| *began_ms);
         match incident_ms {
-            Some(began_ms) => self.failures_told_ms = began_ms + SAME_FAILURE_MS,
+            Some(began_ms) => self.failures_reported_ms = began_ms + SAME_FAILURE_MS,
             None if need == AlarmNeed::TellIfFailed => return,
             None => {}
         }
-        self.filter.told(now, level);
+        self.filter.reported(now, level);
         for (receiver, channel) in channel::all(console) {
             let l = channel.language;
             let failure = failure.as_ref().map(|(_, texts)| texts[l as usize].clone());

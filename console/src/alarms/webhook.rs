@@ -1,5 +1,7 @@
-//! Alarms as JSON in a POST. The address is a secret: chat services put their key into it.
-//! Redirections are not followed, so that it goes nowhere else.
+//! Sends alarms as JSON in an HTTP POST.
+//!
+//! The URL is a secret, because chat services put their key into it. Redirects are not followed, so
+//! that the URL and the alarm are never sent anywhere else.
 
 use std::sync::Arc;
 
@@ -28,34 +30,36 @@ use crate::words::Language;
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum WebhookFormat {
-    /// A field `text`, as Slack and its like show it, and fields for programs.
+    /// JSON with a `text` field for Slack and similar services. Further fields are meant for
+    /// programs.
     #[default]
     Text,
-    /// An Adaptive Card, for workflows of Microsoft Teams.
+    /// An Adaptive Card, for Microsoft Teams workflows.
     Card,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookTarget {
-    /// `USER:PASSWORD@` before the host is sent as HTTP Basic.
+    /// The URL. If it contains `USER:PASSWORD@` before the host, these credentials are sent as HTTP
+    /// Basic authentication.
     pub url: String,
     #[serde(default)]
     pub format: WebhookFormat,
-    /// PEM; trusted beside the system's authorities.
+    /// CA certificates in PEM format, which are trusted in addition to the system's CAs.
     #[serde(default)]
     pub authority: String,
 }
 
-struct Place {
+struct WebhookUrl {
     scheme: &'static str,
     account: Option<String>,
-    /// Host and port as they were written.
+    /// The host and port as they appear in the URL.
     server: String,
     socket: (String, u16),
     path: String,
 }
 
-impl Place {
+impl WebhookUrl {
     fn of(url: &str) -> Option<Self> {
         let uri: Uri = url.parse().ok()?;
         let mut schemes = [("https", 443), ("http", 80)].into_iter();
@@ -70,31 +74,34 @@ impl Place {
 
 impl WebhookTarget {
     pub(super) fn shown(&self, l: Language) -> Result<String, AlarmFailure> {
-        let Place { scheme, server, .. } = Place::of(&self.url).ok_or(AlarmFailure::Url)?;
+        let WebhookUrl { scheme, server, .. } =
+            WebhookUrl::of(&self.url).ok_or(AlarmFailure::Url)?;
         authorities(&self.authority)?;
         Ok(words::webhook_to(l, format!("{scheme}://{server}/…")))
     }
 
     pub(super) async fn send(&self, message: &AlarmMessage) -> Result<(), AlarmFailure> {
-        let place = Place::of(&self.url).ok_or(AlarmFailure::Url)?;
-        let mut request = Request::post(place.path)
-            .header(HOST, place.server)
+        let url_parts = WebhookUrl::of(&self.url).ok_or(AlarmFailure::Url)?;
+        let mut request = Request::post(url_parts.path)
+            .header(HOST, url_parts.server)
             .header(USER_AGENT, "Havre")
             .header(CONTENT_TYPE, "application/json");
-        if let Some(account) = place.account.map(|account| BASE64_STANDARD.encode(account)) {
+        if let Some(account) = url_parts.account.map(|account| BASE64_STANDARD.encode(account)) {
             request = request.header(AUTHORIZATION, format!("Basic {account}"));
         }
         let request = request.body(Full::from(body(self.format, message).to_string()));
         let request = request.map_err(|_| AlarmFailure::Url)?;
-        let stream = TcpStream::connect(&place.socket).await.map_err(AlarmFailure::unreachable)?;
-        let answer = if place.scheme == "https" {
-            let name = ServerName::try_from(place.socket.0).map_err(|_| AlarmFailure::Url)?;
+        let stream =
+            TcpStream::connect(&url_parts.socket).await.map_err(AlarmFailure::unreachable)?;
+        let answer = if url_parts.scheme == "https" {
+            let name = ServerName::try_from(url_parts.socket.0).map_err(|_| AlarmFailure::Url)?;
             let stream = self.connector().await?.connect(name, stream).await;
             exchange(stream.map_err(AlarmFailure::encryption)?, request).await
         } else {
             exchange(stream, request).await
         };
-        // The body of a refusal is not told: many repeat the address.
+        // Do not report the body of an error response, because many services repeat the secret URL
+        // in it.
         let status = answer.map_err(AlarmFailure::unreachable)?.status;
         if status.is_success() { Ok(()) } else { Err(AlarmFailure::refused(status)) }
     }
@@ -115,14 +122,15 @@ fn body(format: WebhookFormat, message: &AlarmMessage) -> Value {
     let lines = [&message.title].into_iter().chain(&message.lines).map(String::as_str);
     match format {
         WebhookFormat::Text => {
-            // Chat services read `<...>` as a link or as a call to everybody.
+            // Escape the text, because chat services treat `<...>` as a link or as a mention of the
+            // whole channel.
             let text = lines.collect::<Vec<_>>().join("\n").replace('&', "&amp;");
             let mut body = json!(message);
             body["text"] = text.replace('<', "&lt;").replace('>', "&gt;").into();
             body
         }
         WebhookFormat::Card => {
-            // Unlike a TextBlock, a TextRun is not read as Markdown.
+            // Unlike a TextBlock, a TextRun is not interpreted as Markdown.
             let run = |line| json!({ "type": "TextRun", "text": line });
             let block = |line| json!({ "type": "RichTextBlock", "inlines": [run(line)] });
             let blocks: Vec<Value> = lines.map(block).collect();
@@ -139,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_of_a_script_stays_text_in_a_chat() {
+    fn script_output_is_not_interpreted_by_a_chat_service() {
         let lines = vec!["<!channel> &".to_owned()];
         let message = AlarmMessage { title: "db".to_owned(), lines, ..AlarmMessage::default() };
         assert_eq!(body(WebhookFormat::Text, &message)["text"], "db\n&lt;!channel&gt; &amp;");

@@ -1,4 +1,4 @@
-//! The words of alarms.
+//! The texts of alarms and of the Alarms page.
 
 crate::words::words! {
     // Messages
@@ -11,47 +11,50 @@ crate::words::words! {
         "Test alarm from {node}" "Alerte de test de {node}"
         "Testalarm von {node}" "Alarma de prueba de {node}";
     test_text()
-        "This is a test; there is nothing to do. Each server sends one."
-        "Ceci est un test ; il n’y a rien à faire. Chaque serveur en envoie un."
-        "Dies ist ein Test; es ist nichts zu tun. Jeder Server sendet einen."
-        "Esto es una prueba; no hay que hacer nada. Cada servidor envía una.";
+        "This is a test. No action is needed. Each server sends its own test message."
+        "Ceci est un test. Aucune action n’est requise. Chaque serveur envoie son propre message \
+         de test."
+        "Dies ist ein Test. Sie müssen nichts tun. Jeder Server sendet eine eigene Testnachricht."
+        "Esto es una prueba. No es necesario hacer nada. Cada servidor envía su propio mensaje de \
+         prueba.";
     seen_by(node, time)
         "Reported by {node}, {time}." "Signalé par {node}, {time}."
         "Gemeldet von {node}, {time}." "Notificado por {node}, {time}.";
 
     // The page
     introduction()
-        "Havre sends a message when an application loses or regains its protection, and when a \
+        "Havre sends an alarm when an application loses or regains its protection, and when a \
          failure has interrupted it."
-        "Havre envoie un message quand une application perd ou retrouve sa protection, et quand \
+        "Havre envoie une alerte quand une application perd ou retrouve sa protection, et quand \
          une panne l’a interrompue."
-        "Havre sendet eine Nachricht, wenn eine Anwendung ihren Schutz verliert oder zurückerhält \
+        "Havre sendet einen Alarm, wenn eine Anwendung ihren Schutz verliert oder wiedererlangt \
          und wenn ein Ausfall sie unterbrochen hat."
-        "Havre envía un mensaje cuando una aplicación pierde o recupera su protección, y cuando \
+        "Havre envía una alarma cuando una aplicación pierde o recupera su protección, y cuando \
          un fallo la ha interrumpido.";
-    nobody_is_told()
-        "Nobody is told when a server fails. Add a receiver."
-        "Personne n’est prévenu si un serveur tombe en panne. Ajoutez un destinataire."
-        "Niemand erfährt, wenn ein Server ausfällt. Fügen Sie einen Empfänger hinzu."
-        "Nadie recibe aviso si falla un servidor. Añada un destinatario.";
+    no_receivers()
+        "No one will be notified if a server fails. Add a receiver."
+        "Personne ne sera prévenu en cas de panne d’un serveur. Ajoutez un destinataire."
+        "Bei einem Serverausfall wird niemand benachrichtigt. Fügen Sie einen Empfänger hinzu."
+        "No se avisará a nadie si falla un servidor. Añada un destinatario.";
     add_a_receiver()
         "Add a receiver" "Ajouter un destinataire" "Empfänger hinzufügen" "Añadir un destinatario";
     needs_admin()
-        "Only an administrator may change receivers."
+        "Only an administrator can change receivers."
         "Seul un administrateur peut modifier les destinataires."
         "Nur ein Administrator darf Empfänger ändern."
-        "Solo un administrador puede cambiar los destinatarios.";
-    last_messages() "Last messages" "Derniers messages" "Letzte Nachrichten" "Últimos mensajes";
+        "Para cambiar los destinatarios hay que ser administrador.";
+    last_messages() "Recent alarms" "Dernières alertes" "Letzte Alarme" "Últimas alarmas";
     none_yet()
-        "None since Havre was started." "Aucun depuis le démarrage de Havre."
-        "Keine seit dem Start von Havre." "Ninguno desde que se inició Havre.";
+        "No alarms since Havre was started." "Aucune alerte depuis le démarrage de Havre."
+        "Keine Alarme seit dem Start von Havre." "Ninguna alarma desde que se inició Havre.";
     metrics()
-        "Let it read every server, with the name and password of an account that may only look."
-        "Faites-lui lire chaque serveur, avec le nom et le mot de passe d’un compte de \
-         consultation."
-        "Lassen Sie jeden Server abfragen, mit Name und Passwort eines Kontos, das nur zusehen \
-         darf."
-        "Haga que lea cada servidor, con el nombre y la contraseña de una cuenta de solo consulta.";
+        "Configure Prometheus to scrape every server, using an account with the monitor role."
+        "Configurez Prometheus pour qu’il interroge chaque serveur, avec un compte ayant le rôle \
+         monitor."
+        "Lassen Sie Prometheus jeden Server abfragen, und zwar über ein Konto mit der Rolle \
+         monitor."
+        "Configure Prometheus para que consulte cada servidor con una cuenta que tenga el rol \
+         monitor.";
     mail_to(to, server, security)
         "E-mail to {to} through {server} ({security})" "E-mail à {to} via {server} ({security})"
         "E-Mail an {to} über {server} ({security})" "Correo a {to} mediante {server} ({security})";
@@ -62,17 +65,17 @@ crate::words::words! {
     send_a_test() "Send a test" "Envoyer un test" "Test senden" "Enviar una prueba";
     remove(name) "Remove {name}" "Supprimer {name}" "{name} entfernen" "Quitar {name}";
     removal_means()
-        "It gets no more alarms, and its settings are deleted."
-        "Il ne recevra plus d’alertes, et ses réglages seront effacés."
-        "Er erhält keine Alarme mehr, und seine Einstellungen werden gelöscht."
-        "No recibirá más alarmas y se borrarán sus ajustes.";
+        "This receiver will get no more alarms, and its settings will be deleted."
+        "Ce destinataire ne recevra plus d’alertes et ses réglages seront supprimés."
+        "Dieser Empfänger erhält keine Alarme mehr, und seine Einstellungen werden gelöscht."
+        "Este destinatario dejará de recibir alarmas y se borrarán sus ajustes.";
 
     // Forms
     mail() "E-mail" "E-mail" "E-Mail" "Correo electrónico";
     trap() "SNMP trap" "Trap SNMP" "SNMP-Trap" "Trap SNMP";
     to()
-        "To (several with commas)" "À (séparés par des virgules)"
-        "An (mehrere mit Kommas)" "Para (varios con comas)";
+        "To (comma-separated)" "À (adresses séparées par des virgules)"
+        "An (durch Kommas getrennt)" "Para (separados por comas)";
     from() "Sender" "Expéditeur" "Absender" "Remitente";
     mail_server()
         "Mail server (name or name:port)" "Serveur de messagerie (nom ou nom:port)"
@@ -83,34 +86,29 @@ crate::words::words! {
     encryption() "Encryption" "Chiffrement" "Verschlüsselung" "Cifrado";
     unencrypted() "None" "Aucun" "Keine" "Ninguno";
     user()
-        "User (if the server needs one)" "Utilisateur (si le serveur l’exige)"
-        "Benutzer (falls nötig)" "Usuario (si el servidor lo exige)";
+        "User name (if required)" "Nom d’utilisateur (si nécessaire)"
+        "Benutzername (falls nötig)" "Nombre de usuario (si es necesario)";
     password()
         "Password (never shown again)" "Mot de passe (jamais réaffiché)"
         "Passwort (wird nie wieder angezeigt)" "Contraseña (no se vuelve a mostrar)";
     url()
-        "Address, https://… (never shown again)"
-        "Adresse, https://… (jamais réaffichée)"
-        "Adresse, https://… (wird nie wieder angezeigt)"
-        "Dirección, https://… (no se vuelve a mostrar)";
+        "URL, https://… (never shown again)" "URL, https://… (jamais réaffichée)"
+        "URL, https://… (wird nie wieder angezeigt)" "URL, https://… (no se vuelve a mostrar)";
     community()
-        "Community (empty: public)" "Communauté (vide : public)"
-        "Community (leer: public)" "Comunidad (vacía: public)";
+        "Community (default: public)" "Communauté (par défaut : public)"
+        "Community (Standard: public)" "Comunidad (por defecto: public)";
     authority()
-        "Your own certificate authority (PEM; usually empty)"
-        "Votre propre autorité de certification (PEM ; vide en général)"
-        "Eigene Zertifizierungsstelle (PEM; meist leer)"
-        "Su propia autoridad de certificación (PEM; normalmente vacío)";
+        "Custom CA certificate (PEM, optional)" "Certificat d’AC personnalisé (PEM, facultatif)"
+        "Eigenes CA-Zertifikat (PEM, optional)" "Certificado de CA propio (PEM, opcional)";
     format() "Format" "Format" "Format" "Formato";
-    name()
-        "Name of this receiver" "Nom de ce destinataire"
-        "Name dieses Empfängers" "Nombre de este destinatario";
+    name() "Receiver name" "Nom du destinataire" "Name des Empfängers" "Nombre del destinatario";
     language()
-        "Language of the messages" "Langue des messages"
-        "Sprache der Nachrichten" "Idioma de los mensajes";
+        "Message language" "Langue des messages" "Sprache der Nachrichten" "Idioma de los mensajes";
     replace()
-        "Replace the receiver of this name" "Remplacer le destinataire de ce nom"
-        "Den Empfänger dieses Namens ersetzen" "Sustituir el destinatario con este nombre";
+        "Replace an existing receiver with this name"
+        "Remplacer le destinataire existant portant ce nom"
+        "Vorhandenen Empfänger mit diesem Namen ersetzen"
+        "Sustituir el destinatario existente con este nombre";
     save() "Save" "Enregistrer" "Speichern" "Guardar";
     test_unsaved()
         "Test without saving" "Tester sans enregistrer"
@@ -126,24 +124,26 @@ crate::words::words! {
         "{node} could not send the test. {why}" "{node} n’a pas pu envoyer le test. {why}"
         "{node} konnte den Test nicht senden. {why}" "{node} no pudo enviar la prueba. {why}";
     sent(node, to)
-        "{node} has sent it to “{to}”." "{node} l’a envoyé à « {to} »."
-        "{node} hat sie an „{to}“ gesendet." "{node} lo ha enviado a «{to}».";
+        "Sent to “{to}” by {node}." "Envoyée à « {to} » par {node}."
+        "Von {node} an „{to}“ gesendet." "Enviada a «{to}» por {node}.";
     sending(node, to)
-        "{node} is about to send it to “{to}”." "{node} va l’envoyer à « {to} »."
-        "{node} wird sie an „{to}“ senden." "{node} va a enviarlo a «{to}».";
+        "{node} is sending the alarm to “{to}”." "{node} envoie l’alerte à « {to} »."
+        "{node} sendet den Alarm an „{to}“." "{node} está enviando la alarma a «{to}».";
     not_sent(node, to, why)
-        "{node} could not send it to “{to}”. {why}" "{node} n’a pas pu l’envoyer à « {to} ». {why}"
-        "{node} konnte sie nicht an „{to}“ senden. {why}" "{node} no pudo enviarlo a «{to}». {why}";
+        "{node} could not send the alarm to “{to}”. {why}"
+        "{node} n’a pas pu envoyer l’alerte à « {to} ». {why}"
+        "{node} konnte den Alarm nicht an „{to}“ senden. {why}"
+        "{node} no ha podido enviar la alarma a «{to}». {why}";
     sent_by_another(node, to, why)
-        "Another server has told “{to}”, because {node} could not. {why}"
-        "Un autre serveur a prévenu « {to} », car {node} n’a pas pu. {why}"
+        "Another server notified “{to}”, because {node} could not. {why}"
+        "Un autre serveur a prévenu « {to} », car {node} n’y est pas parvenu. {why}"
         "Ein anderer Server hat „{to}“ benachrichtigt, weil {node} es nicht konnte. {why}"
         "Otro servidor ha avisado a «{to}», porque {node} no pudo. {why}";
     tries_again(node, to, why)
-        "{node} keeps trying to send it to “{to}”. {why}"
-        "{node} réessaie de l’envoyer à « {to} ». {why}"
-        "{node} versucht weiter, sie an „{to}“ zu senden. {why}"
-        "{node} sigue intentando enviarlo a «{to}». {why}";
+        "{node} keeps trying to send the alarm to “{to}”. {why}"
+        "{node} tente toujours d’envoyer l’alerte à « {to} ». {why}"
+        "{node} versucht weiterhin, den Alarm an „{to}“ zu senden. {why}"
+        "{node} sigue intentando enviar la alarma a «{to}». {why}";
 
     // Failures
     bad_name()
@@ -152,92 +152,104 @@ crate::words::words! {
         "Geben Sie dem Empfänger einen kurzen Namen aus Buchstaben, Ziffern, - und _."
         "Dé al destinatario un nombre corto con letras, cifras, - y _.";
     name_taken(name)
-        "The receiver “{name}” exists. Choose another name, or replace it (--replace)."
-        "Le destinataire « {name} » existe. Choisissez un autre nom, ou remplacez-le (--replace)."
+        "The receiver “{name}” already exists. Choose another name, or replace it (--replace)."
+        "Le destinataire « {name} » existe déjà. Choisissez un autre nom, ou remplacez-le \
+         (--replace)."
         "Den Empfänger „{name}“ gibt es schon. Wählen Sie einen anderen Namen, oder ersetzen Sie \
          ihn (--replace)."
         "El destinatario «{name}» ya existe. Elija otro nombre o sustitúyalo (--replace).";
     no_such_name(name)
-        "There is no receiver “{name}”; `havre alarm list` shows all."
+        "There is no receiver “{name}”. `havre alarm list` shows all receivers."
         "Le destinataire « {name} » n’existe pas ; `havre alarm list` les affiche tous."
-        "Es gibt keinen Empfänger „{name}“; `havre alarm list` zeigt alle."
+        "Es gibt keinen Empfänger „{name}“. `havre alarm list` zeigt alle Empfänger."
         "No existe el destinatario «{name}»; `havre alarm list` los muestra todos.";
     too_many(count)
-        "There can be {count} receivers at most. Remove one first."
-        "Il peut y avoir {count} destinataires au plus. Supprimez-en un d’abord."
+        "You can have at most {count} receivers. Remove one first."
+        "Le nombre de destinataires est limité à {count}. Supprimez-en d’abord un."
         "Höchstens {count} Empfänger sind möglich. Entfernen Sie zuerst einen."
         "Puede haber {count} destinatarios como máximo. Quite uno primero.";
     bad_host(given)
-        "“{given}” is not a server. Write a name or an IP address, and :port if needed."
-        "« {given} » n’est pas un serveur. Indiquez un nom ou une adresse IP, et :port au besoin."
-        "„{given}“ ist kein Server. Geben Sie einen Namen oder eine IP-Adresse an, bei Bedarf mit \
-         :Port."
-        "«{given}» no es un servidor. Escriba un nombre o una dirección IP, y :puerto si hace \
-         falta.";
+        "“{given}” is not a valid server. Enter a host name or an IP address, followed by :port \
+         if needed."
+        "« {given} » n’est pas un serveur valide. Saisissez un nom d’hôte ou une adresse IP, \
+         suivi de :port si nécessaire."
+        "„{given}“ ist kein gültiger Server. Geben Sie einen Hostnamen oder eine IP-Adresse an, \
+         bei Bedarf mit :Port."
+        "«{given}» no es un servidor válido. Escriba un nombre de host o una dirección IP, \
+         seguido de :puerto si es necesario.";
     bad_address(given)
         "“{given}” is not an e-mail address such as anna@example.org."
         "« {given} » n’est pas une adresse e-mail comme anna@example.org."
         "„{given}“ ist keine E-Mail-Adresse wie anna@example.org."
         "«{given}» no es una dirección de correo como anna@example.org.";
     half_account()
-        "Give both user and password, or neither."
-        "Indiquez l’utilisateur et le mot de passe, ou aucun des deux."
-        "Geben Sie Benutzer und Passwort an, oder keines von beiden."
-        "Indique usuario y contraseña, o ninguno de los dos.";
+        "Enter both a user name and a password, or neither."
+        "Saisissez à la fois un nom d’utilisateur et un mot de passe, ou aucun des deux."
+        "Geben Sie Benutzername und Passwort an oder lassen Sie beides leer."
+        "Indique el nombre de usuario y la contraseña, o ninguno de los dos.";
     password_in_clear()
-        "A password is sent only with encryption. Choose STARTTLS or TLS."
-        "Un mot de passe n’est envoyé que chiffré. Choisissez STARTTLS ou TLS."
-        "Ein Passwort wird nur verschlüsselt gesendet. Wählen Sie STARTTLS oder TLS."
-        "Una contraseña solo se envía cifrada. Elija STARTTLS o TLS.";
+        "A password requires encryption. Choose STARTTLS or TLS."
+        "Un mot de passe nécessite le chiffrement. Choisissez STARTTLS ou TLS."
+        "Ein Passwort erfordert Verschlüsselung. Wählen Sie STARTTLS oder TLS."
+        "Para usar una contraseña se requiere cifrado. Elija STARTTLS o TLS.";
     bad_url()
-        "The address must look like https://server/path, without spaces."
-        "L’adresse doit avoir la forme https://serveur/chemin, sans espaces."
-        "Die Adresse muss die Form https://server/pfad haben, ohne Leerzeichen."
-        "La dirección debe tener la forma https://servidor/ruta, sin espacios.";
+        "The URL must have the form https://server/path, without spaces."
+        "L’URL doit être de la forme https://serveur/chemin, sans espaces."
+        "Die URL muss die Form https://server/pfad haben, ohne Leerzeichen."
+        "La URL debe tener la forma https://servidor/ruta, sin espacios.";
     bad_oid(given)
-        "“{given}” is not an OID. Write numbers with dots between them."
-        "« {given} » n’est pas un OID. Écrivez des nombres séparés par des points."
-        "„{given}“ ist keine OID. Schreiben Sie Zahlen mit Punkten dazwischen."
+        "“{given}” is not an OID. Enter numbers separated by dots."
+        "« {given} » n’est pas un OID. Saisissez des nombres séparés par des points."
+        "„{given}“ ist keine OID. Geben Sie durch Punkte getrennte Zahlen ein."
         "«{given}» no es un OID. Escriba números separados por puntos.";
     bad_authority()
-        "The authority cannot be read. Give the whole text from -----BEGIN CERTIFICATE----- on."
-        "L’autorité est illisible. Fournissez tout le texte à partir de -----BEGIN \
+        "The CA certificate cannot be read. Provide the whole text, starting with -----BEGIN \
          CERTIFICATE-----."
-        "Die Zertifizierungsstelle ist unlesbar. Geben Sie den ganzen Text ab -----BEGIN \
+        "Le certificat de l’AC est illisible. Fournissez le texte complet, à partir de -----BEGIN \
+         CERTIFICATE-----."
+        "Das CA-Zertifikat ist nicht lesbar. Geben Sie den vollständigen Text ab -----BEGIN \
          CERTIFICATE----- an."
-        "No se puede leer la autoridad. Indique todo el texto desde -----BEGIN CERTIFICATE-----.";
+        "No se puede leer el certificado de CA. Indique el texto completo, desde -----BEGIN \
+         CERTIFICATE-----.";
     not_stored(detail)
         "Nothing was changed: {detail}" "Rien n’a été modifié : {detail}"
         "Nichts wurde geändert: {detail}" "No se ha cambiado nada: {detail}";
     unreachable(detail)
-        "The receiver cannot be reached: check its name, its port and the firewall. ({detail})"
-        "Le destinataire est injoignable : vérifiez son nom, son port et le pare-feu. ({detail})"
-        "Der Empfänger ist nicht erreichbar: prüfen Sie Name, Port und Firewall. ({detail})"
-        "No se alcanza el destinatario: revise su nombre, su puerto y el cortafuegos. ({detail})";
-    no_encryption(detail)
-        "No trusted connection: check the port, and the name and authority of the certificate. \
+        "The receiver cannot be reached: check its host name, its port and the firewall. \
          ({detail})"
-        "Pas de connexion de confiance : vérifiez le port, ainsi que le nom et l’autorité du \
+        "Le destinataire est injoignable : vérifiez son nom d’hôte, son port et le pare-feu. \
+         ({detail})"
+        "Der Empfänger ist nicht erreichbar: Prüfen Sie Hostname, Port und Firewall. ({detail})"
+        "No se puede contactar con el destinatario: revise su nombre de host, su puerto y el \
+         cortafuegos. ({detail})";
+    no_encryption(detail)
+        "The TLS connection failed: check the port, and the host name and CA of the certificate. \
+         ({detail})"
+        "La connexion TLS a échoué : vérifiez le port, ainsi que le nom d’hôte et l’AC du \
          certificat. ({detail})"
-        "Keine vertrauenswürdige Verbindung: prüfen Sie den Port sowie Name und Aussteller des \
+        "Die TLS-Verbindung ist fehlgeschlagen: Prüfen Sie den Port sowie Hostname und CA des \
          Zertifikats. ({detail})"
-        "No hay conexión de confianza: revise el puerto, y el nombre y la autoridad del \
+        "Ha fallado la conexión TLS: revise el puerto, así como el nombre de host y la CA del \
          certificado. ({detail})";
     refused(detail)
-        "The receiver has refused it: check addresses, account and encryption. ({detail})"
-        "Le destinataire l’a refusé : vérifiez les adresses, le compte et le chiffrement. \
+        "The receiver rejected the message: check the addresses, account and encryption. \
          ({detail})"
-        "Der Empfänger hat abgelehnt: prüfen Sie Adressen, Konto und Verschlüsselung. ({detail})"
-        "El destinatario lo ha rechazado: revise direcciones, cuenta y cifrado. ({detail})";
+        "Le destinataire a rejeté le message : vérifiez les adresses, le compte et le \
+         chiffrement. ({detail})"
+        "Der Empfänger hat die Nachricht abgelehnt: Prüfen Sie Adressen, Konto und \
+         Verschlüsselung. ({detail})"
+        "El destinatario ha rechazado el mensaje: revise las direcciones, la cuenta y el cifrado. \
+         ({detail})";
     late()
-        "The receiver did not answer in time: check port, encryption and firewall."
-        "Le destinataire n’a pas répondu à temps : vérifiez le port, le chiffrement et le pare-feu."
-        "Der Empfänger hat nicht rechtzeitig geantwortet: prüfen Sie Port, Verschlüsselung und \
+        "The receiver did not respond in time: check the port, encryption and firewall."
+        "Le destinataire n’a pas répondu à temps : vérifiez le port, le chiffrement et le \
+         pare-feu."
+        "Der Empfänger hat nicht rechtzeitig geantwortet: Prüfen Sie Port, Verschlüsselung und \
          Firewall."
-        "El destinatario no respondió a tiempo: revise puerto, cifrado y cortafuegos.";
+        "El destinatario no ha respondido a tiempo: revise el puerto, el cifrado y el cortafuegos.";
     not_asked(detail)
-        "It does not answer, or has an earlier release of Havre. ({detail})"
-        "Il ne répond pas, ou a une version antérieure de Havre. ({detail})"
-        "Er antwortet nicht oder hat eine ältere Version von Havre. ({detail})"
-        "No responde o tiene una versión anterior de Havre. ({detail})";
+        "The server is not responding, or runs an older version of Havre. ({detail})"
+        "Le serveur est injoignable ou exécute une ancienne version de Havre. ({detail})"
+        "Der Server antwortet nicht oder verwendet eine ältere Version von Havre. ({detail})"
+        "El servidor no responde o ejecuta una versión anterior de Havre. ({detail})";
 }

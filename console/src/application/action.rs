@@ -1,5 +1,7 @@
-//! What people can do to an application: for each action its words, its orders and its command.
-//! Whether an order is allowed is the nodes' decision; no rule is repeated here.
+//! The actions that an operator can perform on an application. Each action has a label, a
+//! description of its consequences, the commands that it sends, and an equivalent command line.
+//!
+//! The nodes decide whether a command is allowed. The console does not repeat their rules.
 
 use havre_core::{
     effect::ModuleCommand,
@@ -26,13 +28,13 @@ pub(crate) enum ActionKind {
     Stop,
     StopAll,
     ForceStop,
-    /// Stop the secondary, and start it with a copy of everything.
+    /// Stops the secondary, then starts it with a full resync.
     CopyAgain,
     Drain,
     Undrain,
 }
 
-/// Each action with its word in paths and its first order.
+/// Each action, with its name in URL paths and the first command that it sends.
 const KINDS: [(ActionKind, &str, ModuleCommand); 10] = [
     (ActionKind::Move, "move", ModuleCommand::Swap),
     (ActionKind::Restart, "restart", ModuleCommand::Restart),
@@ -63,7 +65,7 @@ impl ActionKind {
         matches!(self, Self::StartAll | Self::StopAll)
     }
 
-    /// Whether it is done without a question.
+    /// Returns whether the action runs without a confirmation page.
     fn is_harmless(self) -> bool {
         matches!(self, Self::Start | Self::StartAll | Self::Undrain)
     }
@@ -73,13 +75,13 @@ impl ActionKind {
     }
 }
 
-/// An action as it is offered to one person now.
+/// An action as the console currently offers it to one user.
 pub(crate) struct ActionOffer<'a> {
     visit: &'a Visit,
     cluster_status: &'a ClusterStatus,
     module: &'a ModuleOverview,
     pub(super) kind: ActionKind,
-    /// The server that its words name; empty for an action on all.
+    /// The server that the action applies to. Empty if the action applies to all servers.
     node: &'a str,
 }
 
@@ -132,28 +134,29 @@ impl<'a> ActionOffer<'a> {
         all
     }
 
-    /// The server of a pair that does not run the application while the other one does.
+    /// Returns the standby server of a pair. Returns `None` unless exactly one server runs the
+    /// application.
     pub(super) fn reserve(module: &ModuleOverview) -> Option<&str> {
         let [primary] = &module.verdict.serving[..] else { return None };
         module.members.iter().find(|node| *node != primary).map(String::as_str)
     }
 
-    /// Whether nothing leads on but a choice of data.
+    /// Returns whether the module is blocked until an operator chooses which server's data to keep.
     pub(crate) fn waits_for_choice(module: &ModuleOverview) -> bool {
         matches!(module.verdict.choice, Some(DataChoice::FirstStart | DataChoice::Diverged))
     }
 
-    /// The nodes that the order is meant for.
+    /// Returns the nodes that the command is meant for.
     fn nodes(&self) -> impl Iterator<Item = &'a String> {
         self.module.members.iter().filter(|node| self.kind.is_for_all() || *node == self.node)
     }
 
-    /// The nodes that would take the order.
-    pub(super) fn takers(&self) -> Vec<String> {
+    /// Returns the nodes that would accept the command.
+    pub(super) fn accepting_nodes(&self) -> Vec<String> {
         self.nodes().filter(|node| self.refusal_of(node).is_none()).cloned().collect()
     }
 
-    /// Why it cannot be done now.
+    /// Returns the reason why the action is not possible now, or `None` if it is possible.
     pub(super) fn refusal(&self) -> Option<String> {
         let l = self.visit.language;
         if !self.visit.may(AccountRole::Control) {
@@ -164,22 +167,26 @@ impl<'a> ActionOffer<'a> {
         {
             return Some(words::has_changed(l));
         }
-        // Only the primary can confirm that it has heard of the stop.
-        let is_mute =
+        // A full resync needs both nodes to respond. The secondary is stopped first, and only the
+        // primary can confirm that it has noticed this stop.
+        let is_unresponsive =
             |node: &&String| self.cluster_status.status(node, &self.module.name).is_none();
         if self.kind == ActionKind::CopyAgain
-            && let Some(node) = self.module.members.iter().find(is_mute)
+            && let Some(node) = self.module.members.iter().find(is_unresponsive)
         {
             return Some(words::does_not_answer(l, node));
         }
-        // A secondary that is not stopped as well would take over.
-        let is_unasked = |node: &&String| {
-            is_mute(node)
+        // "Stop everywhere" must reach every running node, because a secondary that is left running
+        // would take over.
+        let is_running_unreachable = |node: &&String| {
+            is_unresponsive(node)
                 && card::seen(self.cluster_status, self.module, node)
                     .is_some_and(|s| s.0 != State::Stop)
         };
-        let unasked = self.nodes().find(is_unasked).filter(|_| self.kind == ActionKind::StopAll);
-        let unable = unasked.or_else(|| self.nodes().next().filter(|_| self.takers().is_empty()));
+        let unasked =
+            self.nodes().find(is_running_unreachable).filter(|_| self.kind == ActionKind::StopAll);
+        let unable =
+            unasked.or_else(|| self.nodes().next().filter(|_| self.accepting_nodes().is_empty()));
         self.refusal_of(unable?)
     }
 
@@ -282,7 +289,7 @@ impl<'a> ActionOffer<'a> {
         }
     }
 
-    /// The button, and beside it why it is disabled.
+    /// Renders the button. If the button is disabled, the reason appears beside it.
     pub(crate) fn explained(&self) -> Markup {
         html! { (self.button()) @if let Some(why) = self.refusal() { span.help { (why) } } }
     }

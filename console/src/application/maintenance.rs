@@ -1,5 +1,7 @@
-//! Maintenance: checks, or the automatic takeover, are switched off until a time, so that nobody
-//! can forget them. The end is durable before anything is switched, and every node keeps it.
+//! Maintenance mode. It switches off the checks, and optionally automatic failover. It lasts only
+//! for a limited time, so that they cannot stay off by mistake.
+//!
+//! The end time is stored durably before anything is switched off, and is replicated to every node.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -27,12 +29,13 @@ use crate::{
 const PREFIX: &str = "maintenance/";
 const OFFERED_SECONDS: [u64; 4] = [1_800, 7_200, 28_800, SECONDS_MAX];
 const SECONDS_MAX: u64 = 86_400;
-/// Pause between two looks at the clock during a maintenance.
+/// How often the end times are checked during maintenance.
 const PERIOD: Duration = Duration::from_secs(2);
-/// How much later another node ends it, for a node of a release without console.
+/// If a node has not ended its own maintenance this long after the end time, the other nodes end
+/// it. This is needed for a node that runs an old release without a console.
 const DEPUTY_DELAY_MS: u64 = 10_000;
 
-/// What was switched off on one node.
+/// What is switched off on one node, and until when.
 #[derive(Serialize, Deserialize)]
 struct Pause {
     module: String,
@@ -44,7 +47,7 @@ struct Pause {
 #[derive(Deserialize)]
 pub(super) struct MaintenanceForm {
     seconds: u64,
-    /// Present if the takeover pauses too.
+    /// Present if automatic failover is to be switched off too.
     failover: Option<String>,
 }
 
@@ -52,7 +55,7 @@ fn key(module: &str, node: &str) -> String {
     format!("{PREFIX}{module}/{node}")
 }
 
-/// The switches that somebody has turned off.
+/// Returns the switches that are currently off.
 fn switched_off(status: &ModuleStatus) -> BTreeSet<MaintenanceSwitch> {
     let positions = status.checks.switches;
     let all = [
@@ -63,7 +66,7 @@ fn switched_off(status: &ModuleStatus) -> BTreeSet<MaintenanceSwitch> {
     all.into_iter().filter(|(_, on)| !on).map(|(switch, _)| switch).collect()
 }
 
-/// When the module's maintenance ends, if there is one.
+/// Renders a notice with the end time if the module is in maintenance.
 pub(crate) fn notice(visit: &Visit, module: &str) -> Markup {
     let pauses = visit.console.shared.under::<Pause>(&key(module, ""));
     let last = pauses.values().map(|pause| pause.until_ms).max().filter(|ms| *ms > now_ms());
@@ -146,7 +149,7 @@ async fn pause(
     if form.failover.is_some() && status.safeguards.as_ref().is_none_or(|known| known.failover) {
         wanted.insert(MaintenanceSwitch::Failover);
     }
-    // What was off before stays off afterwards.
+    // A switch that was already off before the maintenance stays off afterwards.
     let mut switches = &wanted - &switched_off(status);
     switches.extend(console.shared.get::<Pause>(&key).into_iter().flat_map(|old| old.switches));
     let until_ms = now_ms() + form.seconds.min(SECONDS_MAX) * 1_000;
@@ -160,7 +163,8 @@ pub(super) async fn end(visit: Visit, Path(name): Path<String>) -> FormResult {
     let module = cluster_status.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
     for node in &module.members {
         let Some(switches) = cluster_status.status(node, &name).map(switched_off) else {
-            // A silent node ends it when it is back.
+            // The node is not responding. Mark its maintenance as expired, so that the maintenance
+            // ends when the node is back.
             let (shared, key) = (&visit.console.shared, key(&name, node));
             if let Some(pause) = shared.get::<Pause>(&key) {
                 let due = shared.set(&key, &Pause { until_ms: 0, ..pause }).await;
@@ -190,7 +194,8 @@ impl Pause {
     }
 }
 
-/// Ends each maintenance at its time, or when its node is back.
+/// Ends each maintenance at its end time. If the node is not responding then, ends the maintenance
+/// when the node is back.
 pub(crate) async fn keep(console: Arc<Console>) {
     let mut changes = console.shared.changes();
     loop {
@@ -204,7 +209,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
                 && console.cluster_status().status(&pause.node, &pause.module).is_some()
                 && let Err(error) = pause.end(&console, "end of maintenance").await
             {
-                debug!(module = pause.module, node = pause.node, %error, "maintenance goes on");
+                debug!(module = pause.module, node = pause.node, %error, "cannot end maintenance");
             }
         }
     }

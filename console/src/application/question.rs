@@ -1,5 +1,8 @@
-//! The question before an action, and the orders that follow a yes. The yes holds for the situation
-//! in which it was asked: "users notice nothing" is false once that server has taken over.
+//! The confirmation page of an action, and the commands that are sent after the user has confirmed.
+//!
+//! A confirmation is valid only for the situation that the page showed. For example, the page may
+//! say that stopping a server does not affect users. That is no longer true if this server has
+//! taken over in the meantime.
 
 use std::time::Duration;
 
@@ -28,23 +31,26 @@ use crate::{
     visit::Visit,
 };
 
-/// For a moment after it went on alone, a primary takes its secondary back on the earlier terms,
-/// without a full copy. Source: `FOLLOW_PERIOD` in core/src/module/mirror.rs.
+/// The pause before a stopped secondary is started again. If the secondary came back sooner, the
+/// primary would readmit it on the previous terms and skip the full resync. Source: `FOLLOW_PERIOD`
+/// in core/src/module/mirror.rs.
 const ADMISSION_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 pub(super) struct ActionQuery {
-    /// A move may leave it out.
+    /// The server that the action applies to. Optional for a switchover.
     node: Option<String>,
 }
 
 #[derive(Deserialize)]
 pub(super) struct ActionConsent {
-    /// Absent for actions that ask nothing.
+    /// The situation that the confirmation page showed. Absent for actions that need no
+    /// confirmation.
     situation: Option<String>,
 }
 
-/// What the consequences of an action depend on.
+/// Describes the module's situation. The description contains the facts that determine the
+/// consequences of an action.
 fn situation(module: &ModuleOverview) -> String {
     format!("{} {}", module.verdict.protection.word(), module.verdict.serving.join(" "))
 }
@@ -120,9 +126,9 @@ pub(super) async fn answered(
         visit.console.note(&visit.caller(), &offer.command(), &why);
         return Err(why.into());
     }
-    // A task of its own: a page that is closed must not leave half of the nodes stopped.
-    let given = carry_out(visit.clone(), module.name.clone(), offer.kind, offer.takers());
-    tokio::spawn(given).await.expect("it is never aborted")
+    // Use a separate task, so that closing the page cannot leave only some of the nodes stopped.
+    let given = carry_out(visit.clone(), module.name.clone(), offer.kind, offer.accepting_nodes());
+    tokio::spawn(given).await.expect("the task is never aborted")
 }
 
 async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<String>) -> FormResult {
@@ -144,17 +150,18 @@ async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<Stri
     Ok(FormAnswer::GoTo("/".to_owned()))
 }
 
-/// Waits until the primary has heard of the stop: an earlier start would only call the stop off.
+/// Waits until the primary has noticed that `nodes` have stopped. If they were started again before
+/// that, the start would only cancel the stop. Returns `false` on timeout.
 async fn have_stopped(visit: &Visit, name: &str, nodes: &[String]) -> bool {
     let mut status_updates = visit.console.status_updates.subscribe();
-    let heard = status_updates.wait_for(|cluster_status| {
+    let noticed = status_updates.wait_for(|cluster_status| {
         let statuses =
             cluster_status.nodes.iter().filter_map(|node| cluster_status.status(&node.name, name));
         let alone = statuses.filter(|status| !status.lineage.peer_in_sync);
         let mut peers = alone.flat_map(|status| &status.peers);
         peers.any(|peer| nodes.contains(&peer.name) && matches!(peer.state, Some((State::Stop, _))))
     });
-    let is_heard = tokio::time::timeout(STOP_TIMEOUT, heard).await.is_ok();
+    let has_noticed = tokio::time::timeout(STOP_TIMEOUT, noticed).await.is_ok();
     tokio::time::sleep(ADMISSION_PAUSE).await;
-    is_heard
+    has_noticed
 }

@@ -1,4 +1,4 @@
-//! Why a node would not carry out an order, in words for the console.
+//! Explains, in the user's language, why a node would refuse a command.
 
 use havre_core::status::CommandRefusal;
 
@@ -26,36 +26,38 @@ pub(super) fn sentence(l: Language, node: &str, refusal: &CommandRefusal) -> Str
 
 crate::words::words! {
     started(node)
-        "It is started on {node} already." "Elle est déjà démarrée sur {node}."
-        "Sie ist auf {node} schon gestartet." "Ya está iniciada en {node}.";
+        "Already started on {node}." "Déjà démarrée sur {node}."
+        "Auf {node} bereits gestartet." "Ya está iniciada en {node}.";
     stopped(node)
-        "It is stopped on {node}." "Elle est arrêtée sur {node}."
-        "Sie ist auf {node} gestoppt." "Está detenida en {node}.";
+        "The application is stopped on {node}." "L’application est arrêtée sur {node}."
+        "Die Anwendung ist auf {node} gestoppt." "La aplicación está detenida en {node}.";
     not_running(node)
-        "Possible when it runs on {node}." "Possible quand elle fonctionne sur {node}."
-        "Möglich, wenn sie auf {node} läuft." "Posible cuando funcione en {node}.";
+        "The application must be running on {node}."
+        "L’application doit être en service sur {node}."
+        "Die Anwendung muss dazu auf {node} laufen."
+        "La aplicación debe estar en ejecución en {node}.";
     not_up_to_date(node)
-        "Possible when {node} is started and up to date."
-        "Possible quand {node} est démarré et à jour."
-        "Möglich, wenn {node} gestartet und aktuell ist."
-        "Posible cuando {node} esté iniciado y al día.";
+        "{node} must be started and in sync." "{node} doit être démarré et synchronisé."
+        "{node} muss gestartet und synchron sein." "{node} debe estar iniciado y sincronizado.";
     other_kind()
-        "Not for this kind of application." "Pas pour ce type d’application."
-        "Nicht für diese Art von Anwendung." "No es para este tipo de aplicación.";
+        "Not available for this type of application." "Non disponible pour ce type d’application."
+        "Für diesen Anwendungstyp nicht verfügbar." "No disponible para este tipo de aplicación.";
     no_member(node)
-        "{node} is on none of this application’s networks."
-        "{node} n’est sur aucun réseau de cette application."
-        "{node} ist in keinem Netz dieser Anwendung."
+        "{node} is not on any of this application’s networks."
+        "{node} n’est sur aucun des réseaux de cette application."
+        "{node} ist in keinem Netzwerk dieser Anwendung."
         "{node} no está en ninguna red de esta aplicación.";
     balanced_elsewhere(node)
-        "Take {node} out of your load balancer instead."
+        "Remove {node} from your load balancer instead."
         "Retirez plutôt {node} de votre répartiteur de charge."
-        "Nehmen Sie {node} stattdessen aus Ihrem Lastverteiler."
-        "Retire {node} de su balanceador de carga.";
-    so_already() "That is so already." "C’est déjà le cas." "Das ist schon so." "Ya es así.";
+        "Nehmen Sie {node} stattdessen aus Ihrem Load Balancer."
+        "En su lugar, retire {node} de su balanceador de carga.";
+    so_already()
+        "The server is already in this state." "Le serveur est déjà dans cet état."
+        "Der Server ist bereits in diesem Zustand." "El servidor ya está en ese estado.";
     nobody_else(node)
-        "No other server would take the clients of {node}."
-        "Aucun autre serveur ne prendrait les clients de {node}."
-        "Kein anderer Server würde die Clients von {node} übernehmen."
-        "Ningún otro servidor tomaría los clientes de {node}.";
+        "No other server can take over the clients of {node}."
+        "Aucun autre serveur ne peut reprendre les clients de {node}."
+        "Kein anderer Server kann die Clients von {node} übernehmen."
+        "Ningún otro servidor puede asumir los clientes de {node}.";
 }

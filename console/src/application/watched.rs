@@ -1,4 +1,4 @@
-//! What is watched, and what each server finds.
+//! The table of an application's checks, with the result of each check on each server.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use crate::{
     words::Language,
 };
 
-/// `None` for the resources that only repeat the module's state and switches.
+/// Returns the label of a resource. Returns `None` for resources that only repeat the module's
+/// state and switches.
 fn label(l: Language, name: &ResourceName) -> Option<String> {
     let id = name.id();
     Some(match name.class() {
@@ -20,7 +21,7 @@ fn label(l: Language, name: &ResourceName) -> Option<String> {
         "proc" => words::process(l, id),
         "heartbeat" => words::heartbeats(l, id),
         "tcp" => words::port(l, id),
-        "intf" => words::network_card(l, id),
+        "intf" => words::network_interface(l, id),
         "ip" => words::address(l, id),
         _ => name.to_string(),
     })

@@ -1,4 +1,4 @@
-//! The notice that a module runs without its witness, and the link that switches it on again.
+//! The notice that a module runs without its witness, and the link that re-enables the witness.
 
 use havre_core::verdict::VerdictAdvice;
 use maud::{Markup, html};
@@ -18,7 +18,8 @@ pub(crate) fn is_switched_off(module: &ModuleOverview) -> bool {
     module.verdict.advice.contains(&VerdictAdvice::WitnessSwitchedOff)
 }
 
-/// The link to the page that switches the witness on again, while the witness is switched off.
+/// Renders the link to the page that re-enables the witness. Renders nothing if the witness is in
+/// use.
 pub(crate) fn offer(l: Language, module: &ModuleOverview) -> Markup {
     html! {
         @if is_switched_off(module) {
@@ -27,7 +28,8 @@ pub(crate) fn offer(l: Language, module: &ModuleOverview) -> Markup {
     }
 }
 
-/// The same with its reason, for a page that does not show the verdict's advice.
+/// Renders the link of [`offer`] with an explanation, for pages that do not show the verdict's
+/// advice.
 pub(crate) fn notice(l: Language, module: &ModuleOverview) -> Markup {
     html! {
         @if is_switched_off(module) {

@@ -1,72 +1,68 @@
-//! The texts of the card.
+//! The texts of the card that shows an application's servers.
 
 crate::words::words! {
-    catches_up()
-        "bringing up to date" "mise à jour en cours" "wird nachgeführt" "poniéndose al día";
+    catches_up() "resyncing" "resynchronisation" "Resynchronisierung" "resincronizando";
     changes()
-        "Starting or stopping" "Démarre ou s’arrête"
-        "Startet oder stoppt" "Arrancando o deteniéndose";
+        "Starting or stopping" "Démarrage ou arrêt en cours"
+        "Wird gestartet oder gestoppt" "Iniciándose o deteniéndose";
     compared(percent, sent)
-        "About {percent} % compared; {sent} differed and were sent"
-        "Environ {percent} % comparés ; {sent} différaient et ont été envoyés"
-        "Etwa {percent} % verglichen; {sent} wichen ab und wurden gesendet"
-        "Cerca del {percent} % comparado; {sent} diferían y se han enviado";
-    copied_at_once()
-        "every change is copied at once" "chaque modification est copiée aussitôt"
-        "jede Änderung wird sofort kopiert" "cada cambio se copia al instante";
+        "About {percent} % compared, {sent} of changes sent"
+        "Environ {percent} % comparés, {sent} de modifications envoyés"
+        "Etwa {percent} % verglichen, {sent} an Änderungen übertragen"
+        "Aprox. {percent} % comparado, {sent} de cambios enviados";
+    replicating()
+        "synchronous replication" "réplication synchrone"
+        "synchrone Replikation" "replicación síncrona";
     drained(count)
-        "Takes no new clients; connections left: {count}"
-        "Ne prend plus de nouveaux clients ; connexions restantes : {count}"
+        "Accepts no new clients; open connections: {count}"
+        "N’accepte plus de nouveaux clients ; connexions ouvertes : {count}"
         "Nimmt keine neuen Clients an; offene Verbindungen: {count}"
-        "No acepta clientes nuevos; conexiones restantes: {count}";
-    follows()
-        "Follows the other server" "Suit l’autre serveur"
-        "Folgt dem anderen Server" "Sigue al otro servidor";
-    hear_each_other()
-        "they hear each other" "ils s’entendent" "sie hören einander" "se oyen entre sí";
+        "No acepta clientes nuevos; conexiones abiertas: {count}";
+    follows() "Secondary" "Secondaire" "Sekundärserver" "Secundario";
+    heartbeat_ok() "heartbeat OK" "heartbeat OK" "Heartbeat OK" "latido OK";
     may_be_old()
-        "Data may miss later changes" "Des modifications récentes peuvent manquer"
-        "Spätere Änderungen können fehlen" "Pueden faltar cambios recientes";
-    no_contact() "no contact" "pas de contact" "kein Kontakt" "sin contacto";
+        "Data may be out of date" "Données peut-être obsolètes"
+        "Daten möglicherweise veraltet" "Datos posiblemente desactualizados";
+    no_contact() "no heartbeat" "pas de heartbeat" "kein Heartbeat" "sin latido";
     not_configured()
-        "Does not have the application" "N’a pas l’application"
-        "Hat die Anwendung nicht" "No tiene la aplicación";
+        "Application not configured" "Application non configurée"
+        "Anwendung nicht konfiguriert" "Aplicación no configurada";
     not_ready()
-        "Cannot take over yet" "Ne peut pas encore prendre le relais"
-        "Kann noch nicht übernehmen" "Aún no puede tomar el relevo";
+        "Not ready to take over yet" "Pas encore prêt à prendre le relais"
+        "Noch nicht bereit zur Übernahme" "Aún no está listo para el relevo";
     not_up_to_date()
         "Data not up to date" "Données non à jour" "Daten nicht aktuell" "Datos no actualizados";
     only_heard()
-        "Known only by its heartbeats" "Connu seulement par ses signaux de vie"
-        "Nur durch seine Lebenszeichen bekannt" "Solo se conoce por sus señales de vida";
+        "Heartbeat only, no detailed status" "Heartbeat seul, pas d’état détaillé"
+        "Nur Heartbeat, kein detaillierter Status" "Hay latido, pero no estado detallado";
     parted()
-        "Data lack the other server’s changes"
-        "Il manque les modifications de l’autre serveur"
-        "Den Daten fehlen die Änderungen des anderen Servers"
-        "Faltan los cambios del otro servidor";
+        "Split brain: the other server’s changes are missing"
+        "Split-brain : il manque les modifications de l’autre serveur"
+        "Split-Brain: Die Änderungen des anderen Servers fehlen"
+        "Split-brain: faltan los cambios del otro servidor";
     power_or_network()
-        "Power, network or system?" "Alimentation, réseau ou système ?"
-        "Strom, Netzwerk oder System?" "¿Alimentación, red o sistema?";
+        "Check power and network." "Vérifiez l’alimentation et le réseau."
+        "Prüfen Sie Stromversorgung und Netzwerk." "Compruebe la alimentación y la red.";
     ready()
         "Ready to take over" "Prêt à prendre le relais"
         "Bereit zur Übernahme" "Listo para el relevo";
     runs()
-        "Runs the application" "Exécute l’application"
+        "Running the application" "Exécute l’application"
         "Führt die Anwendung aus" "Ejecuta la aplicación";
     share(percent)
-        "{percent} % of the clients" "{percent} % des clients"
+        "{percent} % of clients" "{percent} % des clients"
         "{percent} % der Clients" "{percent} % de los clientes";
     should_run()
-        "Should run the application" "Devrait exécuter l’application"
+        "Should be running the application" "Devrait exécuter l’application"
         "Sollte die Anwendung ausführen" "Debería ejecutar la aplicación";
-    silent() "Silent" "Muet" "Antwortet nicht" "No responde";
+    silent() "Not responding" "Injoignable" "Antwortet nicht" "No responde";
     stopped() "Stopped" "Arrêté" "Gestoppt" "Detenido";
     up_to_date() "Data up to date" "Données à jour" "Daten aktuell" "Datos al día";
     users_use(address)
         "users connect to {address}" "les utilisateurs se connectent à {address}"
         "Benutzer verbinden sich mit {address}" "los usuarios se conectan a {address}";
-    waits() "Waits" "Attend" "Wartet" "Espera";
+    waits() "Waiting" "En attente" "Wartet" "En espera";
     use_witness()
-        "Use the witness again" "Réactiver le témoin" "Den Zeugen wieder verwenden"
-        "Usar de nuevo el testigo";
+        "Re-enable the witness" "Réactiver le témoin"
+        "Witness wieder aktivieren" "Reactivar el testigo";
 }

@@ -1,5 +1,7 @@
-//! What a node can tell of its copy: from its log, when it worked alone; from its directories, how
-//! much changed. Times are for people only: Havre decides nothing by them.
+//! Facts about a node's copy of the data. They help an operator to choose between two copies. The
+//! node's log shows when the node ran standalone, and its directories show how much has changed.
+//!
+//! The times are only displayed. Havre bases no decision on them.
 
 use axum::{
     Json,
@@ -27,10 +29,10 @@ use crate::{
     visit::AccountRole,
 };
 
-/// Events of the log that are looked through.
+/// The maximum number of log events that are read.
 const EVENTS_MAX: usize = 10_000;
 
-/// One node's copy. Times are in milliseconds since 1970 on its clock.
+/// Facts about one node's copy. Times are in milliseconds since 1970 on that node's clock.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CopyFacts {
     pub(crate) history: CopyHistory,
@@ -38,7 +40,8 @@ pub(crate) struct CopyFacts {
     pub(crate) content: Option<CopyContent>,
 }
 
-/// What the log tells since the copy last equalled the other; null where it tells nothing.
+/// What the node's log says about the period since the two copies were last in sync. A time is null
+/// if it does not appear in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CopyHistory {
     pub(crate) in_sync_until: Option<u64>,
@@ -83,7 +86,8 @@ impl CopyHistory {
     }
 }
 
-/// Asks a node, which may be this one. Takes some seconds if the copy is large.
+/// Fetches the facts from a node, which may be the local node. Takes a few seconds if the copy is
+/// large.
 pub(crate) async fn of(
     console: &Console,
     node: &str,
@@ -93,26 +97,27 @@ pub(crate) async fn of(
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let summary = "What this node's copy of a mirror holds, and when it worked alone.";
+    let summary = "The content of this node's copy of a mirror, and when the node ran standalone.";
     let operation =
         ApiOperation::get("/api/v1/copies/{name}", summary).open_to(AccountRole::Monitor);
-    table.api(operation.answers::<CopyFacts>(), get(tell));
+    table.api(operation.answers::<CopyFacts>(), get(copy_facts));
 }
 
-async fn tell(
+async fn copy_facts(
     Shared(console): ConsoleState,
     Path(name): Path<String>,
 ) -> Result<Json<CopyFacts>, RefusedRequest> {
     let installed =
         console.cluster_status().module(&name).and_then(|module| module.installed.clone());
     let Some(rfs) = installed.as_ref().and_then(|module| module.config.rfs.as_ref()) else {
-        let text = format!("no module \"{name}\" replicates files here");
+        let text = format!("there is no module \"{name}\" with replicated files on this node");
         return Err(RefusedRequest::new(StatusCode::NOT_FOUND, text));
     };
     let history = tokio::task::spawn_blocking(move || CopyHistory::read(&console, &name));
     let history = history.await.unwrap_or_default();
     if installed.as_ref().is_some_and(|module| !image_paths(&module.config).is_empty()) {
-        // A virtual disk that is not mounted would look like a copy without files.
+        // Do not count files on virtual disks, because a disk that is not mounted would look like
+        // an empty copy.
         return Ok(Json(CopyFacts { history, content: None }));
     }
     let scan = CopyScan {
@@ -120,7 +125,7 @@ async fn tell(
         dirs: rfs.directories.iter().map(|replicated| replicated.dir.clone()).collect(),
     };
     let content = scan.in_own_process().await;
-    let content = content.inspect_err(|error| warn!(%error, "files cannot be counted")).ok();
+    let content = content.inspect_err(|error| warn!(%error, "cannot count the files")).ok();
     Ok(Json(CopyFacts { history, content }))
 }
 

@@ -1,5 +1,5 @@
-//! The page: the facts of both copies side by side, nothing selected, and what follows for the copy
-//! that is not chosen.
+//! Renders the page for choosing data: the facts about both copies side by side, and what will
+//! happen to the copy that is not chosen. Neither copy is preselected.
 
 use axum::{
     extract::Path,
@@ -33,7 +33,8 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>, headers: Header
     let Some(module) = cluster_status.module(&name) else { return not_found(&visit, &name) };
     let open = OpenChoice::of(&cluster_status, &name);
     let title = if open.is_some() { words::title(l, &name) } else { words::no_choice(l, &name) };
-    // A page that keeps itself current takes only regions: no files are counted for it.
+    // Do not count the files for an automatic refresh. A refresh replaces only the page's live
+    // regions, which do not show the counts.
     let form = match open.as_ref().filter(|_| !headers.contains_key("havre-refresh")) {
         Some(open) => form(&visit, open, &cards(&visit, &cluster_status, open).await),
         None => html! { p { a.btn href="/" { (page::words::overview(l)) } } },
@@ -96,7 +97,7 @@ fn name_field(name: &str, label: &str) -> Markup {
 fn consequence(l: Language, kind: DataChoice) -> String {
     match kind {
         DataChoice::FirstStart => words::other_replaced(l),
-        DataChoice::Diverged => words::other_kept_aside(l),
+        DataChoice::Diverged => words::other_quarantined(l),
         DataChoice::InconsistentCopy => {
             format!("{} {}", words::may_be_damaged(l), words::other_loses(l))
         }
@@ -189,11 +190,12 @@ impl CopyView {
         }
     }
 
-    /// On this node's clock, so that the times of the two copies can be compared.
+    /// Renders a time that comes from the clock of this copy's node. The time is converted to the
+    /// local clock, so that the times of the two copies can be compared.
     fn moment(&self, ms: u64) -> Markup {
         moment(ms.saturating_add_signed(self.clock_offset_ms.saturating_neg()).min(MOMENT_MS_MAX))
     }
 }
 
-/// The end of the year 9999. A file may carry any time, and browsers cannot show every one.
+/// The end of the year 9999. A file can have any timestamp, but browsers cannot display every date.
 const MOMENT_MS_MAX: u64 = 253_402_300_799_000;

@@ -1,5 +1,6 @@
-//! The orders that lead from a choice of data to a running pair: the other node stops, the chosen
-//! one becomes primary, the other follows. A chosen node that serves already is not disturbed.
+//! The commands that turn a choice of data into a running pair: the other node stops, the chosen
+//! node starts as primary, and the other node starts as secondary. If the chosen node already runs
+//! the application, it is not interrupted.
 
 use std::time::{Duration, Instant};
 
@@ -23,23 +24,27 @@ use tokio::time::sleep;
 use super::OpenChoice;
 use crate::{context::Console, settings::claim::HeldClaims, words::Language};
 
-/// More than a script and its forced repetition may take by default.
+/// The timeout of one step. With the default timeouts, this covers a script and its forced retry.
 const STEP_LIMIT: Duration = Duration::from_mins(11);
-/// A node that is blocked for longer than a lease lasts will not go on by itself.
+/// How long a node may stay blocked. If it is blocked for longer than a lease lasts, it will not
+/// continue without help.
 const BLOCKED_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 
-/// Why a choice was not carried out to its end. The orders given before stand.
+/// Why a choice could not be completed. Commands that were already sent are not undone.
 #[derive(Debug, Error)]
 pub(super) enum ChoiceFailure {
-    /// Somebody else is changing the module.
+    /// Another user is changing the module.
     #[error("{0}")]
     Unclaimed(String),
     #[error("{0}: {1}")]
     Request(String, ClientError),
-    #[error("{0} has no such module any more")]
+    #[error("the module no longer exists on {0}")]
     Removed(String),
-    #[error("{0} runs the application and takes no orders from here: stop it there")]
+    #[error(
+        "{0} is running the application and cannot be reached from here: stop the application \
+        on that server"
+    )]
     OutOfReach(String),
     #[error("{node} is {state}: {reason}")]
     Stuck { node: String, state: State, reason: String },
@@ -56,22 +61,22 @@ pub(super) struct ChosenData {
     pub(super) other: String,
     other_answers: bool,
     serves: bool,
-    /// The copy is not known to be whole.
+    /// Whether the start must be forced, because the copy may be inconsistent.
     force: bool,
     witness: Option<WitnessChange>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WitnessChange {
-    /// The chosen node runs without the witness. The lost node keeps the former settings, so it
-    /// waits when it returns.
+    /// The chosen node runs without the witness. The lost node keeps the previous settings, so it
+    /// waits when it comes back.
     Drop,
     /// Both nodes use the witness again.
     Restore,
 }
 
 impl ChosenData {
-    /// `None` unless `keep` is a node of the module that answers.
+    /// Returns `None` unless `keep` is a node of the module and is responding.
     pub(super) fn of(open: &OpenChoice<'_>, keep: &str) -> Option<Self> {
         let place = open.copies.iter().position(|(node, _)| *node == keep)?;
         let (status, (other, other_status)) = (open.copies[place].1?, open.copies[1 - place]);
@@ -86,8 +91,9 @@ impl ChosenData {
         })
     }
 
-    /// The way back from the last resort. The quorum changes only while a module is stopped, so
-    /// the primary is restarted.
+    /// Returns the steps that re-enable the witness, which an operator had disabled as a last
+    /// resort. The primary is restarted, because the quorum policy can change only while a module
+    /// is stopped.
     pub(super) fn with_witness_again(module: &str, primary: &str, secondary: &str) -> Self {
         Self {
             module: module.to_owned(),
@@ -100,7 +106,7 @@ impl ChosenData {
         }
     }
 
-    /// The same steps on the command line.
+    /// Returns the equivalent command lines.
     pub(super) fn commands(&self) -> String {
         let on = |node: &str, verb: &str| format!("havre -H {node} {verb} -m {}\n", self.module);
         let stop = |node: &str| on(node, "stop") + &on(node, "waitstop");
@@ -146,7 +152,7 @@ fn is_primary(state: State) -> bool {
     matches!(state, State::Alone | State::Prim)
 }
 
-fn hears_primary(status: &ModuleStatus) -> bool {
+fn sees_primary(status: &ModuleStatus) -> bool {
     status.peers.iter().filter_map(|peer| peer.state).any(|(state, _)| is_primary(state))
 }
 
@@ -157,7 +163,9 @@ struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    /// Of two people who choose at once, on whichever servers, one gets through.
+    /// Claims (locks) the module on the nodes involved, then runs the steps. If two users choose at
+    /// the same time, only one of them gets the claims. That holds even if they use the consoles of
+    /// different servers.
     async fn claim_and_run(&self, claims: &mut HeldClaims<'a>) -> Result<(), ChoiceFailure> {
         let ChosenData { keep, other, other_answers, .. } = self.chosen;
         let takes_part = |node: &&String| *node == keep || *node == other && *other_answers;
@@ -175,7 +183,7 @@ impl<'a> Steps<'a> {
         let chosen @ ChosenData { keep, other, .. } = self.chosen;
         if chosen.other_answers {
             self.stop(other).await?;
-        } else if hears_primary(&self.status(keep).await?) {
+        } else if sees_primary(&self.status(keep).await?) {
             return Err(ChoiceFailure::OutOfReach(other.clone()));
         }
         let restores = chosen.witness == Some(WitnessChange::Restore);
@@ -183,21 +191,24 @@ impl<'a> Steps<'a> {
         if restores || !is_primary(self.status(keep).await?.state) {
             self.stop(keep).await?;
             match chosen.witness {
-                // If the settings are refused, the application starts again with those it had.
+                // If the new settings are refused, the application restarts with its previous
+                // settings.
                 Some(WitnessChange::Restore) => {
                     outcome = self.set_quorum(None, &[keep, other]).await
                 }
                 Some(WitnessChange::Drop) => self.set_quorum(Some("none"), &[keep]).await?,
                 None => {}
             }
-            // An order is judged by heartbeats, which may be behind the answers.
-            self.until(keep, |own| !hears_primary(own)).await?;
+            // The node decides from its peer's heartbeats whether to accept `prim`. These
+            // heartbeats may lag behind the peer's API replies, so wait for them.
+            self.until(keep, |own| !sees_primary(own)).await?;
             self.give(keep, ModuleCommand::Prim { full_resync: false, force: chosen.force })
                 .await?;
         }
         let serves = |own: &ModuleStatus| is_primary(own.state) && own.phase == Phase::Ready;
         match self.until(keep, serves).await {
-            // If the witness does not grant the lease, the secondary's vote does.
+            // The node has not obtained a lease from the witness. Start the secondary, whose vote
+            // provides the quorum instead.
             Err(ChoiceFailure::Stuck { state: State::Wait, .. }) if restores => {
                 self.give(other, ModuleCommand::Second { full_resync: false }).await?;
                 return self.until(keep, serves).await.and(outcome);
@@ -205,9 +216,11 @@ impl<'a> Steps<'a> {
             started => started?,
         }
         if chosen.other_answers {
-            let unheard = |own: &ModuleStatus| own.peers.iter().all(|peer| peer.state.is_none());
-            self.until(other, |own| hears_primary(own) || unheard(own)).await?;
-            // Not `start`: while the network is cut, that would make it primary again.
+            let has_no_heartbeat =
+                |own: &ModuleStatus| own.peers.iter().all(|peer| peer.state.is_none());
+            self.until(other, |own| sees_primary(own) || has_no_heartbeat(own)).await?;
+            // Do not use `start`. If the network is cut, that command would make the node primary
+            // again.
             self.give(other, ModuleCommand::Second { full_resync: false }).await?;
         }
         outcome
@@ -226,11 +239,12 @@ impl<'a> Steps<'a> {
         given.map_err(|error| ChoiceFailure::Request(node.to_owned(), error))
     }
 
-    /// From the node itself: the picture may be a moment behind an order.
+    /// Fetches the status directly from the node, because the cluster status may not yet reflect
+    /// the last command.
     async fn status(&self, node: &str) -> Result<ModuleStatus, ChoiceFailure> {
-        let said = self.console.client(node).status().await;
-        let said = said.map_err(|error| ChoiceFailure::Request(node.to_owned(), error))?;
-        let status = said.node.modules.into_iter().find(|one| one.name == self.chosen.module);
+        let reply = self.console.client(node).status().await;
+        let reply = reply.map_err(|error| ChoiceFailure::Request(node.to_owned(), error))?;
+        let status = reply.node.modules.into_iter().find(|one| one.name == self.chosen.module);
         status.ok_or_else(|| ChoiceFailure::Removed(node.to_owned()))
     }
 
@@ -261,7 +275,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// `None` removes the attribute, so that the cluster's witness is used.
+    /// Sets the `quorum` attribute of the module on the given nodes. `None` removes the attribute,
+    /// so that the cluster's witness is used.
     async fn set_quorum(
         &self,
         quorum: Option<&'static str>,

@@ -1,7 +1,8 @@
-//! Counts the files of a copy, within a time limit.
+//! Counts the files in a node's replicated directories, within a time limit.
 //!
-//! It runs in a process of its own. The directories may be the daemon's own mount, and a daemon
-//! that is killed while it waits for itself there could never end.
+//! The count runs in a separate process, because the daemon itself may be serving the mounts of
+//! these directories. If the daemon were killed while waiting for its own mount, it could never
+//! exit.
 
 use std::{
     fs, io,
@@ -15,12 +16,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::{process::Command, sync::Semaphore, time::timeout};
 
-/// Time for counting, and for the whole process with its wait for a turn.
+/// The time limit for counting. `PROCESS_LIMIT` is the limit for the whole child process, and
+/// includes the time spent waiting for other scans.
 const COUNT_LIMIT: Duration = Duration::from_secs(3);
 const PROCESS_LIMIT: Duration = Duration::from_secs(10);
 const SCANS_MAX: usize = 2;
 const NEWEST_MAX: usize = 5;
-/// Directories that are open at once.
+/// The maximum number of directories that are open at the same time.
 const DEPTH_MAX: usize = 128;
 /// Havre's own folder in a replicated directory.
 const HOUSEKEEPING: &str = ".havre";
@@ -31,31 +33,32 @@ pub(crate) struct FileAmount {
     pub(crate) bytes: u64,
 }
 
-/// What the replicated directories of one node hold.
+/// What the replicated directories of one node contain.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CopyContent {
     pub(crate) all: FileAmount,
-    /// The files that changed since the copies parted, with their whole sizes.
+    /// The files that have changed since the copies diverged. Each counts with its full size.
     pub(crate) changed: Option<FileAmount>,
-    /// Time of change in milliseconds since 1970, and path; newest first.
+    /// The most recently changed files, newest first. Each entry holds the modification time (in
+    /// milliseconds since 1970) and the path.
     pub(crate) newest: Vec<(u64, String)>,
-    /// Something was left out, because time was up or it could not be read.
+    /// Whether the count is incomplete, because time ran out or something could not be read.
     pub(crate) partial: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct CopyScan {
-    /// Also count the files changed since then, in milliseconds since 1970.
+    /// Also count the files changed since this time, in milliseconds since 1970.
     #[arg(long)]
     pub(super) since_ms: Option<u64>,
-    /// The directories.
+    /// The directories to scan.
     pub(super) dirs: Vec<PathBuf>,
 }
 
 impl CopyScan {
     pub(super) async fn in_own_process(&self) -> io::Result<CopyContent> {
         static TURNS: Semaphore = Semaphore::const_new(SCANS_MAX);
-        // An update may have replaced the file from which this daemon was started.
+        // Use `/proc/self/exe`, because an update may have replaced the daemon's executable file.
         let linux = cfg!(target_os = "linux");
         let program = if linux { "/proc/self/exe".into() } else { std::env::current_exe()? };
         let mut command = Command::new::<PathBuf>(program);
@@ -68,7 +71,7 @@ impl CopyScan {
         Ok(serde_json::from_slice(&output.await??.stdout)?)
     }
 
-    /// What that process does.
+    /// Counts the files and prints the result as JSON. This runs in the child process.
     pub fn print(&self) -> io::Result<()> {
         Ok(serde_json::to_writer(io::stdout(), &self.count(Instant::now() + COUNT_LIMIT))?)
     }
@@ -77,7 +80,8 @@ impl CopyScan {
         let changed = self.since_ms.map(|_| FileAmount::default());
         let mut content = CopyContent { changed, ..CopyContent::default() };
         for top in &self.dirs {
-            // With several directories, a relative path would not say in which.
+            // With several directories, show full paths, because a relative path would be
+            // ambiguous.
             let prefix = if self.dirs.len() == 1 { top } else { Path::new("") };
             let whole = walk(top, end, |file, metadata| {
                 content.add(file.strip_prefix(prefix).unwrap_or(file), metadata, self.since_ms);
@@ -104,7 +108,8 @@ impl CopyContent {
     }
 }
 
-/// Visits everything but directories, and follows no link. Returns whether it saw all.
+/// Calls `visit` for every entry below `top` that is not a directory. Does not follow symbolic
+/// links. Returns whether the walk was complete.
 pub(crate) fn walk(
     top: &Path,
     end: Instant,
@@ -130,7 +135,8 @@ pub(crate) fn walk(
             }
             Ok(())
         });
-        // The application may be running: files come and go.
+        // A missing file is not an error, because the application may be running and deleting
+        // files.
         whole &= !seen.is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
     }
     Ok(whole)
@@ -143,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_are_counted_and_what_was_not_seen_never_passes_for_empty() -> io::Result<()> {
+    fn changes_are_counted_and_an_incomplete_scan_is_reported_as_partial() -> io::Result<()> {
         let top = tempfile::tempdir()?;
         for folder in ["base", HOUSEKEEPING] {
             fs::create_dir(top.path().join(folder))?;

@@ -1,5 +1,5 @@
-//! The way back from the last resort: a module that runs with `quorum="none"` although the cluster
-//! has a witness uses the witness again, on both nodes.
+//! The page that re-enables the witness on both nodes. It is needed after an operator has set a
+//! module to `quorum="none"` as a last resort, in a cluster that has a witness.
 
 use axum::{
     extract::Path,
@@ -33,7 +33,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, PATH, post(restore));
 }
 
-/// Why the witness cannot be switched on now.
+/// Why the witness cannot be re-enabled now.
 enum WitnessObstacle {
     NotSwitchedOff,
     NoPrimary,
@@ -52,7 +52,7 @@ impl WitnessObstacle {
     }
 }
 
-/// The steps that switch the witness on again.
+/// Returns the steps that re-enable the witness.
 fn steps(
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,
@@ -60,16 +60,16 @@ fn steps(
     if !is_switched_off(module) {
         return Err(WitnessObstacle::NotSwitchedOff);
     }
-    // The node that serves has the latest data, and stays the primary.
+    // The node that runs the application has the latest data, so it stays the primary.
     let [primary] = &module.verdict.serving[..] else { return Err(WitnessObstacle::NoPrimary) };
     let silent =
         module.members.iter().find(|node| cluster_status.status(node, &module.name).is_none());
     if let Some(node) = silent {
         return Err(WitnessObstacle::NodeDown(node.clone()));
     }
-    // A node knows of the witness only while one of its modules uses it.
+    // A node knows the state of the witness only while one of its modules uses the witness.
     let mut answers = module.members.iter().filter_map(|node| cluster_status.node(node)?.current());
-    if answers.any(|said| said.snapshot.node.witness == Some(false)) {
+    if answers.any(|answer| answer.snapshot.node.witness == Some(false)) {
         return Err(WitnessObstacle::WitnessDown);
     }
     let secondary = module.members.iter().find(|node| *node != primary);
@@ -120,7 +120,8 @@ async fn restore(visit: Visit, Path(name): Path<String>) -> FormResult {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let module = cluster_status.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
     let steps = steps(&cluster_status, module).map_err(|obstacle| obstacle.sentence(l))?;
-    // The settings come from this node, and only the primary's are known to be the latest.
+    // This must run on the primary. The procedure distributes the local node's settings, and only
+    // the primary is sure to have the latest settings.
     if steps.keep != visit.console.own_name() {
         return Err(words::has_changed(l).into());
     }

@@ -1,5 +1,8 @@
-//! Verdicts in words for a technician. Pages, mail and terminal show the same ones, so they are
-//! plain text, and name no button.
+//! Turns a module's verdict (whether it would survive a failure now, and why) into a headline, a
+//! cause and a remedy for a technician.
+//!
+//! Pages, alarm mails and the terminal all show the same sentences, so the sentences are plain text
+//! and never refer to a button.
 
 mod cause_words;
 mod impediment_words;
@@ -25,18 +28,19 @@ pub(crate) fn of(
     let verdict = &module.verdict;
     let (mut cause, mut remedy) = finding(l, cluster_status, verdict);
     if let (Protection::Unprotected, [only]) = (verdict.protection, &verdict.serving[..])
-        && lacks_reserve(&verdict.cause)
+        && lacks_standby(&verdict.cause)
     {
         cause = format!("{cause} {}", words::if_it_fails(l, only));
     }
-    // After the last resort, copying the settings to the other node would make it permanent.
+    // The witness was disabled on one node as a last resort. Do not advise copying that node's
+    // settings to the other node, because that would disable the witness permanently.
     if let VerdictCause::Waits { reason: WaitReason::ConfigurationDiffers { .. }, .. } =
         verdict.cause
         && verdict.advice.contains(&VerdictAdvice::WitnessSwitchedOff)
     {
         remedy = words::use_witness_again(l);
     }
-    // What may cost data comes second.
+    // The option that may lose data comes after the safe remedy.
     if let Some(DataChoice::InconsistentCopy | DataChoice::LostServer | DataChoice::NoQuorum) =
         verdict.choice
     {
@@ -63,7 +67,7 @@ pub(crate) fn of(
     VerdictSentences { headline, cause, remedy }
 }
 
-/// Two or three words.
+/// Returns a short label for a level of protection.
 pub(crate) fn protection(l: Language, protection: Protection) -> String {
     match protection {
         Protection::Protected => words::protected(l),
@@ -74,7 +78,7 @@ pub(crate) fn protection(l: Language, protection: Protection) -> String {
     }
 }
 
-/// Why `node` waits, and what to do.
+/// Returns why `node` is waiting, and what to do about it.
 pub(crate) fn wait(
     l: Language,
     cluster_status: &ClusterStatus,
@@ -87,7 +91,7 @@ pub(crate) fn wait(
         WaitReason::NotUpToDate => (w::not_up_to_date(l, node), w::start_other(l)),
         WaitReason::NeverStarted => (w::never_started(l, node), w::start_or_choose(l)),
         WaitReason::PeerNotReady => (w::peer_not_ready(l, node), w::look_at_other(l)),
-        WaitReason::InconsistentCopy => (w::half_copied(l, node), w::start_other(l)),
+        WaitReason::InconsistentCopy => (w::inconsistent(l, node), w::start_other(l)),
         WaitReason::FailoverOff => (w::failover_off(l, node), w::start_or_allow(l, node)),
         WaitReason::NoQuorum => (w::no_quorum(l, node), w::repair_network(l, node)),
         WaitReason::LeaseHeld(id) => {
@@ -148,7 +152,8 @@ fn headline(l: Language, verdict: &Verdict) -> String {
     }
 }
 
-/// An estimate is not good to the second.
+/// Formats an estimate of the time left. It is rounded up to minutes, because it is not accurate to
+/// the second.
 fn roughly(l: Language, left: Duration) -> String {
     match left.as_secs().div_ceil(60).max(1) {
         minutes @ ..=120 => format!("{minutes} min"),
@@ -156,8 +161,9 @@ fn roughly(l: Language, left: Duration) -> String {
     }
 }
 
-/// Whether the risk is that nobody would take over; the other causes name their own risk.
-fn lacks_reserve(cause: &VerdictCause) -> bool {
+/// Returns whether this cause means that no server could take over. Every other cause has a text
+/// that describes its own risk.
+fn lacks_standby(cause: &VerdictCause) -> bool {
     !matches!(
         cause,
         VerdictCause::WitnessSilent { .. }
@@ -166,7 +172,7 @@ fn lacks_reserve(cause: &VerdictCause) -> bool {
     )
 }
 
-/// Cause and remedy.
+/// Returns the cause and the remedy of a verdict.
 fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (String, String) {
     use VerdictCause as Cause;
     use cause_words as w;
@@ -184,7 +190,7 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
         Cause::AllStopped => (w::all_stopped(l), w::start_all(l)),
         Cause::Stopped { node } => (w::stopped(l, node), w::start_on(l, node)),
         Cause::GaveUp { node, reason } => (w::gave_up(l, node, reason), w::read_log(l, node)),
-        // The other node runs already: starting it is no remedy.
+        // The other node is already running the application, so do not advise starting it.
         Cause::Waits { node, reason: WaitReason::PeerNotReady } if !verdict.serving.is_empty() => {
             wait(l, cluster_status, node, &WaitReason::Transition)
         }
@@ -228,7 +234,7 @@ mod tests {
 
     use super::*;
 
-    /// Promise 11.
+    /// For every reason to wait, the console must give a cause and a remedy in all four languages.
     #[test]
     fn each_reason_to_wait_has_its_own_cause_and_a_remedy_in_four_languages() {
         let reasons = [
@@ -265,8 +271,8 @@ mod tests {
     }
 
     #[test]
-    fn time_left_is_never_told_in_seconds() {
-        let told = [0, 61, 11_000].map(|s| roughly(Language::En, Duration::from_secs(s)));
-        assert_eq!(told, ["1 min", "2 min", "3 h"]);
+    fn time_left_is_never_shown_in_seconds() {
+        let shown = [0, 61, 11_000].map(|s| roughly(Language::En, Duration::from_secs(s)));
+        assert_eq!(shown, ["1 min", "2 min", "3 h"]);
     }
 }

@@ -1,4 +1,4 @@
-//! The history of a module, for programs.
+//! The API route that returns the history of a module.
 
 use axum::{
     Json,
@@ -22,31 +22,32 @@ use crate::{
 #[derive(Serialize, JsonSchema)]
 struct HistoryReply {
     nodes: Vec<HistorySource>,
-    /// Absent while a log is missing or an incident is under way.
+    /// Nothing has failed since this time. Absent while a log is missing or an incident is in
+    /// progress.
     no_failure_since_ms: Option<u64>,
     /// Newest first.
-    incidents: Vec<ToldIncident>,
+    incidents: Vec<DescribedIncident>,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct HistorySource {
     name: String,
-    /// It has not answered in time, so its part may be missing.
+    /// Whether the node failed to reply in time, so that its events may be missing.
     missing: bool,
-    /// How far its clock is ahead; its times are corrected by this.
+    /// How far the node's clock is ahead. The times of its events are corrected by this amount.
     clock_offset_ms: Option<i64>,
 }
 
 #[derive(Serialize, JsonSchema)]
-struct ToldIncident {
+struct DescribedIncident {
     #[serde(flatten)]
     incident: Incident,
     summary: String,
-    steps: Vec<ToldStep>,
+    steps: Vec<DescribedStep>,
 }
 
 #[derive(Serialize, JsonSchema)]
-struct ToldStep {
+struct DescribedStep {
     at_ms: u64,
     node: String,
     text: String,
@@ -74,13 +75,13 @@ async fn history(
         clock_offset_ms: log.offset_ms,
     });
     let incidents = story.incidents.iter().enumerate().rev().map(|(place, incident)| {
-        let steps = telling::steps(l, &story, place).into_iter().map(|step| ToldStep {
+        let steps = telling::steps(l, &story, place).into_iter().map(|step| DescribedStep {
             at_ms: step.event.at_ms,
             node: story.evidence.name(step.event.node).to_owned(),
             text: step.text,
         });
         let summary = telling::summary(l, incident);
-        ToldIncident { incident: incident.clone(), summary, steps: steps.collect() }
+        DescribedIncident { incident: incident.clone(), summary, steps: steps.collect() }
     });
     Ok(Json(HistoryReply {
         nodes: nodes.collect(),

@@ -1,4 +1,5 @@
-//! One bar for each server: what it did during an incident. The steps below say the same in words.
+//! Draws one bar for each server. The bar shows what the server was doing during an incident. The
+//! list of steps below the bars gives the same information as text.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
@@ -6,19 +7,21 @@ use maud::{Markup, html};
 
 use super::{
     story::ModuleStory,
-    timeline::{DirtyRegionKind, NodeActivity},
+    timeline::{NodeActivity, TimelineMarkKind},
     words,
 };
 use crate::{page::parts::clock, words::Language};
 
-/// Changes that are drawn.
+/// The maximum number of changes that are drawn.
 const COLUMNS_MAX: usize = 60;
-/// No stretch is drawn longer than this one: a night of silence would hide a takeover of seconds.
+/// Longer periods are drawn as if they had this length. Otherwise an outage of a whole night would
+/// hide a failover that took seconds.
 const STRETCH_MS_MAX: u64 = 20_000;
-/// Share of the width, in percent, for what was before, and for what came after.
+/// This share of the width, in percent, shows the state before the incident. The state after the
+/// incident gets the same share.
 const MARGIN: f64 = 14.0;
 
-/// One activity of one node; `from` is in percent of the width.
+/// One segment of a node's bar. `from` is its start, in percent of the width.
 struct Stretch {
     activity: NodeActivity,
     from: f64,
@@ -27,7 +30,7 @@ struct Stretch {
 
 pub(super) fn of(l: Language, story: &ModuleStory, time: Range<u64>) -> Markup {
     let changes = story.marks.iter().filter_map(|mark| match mark.kind {
-        DirtyRegionKind::Becomes(activity) => Some((mark.at_ms, mark.node, activity)),
+        TimelineMarkKind::Becomes(activity) => Some((mark.at_ms, mark.node, activity)),
         _ => None,
     });
     let moments: BTreeSet<u64> = changes.clone().map(|change| change.0).collect();
@@ -78,7 +81,8 @@ fn drawn(l: Language, node: &str, bar: &[Stretch]) -> Markup {
                     @let [x, wide] = [stretch.from, width].map(|share| format!("{share:.1}%"));
                     svg class=(class) x=(x) width=(wide) {
                         rect width="100%" height="32" {}
-                        // A letter takes about one percent of a wide page.
+                        // Show the label only if it fits. A letter takes about one percent of a
+                        // wide page.
                         @if width > name.chars().count() as f64 { text x="6" y="21" { (name) } }
                     }
                 }

@@ -1,7 +1,9 @@
-//! Cuts a timeline into incidents: a pure function that claims only what the events prove.
+//! Splits a module's timeline into incidents. This is a pure function, and it reports only what the
+//! logged events prove.
 //!
-//! An incident lasts from its cause until every node is in service again, so the return of a failed
-//! node belongs to it. Only a new blow to a node that runs the application begins another one.
+//! An incident lasts from its cause until every node is back in service, so it includes the return
+//! of a failed node. While an incident is open, most further events belong to it. A new incident
+//! begins only if a new failure or command hits a node that is running the application.
 
 pub(super) mod cause;
 
@@ -12,98 +14,103 @@ use serde::Serialize;
 pub(super) use self::cause::IncidentCause;
 use super::{
     story::StoryEvidence,
-    timeline::{DirtyRegionKind, NodeActivity, TimelineMark},
+    timeline::{NodeActivity, TimelineMark, TimelineMarkKind},
 };
 
-/// Time, beyond the heartbeats' time-out, within which two signs have one cause.
+/// Two symptoms are attributed to the same cause if the time between them is at most the heartbeat
+/// timeout plus this margin.
 const SAME_CAUSE_MS: u64 = 3_000;
-/// Time within which one person's stops of several nodes are one order.
+/// If one user stops several nodes within this time, the stops count as one command.
 const SAME_COMMAND_MS: u64 = 120_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum WaitPrecision {
-    /// From the beginning of the stop to the end of the start script.
+    /// Measured from the beginning of the stop to the end of the start script.
     Measured,
-    /// From the last heartbeat, reckoned back by the time-out.
+    /// Counted from the last heartbeat. Its time is an estimate: the time at which the loss was
+    /// detected, minus the heartbeat timeout.
     About,
-    /// The trouble began before it was noticed, or a start script failed.
+    /// A lower bound, because the problem began before it was detected, or a start script failed.
     AtLeast,
 }
 
-/// What became of the data when another node took over.
+/// What happened to the data when another node took over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum IncidentLoss {
-    /// It had every acknowledged change.
+    /// The new primary had every acknowledged change.
     Nothing,
     NotKnown,
-    /// Both nodes changed their copies separately.
+    /// Split brain: both nodes changed their copies independently.
     Parted,
 }
 
-/// Moments are milliseconds since 1970 on the clock of the node that answers.
+/// One incident. Times are in milliseconds since 1970 on the clock of the node that replies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(super) struct Incident {
     pub(super) began_ms: u64,
-    /// When every node was in service again, if that was before the next incident.
+    /// When every node was back in service. Absent if that did not happen before the next incident.
     pub(super) ended_ms: Option<u64>,
     pub(super) cause: IncidentCause,
-    /// Where the cause struck.
+    /// The nodes that the cause affected.
     pub(super) nodes: Vec<String>,
     pub(super) taken_over_by: Option<String>,
-    /// Whether the application ran when it began.
+    /// Whether the application was running when the incident began.
     pub(super) was_served: bool,
-    /// Whether a node that ran the application ceased to.
+    /// Whether the application stopped on a node that was running it.
     pub(super) interrupted: bool,
-    /// Time in which no node ran the application, without what `away_since_ms` adds.
+    /// The time during which no node ran the application. If an outage is still going on (see
+    /// `away_since_ms`), that outage is not included.
     pub(super) waited_ms: u64,
     pub(super) precision: WaitPrecision,
-    /// Since when no node runs it.
+    /// If no node is running the application: when that outage began.
     pub(super) away_since_ms: Option<u64>,
-    /// Absent if the application stayed with its data.
+    /// Whether data was lost. Absent if the application did not move to another copy of the data.
     pub(super) loss: Option<IncidentLoss>,
 }
 
-/// Oldest first.
+/// Returns the incidents of a timeline, oldest first.
 pub(super) fn cut(evidence: &StoryEvidence, marks: &[TimelineMark]) -> Vec<Incident> {
     let mut cutter = Cutter {
         evidence,
-        doing: vec![NodeActivity::Unknown; evidence.members.len()],
+        activities: vec![NodeActivity::Unknown; evidence.members.len()],
         runner: None,
-        left_equal: false,
+        stopped_in_sync: false,
         claim: Claim::Plain,
         incidents: Vec::new(),
     };
     for mark in marks {
         if let Some(cause) = cutter.cause_of(mark) {
-            cutter.struck(mark, cause);
+            cutter.record_cause(mark, cause);
         }
         match mark.kind {
-            DirtyRegionKind::Becomes(activity) => cutter.becomes(mark, activity),
-            DirtyRegionKind::Logs(place) => cutter.logs(evidence.events[place].kind()),
-            DirtyRegionKind::UnheardBy(_) | DirtyRegionKind::Restarts => {}
+            TimelineMarkKind::Becomes(activity) => cutter.becomes(mark, activity),
+            TimelineMarkKind::Logs(place) => cutter.logs(evidence.events[place].kind()),
+            TimelineMarkKind::UnheardBy(_) | TimelineMarkKind::Restarts => {}
         }
     }
     cutter.incidents
 }
 
-/// On what grounds a node last set out to become primary.
+/// The grounds on which a node last tried to become primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Claim {
     Plain,
     Forced,
-    /// The witness agreed, which it does only for a copy that misses nothing.
+    /// The witness granted the lease. It grants the lease only to a node that has every
+    /// acknowledged change.
     Witnessed,
 }
 
 struct Cutter<'a> {
     evidence: &'a StoryEvidence,
-    doing: Vec<NodeActivity>,
-    /// The node that began last to run the application.
+    activities: Vec<NodeActivity>,
+    /// The node that most recently started the application.
     runner: Option<usize>,
-    /// Whether it is known to have ceased while the other node had everything.
-    left_equal: bool,
+    /// Whether the application is known to have stopped on `runner` while that node's peer was in
+    /// sync.
+    stopped_in_sync: bool,
     claim: Claim,
     incidents: Vec<Incident>,
 }
@@ -111,25 +118,28 @@ struct Cutter<'a> {
 impl Cutter<'_> {
     fn cause_of(&self, mark: &TimelineMark) -> Option<IncidentCause> {
         match mark.kind {
-            DirtyRegionKind::Logs(place) => cause::of(self.evidence, &self.evidence.events[place]),
-            // A node that was out of service may come and go.
-            _ if self.doing[mark.node] >= NodeActivity::Stopped => None,
-            DirtyRegionKind::Becomes(NodeActivity::Silent) => {
+            TimelineMarkKind::Logs(place) => cause::of(self.evidence, &self.evidence.events[place]),
+            // A node that is already out of service can go down and come back without causing an
+            // incident.
+            _ if self.activities[mark.node] >= NodeActivity::Stopped => None,
+            TimelineMarkKind::Becomes(NodeActivity::Silent) => {
                 Some(if self.has_log(mark) { IncidentCause::Failed } else { IncidentCause::Silent })
             }
-            DirtyRegionKind::Becomes(_) => None,
-            DirtyRegionKind::UnheardBy(other) => {
+            TimelineMarkKind::Becomes(_) => None,
+            TimelineMarkKind::UnheardBy(other) => {
                 Some(IncidentCause::Unheard { by: self.evidence.name(other).to_owned() })
             }
-            DirtyRegionKind::Restarts => Some(IncidentCause::Restarted),
+            TimelineMarkKind::Restarts => Some(IncidentCause::Restarted),
         }
     }
 
-    /// Begins an incident, unless the cause belongs to the one that is under way.
-    fn struck(&mut self, mark: &TimelineMark, cause: IncidentCause) {
-        let (is_whole, name) = (self.is_whole(), self.evidence.name(mark.node).to_owned());
-        let runs = self.doing[mark.node].runs();
-        let present = self.doing.iter().filter(|doing| **doing != NodeActivity::Silent).count();
+    /// Opens a new incident, unless the cause belongs to the incident that is already open.
+    fn record_cause(&mut self, mark: &TimelineMark, cause: IncidentCause) {
+        let (all_in_service, name) =
+            (self.all_in_service(), self.evidence.name(mark.node).to_owned());
+        let runs = self.activities[mark.node].runs();
+        let present =
+            self.activities.iter().filter(|activity| **activity != NodeActivity::Silent).count();
         let was_timed = self.evidence.timeout_ms > 0 && present > 1;
         let precision = match cause {
             IncidentCause::Commanded { .. } => WaitPrecision::Measured,
@@ -138,28 +148,29 @@ impl Cutter<'_> {
         };
         if let Some(open) = self.incidents.last_mut().filter(|last| last.ended_ms.is_none()) {
             let age = mark.at_ms - open.began_ms;
-            let is_young = age < self.evidence.timeout_ms + SAME_CAUSE_MS;
+            let is_recent = age < self.evidence.timeout_ms + SAME_CAUSE_MS;
             let is_like = open.cause == cause && age < SAME_COMMAND_MS;
             if is_like && !open.nodes.contains(&name) && open.taken_over_by.is_none() {
                 return open.nodes.push(name);
             }
-            // Corrected clocks are off by milliseconds: a swap that the secondary was told may seem
-            // to follow the primary's stop.
+            // Even corrected clocks are off by milliseconds. A `swap` command that was sent to the
+            // secondary may therefore seem to come after the primary's stop.
             let is_its_command = open.cause == IncidentCause::Ceased
                 && age < SAME_CAUSE_MS
                 && matches!(cause, IncidentCause::Commanded { action: ModuleAction::Swap, .. });
-            let explains = is_young && open.cause.is_symptom() && cause.is_failure();
+            let explains = is_recent && open.cause.is_symptom() && cause.is_failure();
             if is_its_command || explains && !cause.is_symptom() {
                 (open.cause, open.nodes, open.precision) = (cause, vec![name], precision);
                 return;
             }
-            let is_blow = match cause {
-                IncidentCause::LeaseLost => runs && !is_young,
+            let is_new_failure = match cause {
+                IncidentCause::LeaseLost => runs && !is_recent,
                 IncidentCause::Unheard { .. } | IncidentCause::SplitBrain => false,
                 _ => runs && !cause.is_symptom(),
             };
-            // An order may have had no effect; then nothing is under way.
-            if !is_blow && (is_young || !is_whole) {
+            // Stay in the open incident, unless it is old and all nodes are in service. An incident
+            // remains open like that if its command had no effect.
+            if !is_new_failure && (is_recent || !all_in_service) {
                 return;
             }
         }
@@ -169,7 +180,7 @@ impl Cutter<'_> {
             cause,
             nodes: vec![name],
             taken_over_by: None,
-            was_served: self.doing.iter().any(|doing| doing.runs()),
+            was_served: self.activities.iter().any(|activity| activity.runs()),
             interrupted: false,
             waited_ms: 0,
             precision,
@@ -180,23 +191,23 @@ impl Cutter<'_> {
 
     fn becomes(&mut self, mark: &TimelineMark, activity: NodeActivity) {
         let TimelineMark { at_ms, node, .. } = *mark;
-        let (ceases, begins) = match (self.doing[node].runs(), activity.runs()) {
+        let (ceases, begins) = match (self.activities[node].runs(), activity.runs()) {
             (before, now) if before == now => (false, false),
             change => change,
         };
         if ceases {
             let is_seen = activity < NodeActivity::Silent || self.has_log(mark);
-            self.left_equal = self.is_whole() && is_seen;
+            self.stopped_in_sync = self.all_in_service() && is_seen;
             if self.open().is_none() {
-                self.struck(mark, IncidentCause::Ceased);
+                self.record_cause(mark, IncidentCause::Ceased);
             }
         }
-        self.doing[node] = activity;
-        let is_equal = begins && std::mem::take(&mut self.left_equal);
+        self.activities[node] = activity;
+        let is_equal = begins && std::mem::take(&mut self.stopped_in_sync);
         let has_moved = begins && self.runner.replace(node).is_some_and(|last| last != node);
         let is_safe = is_equal || self.claim == Claim::Witnessed;
-        let (evidence, is_whole) = (self.evidence, self.is_whole());
-        let is_served = self.doing.iter().any(|doing| doing.runs());
+        let (evidence, all_in_service) = (self.evidence, self.all_in_service());
+        let is_served = self.activities.iter().any(|activity| activity.runs());
         let Some(open) = self.open() else { return };
         open.interrupted |= ceases;
         if ceases && !is_served {
@@ -210,7 +221,7 @@ impl Cutter<'_> {
             let loss = if is_safe { IncidentLoss::Nothing } else { IncidentLoss::NotKnown };
             open.loss = open.loss.max(evidence.is_replicated.then_some(loss));
         }
-        open.ended_ms = is_whole.then_some(at_ms);
+        open.ended_ms = all_in_service.then_some(at_ms);
         if begins {
             self.claim = Claim::Plain;
         }
@@ -232,8 +243,9 @@ impl Cutter<'_> {
             {
                 open.precision = WaitPrecision::AtLeast;
             }
-            // A primary that is stopping may still acknowledge changes.
-            (Some(EventKind::ReplicationLost { .. }), _) => self.left_equal = false,
+            // A primary that is stopping may still acknowledge changes, so the peer may have missed
+            // some.
+            (Some(EventKind::ReplicationLost { .. }), _) => self.stopped_in_sync = false,
             (Some(EventKind::LeaseObtained { epoch: Some(_) }), _) => {
                 let is_forced = self.claim == Claim::Forced;
                 self.claim = if is_forced { Claim::Forced } else { Claim::Witnessed };
@@ -246,18 +258,20 @@ impl Cutter<'_> {
         self.incidents.last_mut().filter(|last| last.ended_ms.is_none())
     }
 
-    /// Whether the node's own log would tell if it had lived on after the mark.
+    /// Returns whether the node's own log covers the time after `mark`. If so, the log would show
+    /// whether the node was still alive.
     fn has_log(&self, mark: &TimelineMark) -> bool {
         let noticed = mark.at_ms + self.evidence.timeout_ms + SAME_CAUSE_MS;
         let known = &self.evidence.members[mark.node].known_ms;
         known.contains(&mark.at_ms) && known.contains(&noticed)
     }
 
-    fn is_whole(&self) -> bool {
+    fn all_in_service(&self) -> bool {
         if self.evidence.is_pair {
-            self.doing.contains(&NodeActivity::Runs) && self.doing.contains(&NodeActivity::Ready)
+            self.activities.contains(&NodeActivity::Runs)
+                && self.activities.contains(&NodeActivity::Ready)
         } else {
-            self.doing.iter().all(|doing| doing.runs())
+            self.activities.iter().all(|activity| activity.runs())
         }
     }
 }

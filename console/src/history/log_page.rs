@@ -1,4 +1,4 @@
-//! The logs of all nodes as they were written, newest first, with search.
+//! The page that shows the raw logs of all nodes, newest first, with a search form.
 
 use axum::{
     extract::Query,
@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
-    logs::LogQuestion,
+    logs::LogRequest,
     page::{log_path, path, remarks},
     story::{self, StoryEntry},
     words,
@@ -24,7 +24,7 @@ use crate::{
 
 const LINES_MAX: usize = 150;
 const SEARCH_CHARS_MAX: usize = 200;
-/// The year 9999: later moments cannot be shown.
+/// The year 9999. Later times cannot be displayed.
 const MOMENT_MS_MAX: u64 = 253_370_764_800_000;
 
 #[derive(Deserialize)]
@@ -44,7 +44,7 @@ pub(super) async fn show(visit: Visit, Query(query): Query<LogPageQuery>) -> Res
     let Some(module) = cluster_status.module(&query.module) else {
         return not_found(&visit, &query.module);
     };
-    let part = LogQuestion {
+    let part = LogRequest {
         route: story::log_route(&module.name),
         events_only: false,
         count: LINES_MAX,
@@ -88,7 +88,8 @@ pub(super) async fn show(visit: Visit, Query(query): Query<LogPageQuery>) -> Res
 }
 
 fn older_path(query: &LogPageQuery, lines: &[StoryEntry]) -> String {
-    // The page may end inside a millisecond, which is shown again unless it fills the page.
+    // Several entries can have the same millisecond, and the page may end in the middle of them.
+    // The next page therefore repeats that millisecond, unless its entries fill a whole page.
     let before = (lines[0].at_ms + 1).min(lines[lines.len() - 1].at_ms);
     let (log, search) = (log_path(&query.module), escaped(&query.search));
     let after = query.after.map(|after| format!("&after={after}")).unwrap_or_default();

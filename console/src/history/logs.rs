@@ -1,5 +1,8 @@
-//! Copies of parts of the nodes' logs. Every open page asks at each change, so a node is asked once
-//! for all of them, only for what is new, and nobody waits long for its answer.
+//! A cache that holds copies of parts of the nodes' logs.
+//!
+//! Every open page needs the logs again after each change. The cache therefore sends each node a
+//! single request on behalf of all pages, and fetches only new entries. It also limits how long a
+//! page waits for the reply.
 
 use std::{
     collections::BTreeMap,
@@ -24,23 +27,26 @@ use tokio::{
 
 use crate::context::Console;
 
-/// Copies that one cache keeps; the one that was not asked for longest makes room.
+/// The maximum number of copies in one cache. The least recently requested copy is evicted first.
 const COPIES_MAX: usize = 256;
-/// How long a copy is used as it is, unless the picture changes.
+/// How long a copy is used without a new request, unless the cluster status changes.
 const FRESH: Duration = Duration::from_millis(900);
-/// How long a copy is only added to. Reading it anew finds what a clock that was set back hides.
+/// A copy is updated incrementally for this long, and is then read in full again. If the node's
+/// clock was set back, incremental updates miss entries, and the full read finds them.
 const ADDED_TO: Duration = Duration::from_secs(60);
-/// An entry reaches its file somewhat after the time that it bears.
+/// Incremental requests overlap by this much, because an entry reaches its file slightly later than
+/// its timestamp says.
 const OVERLAP_MS: u64 = 5_000;
 const BEHIND_MS_MAX: u64 = 4_000;
-/// Time from a question until pages go on without its answer.
+/// A page waits this long for a node's reply, counted from the request. After that, the page is
+/// rendered without the reply.
 const WAIT_LIMIT_OWN: Duration = Duration::from_secs(2);
 const WAIT_LIMIT_OTHER: Duration = Duration::from_millis(400);
 
-/// A part of a log; its moments are on this node's clock.
+/// Selects a part of a log. Its times are on the local clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LogQuestion {
-    /// Below `/api/v1/`.
+pub(super) struct LogRequest {
+    /// The route of the log, relative to `/api/v1/`.
     pub(super) route: String,
     pub(super) events_only: bool,
     pub(super) count: usize,
@@ -52,20 +58,20 @@ pub(super) struct LogQuestion {
 #[derive(Debug, Clone, Default)]
 pub(super) struct LogCopy {
     entries: Arc<Vec<Arc<LogEntry>>>,
-    /// How far the node's clock is ahead; `None`: not known.
+    /// How far the node's clock is ahead, or `None` if that is unknown.
     pub(super) offset_ms: Option<i64>,
-    /// When the node was last asked with success; 0: never.
+    /// When the last successful request was sent, or 0 if there was none.
     read_ms: u64,
-    /// Whether it has answered the last question.
+    /// Whether the node has replied to the last request.
     pub(super) is_current: bool,
     is_awaited: bool,
-    /// When it was last asked, and at which revision of the picture.
+    /// When the last request was sent, and the revision of the cluster status at that time.
     asked: Option<(Instant, u64)>,
     read_whole: Option<Instant>,
 }
 
 impl LogCopy {
-    /// The entries, each with its moment on this node's clock.
+    /// Returns the entries, each with its time on the local clock.
     pub(super) fn corrected(&self) -> impl Iterator<Item = (u64, &Arc<LogEntry>)> {
         let back = self.offset_ms.unwrap_or(0).saturating_neg();
         self.entries.iter().filter_map(move |entry| {
@@ -73,7 +79,7 @@ impl LogCopy {
         })
     }
 
-    /// Whether both tell the same.
+    /// Returns whether both copies have the same entries and cover the same time.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.entries, &other.entries)
             && self.known_until_ms() == other.known_until_ms()
@@ -83,15 +89,16 @@ impl LogCopy {
         if self.is_current { u64::MAX } else { self.read_ms }
     }
 
-    /// A node that is only slow is always one answer behind, and is not called missing for that.
+    /// Returns whether the copy is so far behind that the log counts as missing. The copy from a
+    /// slow node is always one reply behind, which is tolerated.
     pub(super) fn is_missing(&self) -> bool {
         now_ms().saturating_sub(self.known_until_ms()) > BEHIND_MS_MAX
     }
 
-    /// Replaces the entries from `wanted.after` on, or all of them.
+    /// Replaces the entries from `wanted.after` on, or all entries if `is_whole` is set.
     fn take(&mut self, new: Vec<LogEntry>, wanted: &LogSelection, is_whole: bool) {
         let old = self.entries.iter().filter(|entry| !is_whole && !wanted.takes(entry)).cloned();
-        // A node of an earlier release does not select.
+        // Filter here too, because a node that runs an earlier release ignores the selection.
         let new = new.into_iter().filter(|entry| wanted.takes(entry)).map(Arc::new);
         let mut all: Vec<_> = old.chain(new).collect();
         all.drain(..all.len().saturating_sub(wanted.count));
@@ -107,19 +114,20 @@ impl LogCopy {
 type Slot = watch::Sender<LogCopy>;
 
 #[derive(Default)]
-pub(super) struct LogCache(Mutex<BTreeMap<(String, LogQuestion), Slot>>);
+pub(super) struct LogCache(Mutex<BTreeMap<(String, LogRequest), Slot>>);
 
 impl LogCache {
-    /// What a node has, or else what it had when it last answered.
-    pub(super) async fn get(&self, console: &Console, node: &str, part: &LogQuestion) -> LogCopy {
+    /// Returns a part of a node's log. If the node does not reply in time, returns the cached copy.
+    pub(super) async fn get(&self, console: &Console, node: &str, part: &LogRequest) -> LogCopy {
         let (slot, cluster_status) = (self.slot(node, part), console.cluster_status());
         let Some(answer) = cluster_status.node(node).and_then(|node| node.current()) else {
             return LogCopy { is_current: false, ..slot.borrow().clone() };
         };
         let is_own = node == console.own_name();
-        let grace_period = if is_own { WAIT_LIMIT_OWN } else { WAIT_LIMIT_OTHER };
+        let wait_limit = if is_own { WAIT_LIMIT_OWN } else { WAIT_LIMIT_OTHER };
         let begun = Instant::now();
-        // The first round may only see the end of a question that is older than the last change.
+        // Try twice. The first round may only complete a request that was sent before the last
+        // change.
         for _ in 0..2 {
             let is_due = slot.send_if_modified(|copy| {
                 let fresh =
@@ -135,9 +143,10 @@ impl LogCache {
             if is_due {
                 tokio::spawn(ask(console.client(node), part.clone(), slot.clone()));
             }
-            let limit = slot.borrow().asked.map_or(begun, |(at, _)| at) + grace_period;
-            let mut event = slot.subscribe();
-            let is_late = timeout_at(limit, event.wait_for(|copy| !copy.is_awaited)).await.is_err();
+            let limit = slot.borrow().asked.map_or(begun, |(at, _)| at) + wait_limit;
+            let mut updates = slot.subscribe();
+            let is_late =
+                timeout_at(limit, updates.wait_for(|copy| !copy.is_awaited)).await.is_err();
             if is_late {
                 return LogCopy { is_current: false, ..slot.borrow().clone() };
             }
@@ -151,7 +160,7 @@ impl LogCache {
         slots.retain(|_, slot| slot.borrow().asked.is_some_and(|(at, _)| at.elapsed() < ADDED_TO));
     }
 
-    fn slot(&self, node: &str, part: &LogQuestion) -> Slot {
+    fn slot(&self, node: &str, part: &LogRequest) -> Slot {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if slots.len() >= COPIES_MAX {
             let oldest = slots.values().map(|slot| slot.borrow().asked).min();
@@ -161,13 +170,13 @@ impl LogCache {
     }
 }
 
-async fn ask(client: AdminClient, part: LogQuestion, slot: Slot) {
+async fn ask(client: AdminClient, part: LogRequest, slot: Slot) {
     let (old, asked_ms) = (slot.borrow().clone(), now_ms());
     let is_whole =
         old.offset_ms.is_none() || old.read_whole.is_none_or(|at| at.elapsed() > ADDED_TO);
     let new_from = (!is_whole).then(|| old.read_ms.saturating_sub(OVERLAP_MS));
     let theirs = |ms: u64| ms.saturating_add_signed(old.offset_ms.unwrap_or(0));
-    let LogQuestion { route, events_only, count, after, before, search } = part;
+    let LogRequest { route, events_only, count, after, before, search } = part;
     let (after, before) = (after.max(new_from).map(theirs), before.map(theirs));
     let path = format!(
         "/api/v1/{route}?count={count}&all=true&events={events_only}&after={}&before={}&search={}",

@@ -1,4 +1,4 @@
-//! The page of one incident, above the list of the others.
+//! The history page: the details of one incident, above the list of all incidents.
 
 use std::{ops::Range, time::Duration};
 
@@ -30,19 +30,21 @@ use crate::{
     words::Language,
 };
 
-/// Incidents in the list.
+/// The maximum number of incidents in the list.
 const LISTED_MAX: usize = 30;
-/// Smallest difference of clocks that is mentioned.
+/// The smallest clock offset that the page mentions.
 const OFFSET_MS_MIN: u64 = 500;
-/// How long after an event the page looks for more: not every event changes the picture.
+/// How long the page keeps polling after an event. Polling is needed because not every event
+/// changes the cluster status.
 const LIVELY_MS: u64 = 30_000;
-/// What the log shows before and after an incident.
+/// How much of the log is shown before and after an incident.
 const CONTEXT_MS: u64 = 2_000;
 
 #[derive(Deserialize)]
 pub(super) struct IncidentQuery {
     module: Option<String>,
-    /// About when the incident began: corrected times move a little.
+    /// The approximate start of the incident. An exact match is not needed, because correcting the
+    /// nodes' clocks shifts the times slightly.
     at: Option<u64>,
 }
 
@@ -99,7 +101,7 @@ pub(super) fn log_path(module: &str) -> String {
     format!("/history/log?module={}", escaped(module))
 }
 
-/// Whose part is missing, and whose clock differs.
+/// Renders notices about nodes whose log is missing or whose clock differs.
 pub(super) fn remarks<'a>(
     l: Language,
     logs: impl Iterator<Item = (&'a String, &'a LogCopy)>,
@@ -140,7 +142,7 @@ fn steps(visit: &Visit, story: &ModuleStory, place: usize) -> Markup {
         log += &format!("&before={before}");
     }
     let steps = telling::steps(l, story, place);
-    // An incident may last for days.
+    // Show the date for later steps, because an incident may last for days.
     let time = |ms: u64| if ms - start < 3_600_000 { clock(ms) } else { moment(ms) };
     html! {
         section.card {
@@ -162,9 +164,12 @@ fn steps(visit: &Visit, story: &ModuleStory, place: usize) -> Markup {
                 @if steps.len() == STEPS_MAX { li { "…" a href=(log) { (words::everything(l)) } } }
                 @if let Some(ended) = story.incidents[place].ended_ms {
                     li { (time(ended)) strong { (fact(Tone::Ok, words::all_in_service(l))) } }
-                } @else if let Some(now) = cluster_status.module(module).filter(|_| end == u64::MAX) {
-                    @let text = html! { a href="/" { (sentences::of(l, &cluster_status, now).headline) } };
-                    li { strong { (words::now(l)) } (fact(Tone::of_module(now), text)) }
+                } @else if let Some(now) = cluster_status.module(module) {
+                    @if end == u64::MAX {
+                        @let headline = sentences::of(l, &cluster_status, now).headline;
+                        @let text = html! { a href="/" { (headline) } };
+                        li { strong { (words::now(l)) } (fact(Tone::of_module(now), text)) }
+                    }
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! The story of a module: the events of all its nodes in one order, and its incidents. It is made
-//! anew only when a log has changed.
+//! Builds the *story* of a module: the events of all its nodes in chronological order, and the
+//! incidents derived from them. The story is cached, and is rebuilt only when a log has changed.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,7 @@ use havre_runtime::{api::client::escaped, events::log::LogEntry};
 
 use super::{
     incident::{self, Incident},
-    logs::{LogCache, LogCopy, LogQuestion},
+    logs::{LogCache, LogCopy, LogRequest},
     timeline::{self, TimelineMark},
 };
 use crate::{
@@ -21,20 +21,24 @@ use crate::{
     context::Console,
 };
 
-/// Events and commands of each node that a story is made of; a takeover is about fifty events.
+/// The maximum numbers of events and commands that are read from each node. A failover logs about
+/// fifty events.
 const EVENTS_MAX: usize = 2_000;
 const COMMANDS_MAX: usize = 1_000;
 
 #[derive(Default)]
 pub(crate) struct HistoryState {
     sources: LogCache,
-    /// Apart from `sources`, so that searches do not push out what a dead node said.
+    /// A separate cache for searches. In `sources`, searches could evict the cached log of a dead
+    /// node.
     pub(super) searches: LogCache,
     stories: Mutex<BTreeMap<String, Arc<ModuleStory>>>,
 }
 
-/// An entry of a node's log. Here and below, moments are on this node's clock, in milliseconds
-/// since 1970, and a node is its place among the module's members.
+/// An entry of a node's log.
+///
+/// Throughout the history code, times are in milliseconds since 1970 on the local clock, and a node
+/// is identified by its index among the module's members.
 #[derive(Debug, Clone)]
 pub(super) struct StoryEntry {
     pub(super) at_ms: u64,
@@ -52,18 +56,18 @@ impl StoryEntry {
 pub(super) struct StoryMember {
     pub(super) name: String,
     pub(super) id: Option<NodeId>,
-    /// The time for which its own log is at hand.
+    /// The period for which the node's own log is available.
     pub(super) known_ms: Range<u64>,
 }
 
-/// All that incidents are made from.
+/// All the input from which incidents are derived.
 #[derive(Debug, Clone, Default)]
 pub(super) struct StoryEvidence {
     pub(super) module: String,
     pub(super) members: Vec<StoryMember>,
     pub(super) is_pair: bool,
     pub(super) is_replicated: bool,
-    /// Silence after which a node is given up; 0: not known here.
+    /// The heartbeat timeout, or 0 if the local node does not know it.
     pub(super) timeout_ms: u64,
     pub(super) events: Vec<StoryEntry>,
     pub(super) commands: Vec<StoryEntry>,
@@ -87,15 +91,16 @@ impl StoryEvidence {
 pub(super) struct ModuleStory {
     pub(super) evidence: StoryEvidence,
     pub(super) marks: Vec<TimelineMark>,
-    /// Oldest first.
+    /// The incidents, oldest first.
     pub(super) incidents: Vec<Incident>,
-    /// The events of each member.
+    /// The event log of each member.
     pub(super) logs: Vec<LogCopy>,
     commands: Vec<LogCopy>,
 }
 
 impl ModuleStory {
-    /// Since when nothing has failed; `None` if a log is missing or an incident is under way.
+    /// Returns the start of the current period without failures. Returns `None` if a log is missing
+    /// or an incident is in progress.
     pub(super) fn calm_since_ms(&self) -> Option<u64> {
         let is_open = self.incidents.last().is_some_and(|last| last.ended_ms.is_none());
         if is_open || self.logs.iter().any(LogCopy::is_missing) {
@@ -111,11 +116,11 @@ impl ModuleStory {
     }
 }
 
-/// `None` if there is no such module.
+/// Returns the story of a module, or `None` if there is no such module.
 pub(super) async fn of(console: &Console, name: &str) -> Option<Arc<ModuleStory>> {
     let (cluster_status, state) = (console.cluster_status(), console.state::<HistoryState>());
     let module = cluster_status.module(name)?;
-    let part = |route, count| LogQuestion { route, events_only: true, count, ..Default::default() };
+    let part = |route, count| LogRequest { route, events_only: true, count, ..Default::default() };
     let events = part(log_route(name), EVENTS_MAX);
     let module_commands = part("commands".to_owned(), COMMANDS_MAX);
     let (logs, commands) = join(
@@ -142,17 +147,17 @@ pub(super) fn log_route(module: &str) -> String {
     format!("modules/{}/log", escaped(module))
 }
 
-/// The same part of each member's log.
+/// Fetches the same part of each member's log.
 pub(super) async fn copies(
     console: &Console,
     cache: &LogCache,
     module: &ModuleOverview,
-    part: &LogQuestion,
+    part: &LogRequest,
 ) -> Vec<LogCopy> {
     join_all(module.members.iter().map(|node| cache.get(console, node, part))).await
 }
 
-/// The entries of all members in the order of time.
+/// Merges the entries of all members in chronological order.
 pub(super) fn merged(logs: &[LogCopy]) -> Vec<StoryEntry> {
     let mut all = Vec::new();
     for (node, log) in logs.iter().enumerate() {
@@ -181,12 +186,13 @@ fn evidence(
         Some(farm) => Some(farm.follower_timeout()),
         None => config.heart.heartbeats.iter().map(|beat| beat.timing.timeout).max(),
     });
-    let mut said =
+    let mut statuses =
         module.members.iter().filter_map(|node| cluster_status.status(node, &module.name));
     StoryEvidence {
         module: module.name.clone(),
         members: module.members.iter().zip(logs).map(member).collect(),
-        is_pair: logs.len() == 2 && said.all(|said| said.farm.is_none() && said.peers.len() == 1),
+        is_pair: logs.len() == 2
+            && statuses.all(|statuses| statuses.farm.is_none() && statuses.peers.len() == 1),
         is_replicated: config.is_some_and(|config| config.rfs.is_some()),
         timeout_ms: timeout.and_then(|span| span.as_millis().try_into().ok()).unwrap_or(0),
         events: merged(logs),

@@ -1,4 +1,4 @@
-//! Incidents and their steps, as sentences.
+//! Describes incidents and their steps in sentences.
 
 use std::{ops::Range, time::Duration};
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{page::parts::Tone, words::Language};
 
-/// Steps of one incident that are told; the full log has the rest.
+/// The maximum number of steps shown for one incident. The full log has the rest.
 pub(super) const STEPS_MAX: usize = 60;
 
 pub(super) struct IncidentStep<'a> {
@@ -25,13 +25,13 @@ pub(super) struct IncidentStep<'a> {
     pub(super) text: String,
 }
 
-/// Headline and consequences in one text.
+/// Returns the headline and the consequences as one text.
 pub(super) fn summary(l: Language, incident: &Incident) -> String {
     format!("{}. {}", headline(l, incident), consequences(l, incident)).trim_end().to_owned()
 }
 
 pub(super) fn headline(l: Language, incident: &Incident) -> String {
-    let cause = cause_told(l, &incident.cause, &incident.nodes.join(", "));
+    let cause = describe_cause(l, &incident.cause, &incident.nodes.join(", "));
     let whole = match &incident.taken_over_by {
         Some(node) => words::took_over(l, cause, node),
         None => cause,
@@ -39,7 +39,8 @@ pub(super) fn headline(l: Language, incident: &Incident) -> String {
     terminal::line(&whole).into_owned()
 }
 
-/// How long users waited, and what was lost; empty if the logs prove nothing.
+/// Describes how long users waited and whether data was lost. The text is empty if the logs prove
+/// neither.
 pub(super) fn consequences(l: Language, incident: &Incident) -> String {
     let span = l.span(Duration::from_millis(incident.waited_ms.max(100)));
     let wait = match incident.precision {
@@ -75,17 +76,19 @@ pub(super) fn tone(incident: &Incident) -> Tone {
     }
 }
 
-fn cause_told(l: Language, cause: &IncidentCause, node: &str) -> String {
+fn describe_cause(l: Language, cause: &IncidentCause, node: &str) -> String {
     match cause {
-        IncidentCause::Silent => words::fell_silent(l, node),
+        IncidentCause::Silent => words::stopped_responding(l, node),
         IncidentCause::Failed => words::failed(l, node),
         IncidentCause::Unheard { by } => words::unheard(l, node.min(by), node.max(by)),
-        IncidentCause::Restarted => words::began_anew(l, node),
-        IncidentCause::Commanded { action, person: None } => deed(l, *action, node),
+        IncidentCause::Restarted => words::restarted_unexpectedly(l, node),
+        IncidentCause::Commanded { action, person: None } => describe_action(l, *action, node),
         IncidentCause::Commanded { action, person: Some(person) } => {
-            words::commanded(l, deed(l, *action, node), person)
+            words::commanded(l, describe_action(l, *action, node), person)
         }
-        IncidentCause::Found { action, what } => words::found(l, deed(l, *action, node), what),
+        IncidentCause::Found { action, what } => {
+            words::found(l, describe_action(l, *action, node), what)
+        }
         IncidentCause::Ceased => words::ceased(l, node),
         IncidentCause::LeaseLost => words::lease_lost(l, node),
         IncidentCause::ReplicationLost => words::replication_lost(l, node),
@@ -93,7 +96,7 @@ fn cause_told(l: Language, cause: &IncidentCause, node: &str) -> String {
     }
 }
 
-fn deed(l: Language, action: ModuleAction, node: &str) -> String {
+fn describe_action(l: Language, action: ModuleAction, node: &str) -> String {
     match action {
         ModuleAction::Start | ModuleAction::Second | ModuleAction::Alone => words::start(l, node),
         ModuleAction::Prim => words::start_with_data(l, node),
@@ -107,7 +110,7 @@ fn deed(l: Language, action: ModuleAction, node: &str) -> String {
     }
 }
 
-/// The time of the incident at this place; one that is under way has no end.
+/// Returns the period of the incident at index `place`. An incident in progress has no end.
 pub(super) fn time_of(story: &ModuleStory, place: usize) -> Range<u64> {
     let incident = &story.incidents[place];
     let next = story.incidents.get(place + 1).map_or(u64::MAX, |next| next.began_ms);
@@ -126,12 +129,12 @@ pub(super) fn steps(l: Language, story: &ModuleStory, place: usize) -> Vec<Incid
     steps
 }
 
-/// `None` for details.
+/// Describes an event as a step. Returns `None` for minor events.
 fn step(l: Language, evidence: &StoryEvidence, event: &StoryEntry) -> Option<(Tone, String)> {
     let node = evidence.name(event.node);
     if let Some(cause) = cause::of(evidence, event) {
         let tone = if cause.is_failure() { Tone::Bad } else { Tone::Ok };
-        return Some((tone, cause_told(l, &cause, node) + "."));
+        return Some((tone, describe_cause(l, &cause, node) + "."));
     }
     Some(match event.kind()? {
         EventKind::StateChanged { from, to, reason } => match to {
@@ -156,7 +159,7 @@ fn step(l: Language, evidence: &StoryEvidence, event: &StoryEntry) -> Option<(To
         EventKind::AddressChanged { held: true } => (Tone::Ok, words::takes_address(l, node)),
         EventKind::AddressChanged { held: false } => (Tone::Ok, words::leaves_address(l, node)),
         EventKind::ScriptStarted { script } => match script.split(' ').next()? {
-            // The module has no such script, or a secondary runs it too.
+            // Skip a script that the module does not have, or that also runs on a secondary.
             name if event.entry.level == 'D' || (evidence.is_pair && name.ends_with("_both")) => {
                 return None;
             }

@@ -1,6 +1,9 @@
-//! What each node did when. A node's own log goes first; where it is not at hand, the other node of
-//! a pair tells what it heard. No node logs its own death: that is concluded from the silence that
-//! others noted one time-out later.
+//! Works out from the logs what each node was doing at each time.
+//!
+//! A node's own log takes precedence. Where that log is not available, the peer's log is used,
+//! because the peer logs the states that it sees in heartbeats. A node cannot log its own failure.
+//! The failure is inferred from the other nodes, which log the loss of heartbeats one timeout
+//! later.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -11,13 +14,13 @@ use havre_core::{
 
 use super::story::{StoryEntry, StoryEvidence};
 
-/// Time within which a living node logs something after a change of another.
+/// When one node changes state, every other live node logs something within this time.
 const ECHO_MS: u64 = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NodeActivity {
     Runs,
-    /// A primary whose changes do not reach the other node.
+    /// A primary that is not replicating to its peer.
     RunsAlone,
     Ready,
     Copies,
@@ -47,13 +50,13 @@ impl NodeActivity {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DirtyRegionKind {
+pub(super) enum TimelineMarkKind {
     Becomes(NodeActivity),
-    /// It lives, and that node does not hear it.
+    /// The node is alive, but the given node does not receive its heartbeats.
     UnheardBy(usize),
-    /// Its daemon began anew.
+    /// The node's daemon restarted.
     Restarts,
-    /// It logged the event at this place of the evidence.
+    /// The node logged the event at this index of the evidence.
     Logs(usize),
 }
 
@@ -61,10 +64,10 @@ pub(super) enum DirtyRegionKind {
 pub(super) struct TimelineMark {
     pub(super) at_ms: u64,
     pub(super) node: usize,
-    pub(super) kind: DirtyRegionKind,
+    pub(super) kind: TimelineMarkKind,
 }
 
-/// In the order of time.
+/// Returns the points of the timeline in chronological order.
 pub(super) fn marks(evidence: &StoryEvidence) -> Vec<TimelineMark> {
     let mut reader = Reader {
         evidence,
@@ -81,7 +84,8 @@ pub(super) fn marks(evidence: &StoryEvidence) -> Vec<TimelineMark> {
     reader.marks
 }
 
-/// For each node, the places of its changes of state, and whether a new daemon logged them.
+/// Returns the state changes of each node. Each change is the index of its event and a flag. The
+/// flag is set if the event comes from a daemon that had just started.
 fn changes(evidence: &StoryEvidence) -> Vec<Vec<(usize, bool)>> {
     use StateReason::{DaemonRestarted, DaemonStarted, RestartedBesideApplication};
     let mut all = vec![Vec::new(); evidence.members.len()];
@@ -89,9 +93,9 @@ fn changes(evidence: &StoryEvidence) -> Vec<Vec<(usize, bool)>> {
     for (place, event) in evidence.events.iter().enumerate() {
         if let Some(EventKind::StateChanged { from, to, reason }) = event.kind() {
             let is_broken = shown[event.node].replace(to).is_some_and(|last| last != from);
-            let says =
+            let reports_restart =
                 matches!(reason, DaemonStarted | DaemonRestarted | RestartedBesideApplication);
-            all[event.node].push((place, is_broken || says));
+            all[event.node].push((place, is_broken || reports_restart));
         }
     }
     all
@@ -100,10 +104,11 @@ fn changes(evidence: &StoryEvidence) -> Vec<Vec<(usize, bool)>> {
 struct Reader<'a> {
     evidence: &'a StoryEvidence,
     changes: Vec<Vec<(usize, bool)>>,
-    /// What each node did last, silence aside, and since when.
+    /// The last known activity of each node, and when it began. A node that stops responding keeps
+    /// its last activity here.
     last: Vec<(u64, NodeActivity)>,
     silent: BTreeSet<usize>,
-    /// Who hears whom on which network.
+    /// The working heartbeat links, as (receiver, sender, network).
     links: BTreeSet<(usize, usize, &'a str)>,
     marks: Vec<TimelineMark>,
 }
@@ -112,7 +117,7 @@ impl<'a> Reader<'a> {
     fn read(&mut self, place: usize, event: &'a StoryEntry) {
         let StoryEntry { at_ms, node, .. } = *event;
         let Some(kind) = event.kind() else { return };
-        self.mark(at_ms, node, DirtyRegionKind::Logs(place));
+        self.mark(at_ms, node, TimelineMarkKind::Logs(place));
         match kind {
             EventKind::StateChanged { .. } if self.restarts_next(node, place) => {
                 self.restarted(place);
@@ -124,7 +129,7 @@ impl<'a> Reader<'a> {
                 match to {
                     None => self.lost(place, other),
                     Some(_) if is_known && !self.silent.contains(&other) => {}
-                    // A new daemon is heard before it logs its start.
+                    // The heartbeats of a new daemon arrive before it logs its start.
                     Some(_) if self.restarts_next(other, place) => {}
                     Some(shown) => self.becomes(at_ms, other, NodeActivity::of(*shown)),
                 }
@@ -143,7 +148,8 @@ impl<'a> Reader<'a> {
                     }
                 }
             }
-            // The only sign of what a member of a farm did whose log is not at hand.
+            // If the log of a farm member is not available, this event is the only evidence of its
+            // activity.
             EventKind::FarmChanged { members, .. } => {
                 for other in members.iter().filter_map(|id| self.evidence.member(*id)) {
                     if !self.evidence.members[other].known_ms.contains(&at_ms) {
@@ -158,28 +164,32 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The event at `place` says that `other` is not heard any more.
+    /// Handles the event at index `place`, which reports that the heartbeats of `other` have
+    /// stopped.
     fn lost(&mut self, place: usize, other: usize) {
         let StoryEntry { at_ms, node, .. } = self.evidence.events[place];
         let timeout = self.evidence.timeout_ms;
-        // The last heartbeat may be a pulse older than the end of the incident before.
+        // The estimated time of the last heartbeat may fall before the end of the previous
+        // incident, by up to one heartbeat interval. Do not let the new incident begin before that
+        // end.
         let early =
             self.evidence.during(at_ms.saturating_sub(timeout)..at_ms.saturating_sub(timeout / 2));
         let last_heard = early.iter().rfind(|event| shows_health(event));
         let last_heard = last_heard.map_or(at_ms.saturating_sub(timeout), |event| event.at_ms);
         let meanwhile = at_ms.saturating_sub(timeout / 2)..at_ms + timeout + ECHO_MS;
         if self.logs(other, meanwhile) && !self.restarts_next(other, place) {
-            self.mark(last_heard, other, DirtyRegionKind::UnheardBy(node));
+            self.mark(last_heard, other, TimelineMarkKind::UnheardBy(node));
         } else if !self.silent.contains(&node) && self.silent.insert(other) {
             let since = last_heard.max(self.last[other].0);
-            self.mark(since, other, DirtyRegionKind::Becomes(NodeActivity::Silent));
+            self.mark(since, other, TimelineMarkKind::Becomes(NodeActivity::Silent));
         }
     }
 
-    /// When all nodes lose power, none notes the silence of the others.
+    /// Handles the restart of a daemon. Also infers what happened to the other nodes. That is
+    /// needed if all nodes lost power, because none of them then logs the loss of heartbeats.
     fn restarted(&mut self, place: usize) {
         let StoryEntry { at_ms, node, .. } = self.evidence.events[place];
-        self.mark(at_ms, node, DirtyRegionKind::Restarts);
+        self.mark(at_ms, node, TimelineMarkKind::Restarts);
         let was_away = self.silent.contains(&node);
         let was_in_service = !was_away && self.last[node].1 < NodeActivity::Stopped;
         let echo = self.evidence.timeout_ms + ECHO_MS;
@@ -191,9 +201,9 @@ impl<'a> Reader<'a> {
             if was_in_service {
                 self.becomes(at_ms, other, NodeActivity::Unknown);
             } else if was_away && self.restarts_next(other, place) {
-                // It died while this node was away.
+                // The other node failed while this node was down.
                 self.silent.insert(other);
-                self.mark(at_ms, other, DirtyRegionKind::Becomes(NodeActivity::Silent));
+                self.mark(at_ms, other, TimelineMarkKind::Becomes(NodeActivity::Silent));
             }
         }
     }
@@ -202,7 +212,8 @@ impl<'a> Reader<'a> {
         self.evidence.during(time).iter().any(|event| event.node == node)
     }
 
-    /// Whether the node's first change of state from `place` on is that of a new daemon.
+    /// Looks at the node's first state change at or after index `place`. Returns whether a newly
+    /// started daemon logged that change.
     fn restarts_next(&self, node: usize, place: usize) -> bool {
         let changes = &self.changes[node];
         changes.get(changes.partition_point(|change| change.0 < place)).is_some_and(|next| next.1)
@@ -211,26 +222,27 @@ impl<'a> Reader<'a> {
     fn becomes(&mut self, at_ms: u64, node: usize, activity: NodeActivity) {
         self.last[node] = (at_ms, activity);
         self.silent.remove(&node);
-        self.mark(at_ms, node, DirtyRegionKind::Becomes(activity));
+        self.mark(at_ms, node, TimelineMarkKind::Becomes(activity));
     }
 
-    fn mark(&mut self, at_ms: u64, node: usize, kind: DirtyRegionKind) {
+    fn mark(&mut self, at_ms: u64, node: usize, kind: TimelineMarkKind) {
         self.marks.push(TimelineMark { at_ms, node, kind });
     }
 }
 
-/// Whether a node has reached its place in a cluster that is whole.
+/// Returns whether the event shows a node reaching its normal role in a healthy cluster.
 fn shows_health(event: &StoryEntry) -> bool {
     let activity = event.kind().and_then(|kind| own_activity(kind, NodeActivity::Unknown));
     matches!(activity, Some(NodeActivity::Runs | NodeActivity::Ready))
 }
 
-/// What a node does after it has logged this; `None`: the same as before.
+/// Returns a node's activity after it has logged this event, or `None` if the activity is
+/// unchanged.
 fn own_activity(kind: &EventKind, before: NodeActivity) -> Option<NodeActivity> {
     Some(match kind {
         EventKind::StateChanged { to, reason, .. } => match reason {
-            // The application has outlived its daemon.
-            StateReason::RestartedBesideApplication | StateReason::GoesOnAfterRestart => {
+            // The application kept running while its daemon restarted.
+            StateReason::RestartedBesideApplication | StateReason::ResumesAfterRestart => {
                 NodeActivity::RunsAlone
             }
             StateReason::DaemonRestarted => NodeActivity::Runs,

@@ -1,4 +1,4 @@
-//! Every metric with its labels and its meaning. Names that end in `_total` are counters.
+//! Every metric with its labels and its help text. Names that end in `_total` are counters.
 
 pub(super) struct MetricDescription {
     pub(super) name: &'static str,
@@ -8,7 +8,7 @@ pub(super) struct MetricDescription {
 
 macro_rules! families {
     ($($family:ident = $name:ident($($label:ident),*) $help:literal;)*) => {
-        /// The compiler warns of a family that is never given a value.
+        /// A metric family. The compiler warns about a family that is never given a value.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub(super) enum MetricFamily { $($family,)* }
 
@@ -21,13 +21,13 @@ macro_rules! families {
 }
 
 families! {
-    Verdict = havre_verdict(module, protection) "1 for the present verdict, 0 for the others.";
+    Verdict = havre_verdict(module, protection) "1 for the current verdict, 0 for the others.";
     VerdictSince = havre_verdict_since_timestamp_seconds(module)
         "When the protection last changed.";
-    NeedsPerson = havre_verdict_needs_person(module) "Whether somebody must act.";
+    NeedsPerson = havre_verdict_needs_person(module) "Whether an operator must act.";
     Serving = havre_serving(module, node) "Whether that node runs the application.";
-    NodeAnswers = havre_node_answers(node) "Whether that node answers this one.";
-    AnswerAge = havre_node_answer_age_seconds(node) "Age of that node's last answer.";
+    NodeAnswers = havre_node_answers(node) "Whether that node responds to this node.";
+    AnswerAge = havre_node_answer_age_seconds(node) "Age of that node's last reply.";
     ClockOffset = havre_node_clock_offset_seconds(node) "How far that node's clock is ahead.";
     State = havre_module_state(module, state) "1 for the state on this node, 0 for the others.";
     Ready = havre_module_ready(module) "Whether that state is Ready.";
@@ -35,25 +35,26 @@ families! {
     Starts = havre_application_starts_total(module) "Starts of the application on this node.";
     PeerHeard = havre_peer_heard(module, peer) "Whether heartbeats arrive on any network.";
     LinkUp = havre_link_up(module, peer, network) "Whether heartbeats arrive on that network.";
-    Witness = havre_witness_answers() "Whether the witness answers; absent without one.";
-    Problems = havre_network_problems() "Wrong keys, versions or addresses that are heard.";
+    Witness = havre_witness_answers() "Whether the witness responds; absent if there is none.";
+    Problems = havre_network_problems() "Problems with peers' keys, versions or addresses.";
     UpToDate = havre_copy_up_to_date(module) "Whether this copy has every acknowledged change.";
     ResyncSize = havre_resync_size_bytes(module)
-        "Estimated size of a running resynchronisation, on the primary.";
-    ResyncDone = havre_resync_done_bytes(module) "How much of that is compared or copied.";
-    QuarantinedFiles = havre_kept_aside_directories(module) "Unacknowledged quarantine folders.";
+        "Estimated size of the resync in progress, on the primary.";
+    ResyncDone = havre_resync_done_bytes(module) "Bytes of the resync compared or copied so far.";
+    QuarantinedFiles = havre_kept_aside_directories(module) // Stored name.
+        "Unacknowledged quarantine folders.";
     ResourceUp = havre_resource_up(module, resource)
-        "Whether a resource, as that of a checker, is up; absent while not known.";
+        "Whether a resource, such as that of a checker, is up; absent while unknown.";
     ChecksOn = havre_checks_enabled(module) "0 while checkers or errd are switched off.";
-    Detections = havre_loop_detections(module) "Detections that the loop guard counts now.";
+    Detections = havre_loop_detections(module) "Detections counted towards the restart limit.";
     FarmShare = havre_farm_share_ratio(module, group) "This node's share of the clients.";
     FarmMembers = havre_farm_sharing_members(module) "Members that share the load.";
-    FarmConnections = havre_farm_connections(module) "Connections here, as last counted.";
+    FarmConnections = havre_farm_connections(module) "Connections on this node at the last count.";
     CertificateEnd = havre_certificate_end_timestamp_seconds(certificate)
-        "When this node's certificate for the cluster, or for the console, ends.";
+        "When this node's cluster certificate or console certificate expires.";
     AlarmsSent = havre_alarms_sent_total(receiver) "Alarms that this node has sent.";
-    AlarmFailures = havre_alarm_failures_total(receiver) "Attempts to send one that failed.";
-    AlarmsGivenUp = havre_alarms_given_up_total(receiver) "Alarms that this node gave up.";
+    AlarmFailures = havre_alarm_failures_total(receiver) "Failed attempts to send an alarm.";
+    AlarmsGivenUp = havre_alarms_given_up_total(receiver) "Alarms that this node has abandoned.";
     Build = havre_build_info(node, version) "Always 1.";
 }
 

@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, fmt};
 
 use super::families::MetricFamily;
 
-/// The samples of one answer, by family and labels.
+/// The samples of one response, by family and labels.
 #[derive(Default)]
 pub(super) struct MetricSheet(BTreeMap<MetricFamily, BTreeMap<String, f64>>);
 
 impl MetricSheet {
-    /// `labels` are the values of the family's labels.
+    /// Adds a sample. `labels` are the values of the family's labels, in order.
     pub(super) fn put(&mut self, family: MetricFamily, labels: &[&str], value: impl Into<f64>) {
         let names = family.described().labels;
         assert_eq!(names.len(), labels.len(), "each label of {family:?} has a value");
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_cannot_end_its_label_or_its_line() {
+    fn label_values_are_escaped() {
         let mut sheet = MetricSheet::default();
         sheet.put(MetricFamily::Ready, &["a\"} 0\n\\"], true);
         let expected = r#"havre_module_ready{module="a\"} 0\n\\"} 1"#;

@@ -1,14 +1,17 @@
-//! The words of the overview.
+//! The texts of the overview page.
 
 crate::words::words! {
     nothing_yet()
         "Nothing is protected yet" "Rien n’est encore protégé"
         "Noch ist nichts geschützt" "Todavía no hay nada protegido";
     admin_sets_up()
-        "The servers are joined. An admin chooses the application to protect."
-        "Les serveurs sont reliés. Un administrateur choisit l’application à protéger."
-        "Die Server sind verbunden. Ein Admin wählt die Anwendung, die geschützt wird."
-        "Los servidores están unidos. Un administrador elige la aplicación que se protege.";
+        "The servers are connected. An administrator can now choose an application to protect."
+        "Les serveurs sont connectés. Un administrateur peut maintenant choisir une application à \
+         protéger."
+        "Die Server sind verbunden. Ein Administrator kann jetzt eine Anwendung auswählen, die \
+         geschützt werden soll."
+        "Los servidores están conectados. Un administrador ya puede elegir la aplicación que \
+         desea proteger.";
     protect_one()
         "Protect an application" "Protéger une application"
         "Eine Anwendung schützen" "Proteger una aplicación";
@@ -16,28 +19,20 @@ crate::words::words! {
         "Your {count} applications are protected" "Vos {count} applications sont protégées"
         "Ihre {count} Anwendungen sind geschützt" "Sus {count} aplicaciones están protegidas";
     all_go_on()
-        "If a server fails now, each of them goes on."
-        "Si un serveur tombe maintenant, chacune continue."
-        "Fällt jetzt ein Server aus, läuft jede von ihnen weiter."
-        "Si un servidor falla ahora, todas siguen funcionando.";
+        "If a server fails, they all remain available."
+        "Si un serveur tombe en panne, elles restent toutes disponibles."
+        "Fällt ein Server aus, bleiben alle verfügbar."
+        "Si falla un servidor, todas siguen disponibles.";
     get_back(node)
-        "How to get {node} back" "Comment rétablir {node}"
-        "So kommt {node} zurück" "Cómo recuperar {node}";
+        "How to recover {node}" "Comment rétablir {node}"
+        "{node} wieder in Betrieb nehmen" "Cómo recuperar {node}";
     get_witness()
-        "How to get the witness back" "Comment rétablir le témoin"
-        "So kommt der Zeuge zurück" "Cómo recuperar el testigo";
-    who_hears()
-        "See who hears whom" "Voir qui entend qui" "Sehen, wer wen hört" "Ver quién oye a quién";
-    choose_data()
-        "Choose the right data…" "Choisir les bonnes données…"
-        "Die richtigen Daten wählen…" "Elegir los datos correctos…";
-    last_resort()
-        "Last resort: run with the data at hand…"
-        "Dernier recours : utiliser les données disponibles…"
-        "Letzter Ausweg: mit den vorhandenen Daten starten…"
-        "Último recurso: usar los datos disponibles…";
+        "How to recover the witness" "Comment rétablir le témoin"
+        "Witness wieder in Betrieb nehmen" "Cómo recuperar el testigo";
+    check_connections()
+        "Check the connections" "Vérifier les connexions"
+        "Verbindungen prüfen" "Revisar las conexiones";
     details()
         "Details and actions" "Détails et actions" "Details und Aktionen" "Detalles y acciones";
-    what_happened()
-        "What happened here" "Ce qui s’est passé" "Was hier geschah" "Qué ha pasado aquí";
+    what_happened() "View history" "Voir l’historique" "Verlauf anzeigen" "Ver el historial";
 }

@@ -1,5 +1,7 @@
-//! What a form is answered. The page stays as it is, with all that was typed, unless it is told to
-//! go on; anything else appears in the form and stays until the form is sent again.
+//! The replies to submitted forms.
+//!
+//! A reply may name another page to open. Otherwise the page stays as it is and keeps the user's
+//! input. The reply is then shown inside the form until the form is submitted again.
 
 use axum::{
     http::{
@@ -20,13 +22,13 @@ use crate::visit::Visit;
 pub(crate) const ZIP: &str = "application/zip";
 
 pub(crate) enum FormAnswer {
-    /// Done: the browser opens this path, whose values are percent-encoded.
+    /// Success: the browser opens this path. Values in the path must be percent-encoded.
     GoTo(String),
-    /// Done, or a finding.
+    /// A confirmation or a result, which is shown in the form.
     Show(Markup),
 }
 
-/// Nothing was done, and why; `?` makes one of a sentence.
+/// The reason why a form was refused. `?` converts a `String` into this type.
 #[derive(Debug)]
 pub(crate) struct FormRefusal(pub(crate) StatusCode, pub(crate) Markup);
 
@@ -59,13 +61,14 @@ impl IntoResponse for FormRefusal {
     }
 }
 
-/// A zip archive that browsers save under a plain name.
+/// Returns a zip archive as a download. `name` is not escaped, so it must be a plain file name.
 pub(crate) fn archive(name: &str, bytes: Vec<u8>) -> Response {
     let saved = format!("attachment; filename=\"{name}\"");
     ([(CONTENT_TYPE, ZIP), (CONTENT_DISPOSITION, &saved)], bytes).into_response()
 }
 
-/// The page for a module, or something else in a path, that does not exist.
+/// Returns the "not found" page. `name` is the part of the path that does not exist, such as a
+/// module name.
 pub(crate) fn not_found(visit: &Visit, name: &str) -> Response {
     let title = words::not_found(visit.language, name);
     let content = html! { h1 { (title) } a href="/" { (words::overview(visit.language)) } };

@@ -1,4 +1,5 @@
-//! Styles, script and icon: part of the program, one request each.
+//! The style sheet, the script and the icon. They are compiled into the program, and each is served
+//! in one request.
 
 use std::sync::LazyLock;
 
@@ -28,7 +29,8 @@ const SCRIPT: &str = joined! {
 };
 const ICON: &str = include_str!("../../assets/icon.svg");
 
-/// Part of each address, so that browsers may keep the files until an update changes them.
+/// A hash of the assets. It is part of their URLs, so that browsers can cache the files until an
+/// update changes them.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     blake3::hash([STYLES, SCRIPT, ICON].concat().as_bytes()).to_hex()[..8].to_owned()
 });
@@ -41,7 +43,7 @@ pub(super) fn links() -> Markup {
     }
 }
 
-/// Each path with its handler.
+/// Returns the path and the handler of each asset.
 pub(crate) fn all<S: Clone + Send + Sync + 'static>() -> [(&'static str, MethodRouter<S>); 3] {
     let file = |kind: &'static str, text: &'static str| {
         let headers = [(CONTENT_TYPE, kind), (CACHE_CONTROL, "max-age=31536000, immutable")];

@@ -1,4 +1,4 @@
-//! Parts of many pages. A state is always shown by shape, colour and words together.
+//! Elements that many pages use. A state is always shown by shape, colour and text together.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ pub enum Tone {
     Ok,
     Warn,
     Bad,
-    /// Not known, or not in use.
+    /// Unknown, or not in use.
     Off,
 }
 
@@ -28,7 +28,8 @@ impl Tone {
         }
     }
 
-    /// A protected application stays amber until its quarantined files are acknowledged.
+    /// Returns the tone of a module. A protected application stays amber until its quarantined
+    /// files are acknowledged.
     pub(crate) fn of_module(module: &ModuleOverview) -> Self {
         match Self::of(module.verdict.protection) {
             Self::Ok if module.quarantined_files() > 0 => Self::Warn,
@@ -41,7 +42,7 @@ impl Tone {
     }
 }
 
-/// What [`icon`] refers to; once in each page.
+/// Returns the SVG shapes that [`icon`] refers to. Each page includes them once.
 pub(super) fn shapes() -> PreEscaped<&'static str> {
     PreEscaped(include_str!("../../assets/shapes.svg"))
 }
@@ -51,32 +52,33 @@ pub(crate) fn icon(tone: Tone) -> Markup {
     html! { svg class={ "icon t-" (class) } aria-hidden="true" { use href={ "#i-" (class) } {} } }
 }
 
-/// A line with its icon.
+/// Renders a line of text with a status icon.
 pub(crate) fn fact(tone: Tone, text: impl Render) -> Markup {
     html! { div.fact { (icon(tone)) span { (text) } } }
 }
 
-/// A message in a coloured box.
+/// Renders a message in a coloured box.
 pub(crate) fn note(tone: Tone, text: impl Render) -> Markup {
     html! { div.note.(tone.class()) { (icon(tone)) div { (text) } } }
 }
 
-/// The large box with the `h1` of a page.
+/// Renders the large box that contains the `h1` of a page.
 pub(crate) fn banner(tone: Tone, headline: &str, text: impl Render) -> Markup {
     html! { section.verdict.(tone.class()) { (icon(tone)) div { h1 { (headline) } p { (text) } } } }
 }
 
-/// The command that does what a button does.
+/// Renders the command line that is equivalent to a button.
 pub(crate) fn command(language: Language, line: &str) -> Markup {
     html! { p.help { (words::same_command(language)) " " code { (line) } } }
 }
 
-/// A moment, given in milliseconds since 1970, in the reader's time zone: `3 Dec, 02:14:07`.
+/// Renders a time, given in milliseconds since 1970, in the reader's time zone: `3 Dec, 02:14:07`.
 pub(crate) fn moment(ms: u64) -> Markup {
     time(ms, "moment")
 }
 
-/// As [`moment`], for steps close to each other: `02:14:07.2`.
+/// Like [`moment`], but with tenths of a second and no date, for steps in quick succession:
+/// `02:14:07.2`.
 pub(crate) fn clock(ms: u64) -> Markup {
     time(ms, "clock")
 }

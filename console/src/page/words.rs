@@ -1,4 +1,4 @@
-//! The words of the frame.
+//! The texts of the frame around every page.
 
 crate::words::words! {
     overview() "Overview" "Vue d’ensemble" "Übersicht" "Resumen";
@@ -6,70 +6,81 @@ crate::words::words! {
     settings() "Settings" "Réglages" "Einstellungen" "Ajustes";
     servers() "Servers" "Serveurs" "Server" "Servidores";
     alarms() "Alarms" "Alertes" "Alarme" "Alarmas";
-    people() "People" "Personnes" "Personen" "Personas";
+    people() "Accounts" "Comptes" "Konten" "Cuentas";
     pages() "Pages" "Pages" "Seiten" "Páginas";
-    skip() "To the content" "Aller au contenu" "Zum Inhalt" "Ir al contenido";
+    skip() "Skip to content" "Aller au contenu" "Zum Inhalt springen" "Ir al contenido";
     language() "Language" "Langue" "Sprache" "Idioma";
-    colours() "Colours" "Couleurs" "Farben" "Colores";
-    as_the_system() "System colours" "Couleurs du système" "Systemfarben" "Colores del sistema";
+    colours() "Theme" "Thème" "Design" "Tema";
+    as_the_system() "System theme" "Thème du système" "Systemdesign" "Tema del sistema";
     light() "Light" "Clair" "Hell" "Claro";
     dark() "Dark" "Sombre" "Dunkel" "Oscuro";
     live_from(node)
         "live from {node}" "en direct de {node}" "live von {node}" "en directo desde {node}";
-    no_contact() "no contact" "contact perdu" "kein Kontakt" "sin contacto";
+    no_contact() "disconnected" "déconnecté" "keine Verbindung" "sin conexión";
     lost(node)
-        "This page has lost {node}" "Cette page a perdu le contact avec {node}"
-        "Diese Seite erreicht {node} nicht mehr" "Esta página ha perdido el contacto con {node}";
+        "Connection to {node} lost" "Connexion à {node} perdue"
+        "Verbindung zu {node} unterbrochen" "Se ha perdido la conexión con {node}";
     may_be_wrong()
-        "The application may well be running. What you see below may be wrong; its age:"
-        "L’application fonctionne peut-être. Ce qui suit peut être faux ; son âge :"
-        "Die Anwendung kann durchaus laufen. Die Anzeige unten kann falsch sein; ihr Alter:"
-        "Puede que la aplicación funcione. Lo que ve abajo puede ser falso; su antigüedad:";
-    go_on_at(node) "Go on at {node}" "Continuer sur {node}" "Weiter auf {node}" "Seguir en {node}";
+        "The application may still be running, but this page may be out of date. Time since the \
+         last update:"
+        "L’application fonctionne peut-être toujours, mais cette page n’est plus actualisée. \
+         Dernière mise à jour il y a"
+        "Die Anwendung läuft möglicherweise noch, aber diese Seite kann veraltet sein. Letzte \
+         Aktualisierung vor"
+        "Puede que la aplicación siga funcionando, pero esta página podría estar desactualizada. \
+         Última actualización hace";
+    go_on_at(node)
+        "Open the console on {node}" "Ouvrir la console sur {node}"
+        "Konsole auf {node} öffnen" "Abrir la consola en {node}";
     tries_again(node)
-        "This page goes on by itself when {node} answers again."
-        "Cette page reprend d’elle-même dès que {node} répond."
-        "Diese Seite macht von selbst weiter, sobald {node} wieder antwortet."
-        "Esta página sigue por sí sola en cuanto {node} vuelva a responder.";
+        "This page reconnects automatically when {node} responds again."
+        "Cette page se reconnectera automatiquement dès que {node} répondra."
+        "Diese Seite verbindet sich automatisch neu, sobald {node} wieder antwortet."
+        "Esta página se reconectará automáticamente cuando {node} vuelva a responder.";
     session_ended()
-        "You are no longer signed in, so what you see below is old."
-        "Votre session a pris fin : ce qui suit n’est plus à jour."
-        "Sie sind nicht mehr angemeldet, die Anzeige unten ist daher veraltet."
-        "Su sesión ha terminado: lo que ve abajo ya no está al día.";
-    sign_in_again() "Sign in again" "Se reconnecter" "Erneut anmelden" "Volver a entrar";
+        "Your session has ended, so this page is no longer updated."
+        "Votre session a pris fin : cette page n’est plus actualisée."
+        "Ihre Sitzung ist beendet; diese Seite wird nicht mehr aktualisiert."
+        "Su sesión ha finalizado, por lo que esta página ya no se actualiza.";
+    sign_in_again() "Sign in again" "Se reconnecter" "Erneut anmelden" "Volver a iniciar sesión";
     unanswered()
-        "The server did not answer. It may have done it all the same: look before you try again."
-        "Le serveur n’a pas répondu. Il l’a peut-être fait : vérifiez avant de réessayer."
-        "Der Server hat nicht geantwortet. Vielleicht hat er es getan: sehen Sie zuerst nach."
-        "El servidor no ha respondido. Puede que lo haya hecho: compruébelo antes de repetir.";
+        "The server did not respond. The action may have been carried out anyway, so check before \
+         you try again."
+        "Le serveur n’a pas répondu. L’action a peut-être été effectuée malgré tout : vérifiez \
+         avant de réessayer."
+        "Der Server hat nicht geantwortet. Die Aktion wurde möglicherweise trotzdem ausgeführt. \
+         Prüfen Sie das, bevor Sie es erneut versuchen."
+        "El servidor no ha respondido. Es posible que la acción se haya realizado igualmente: \
+         compruébelo antes de reintentar.";
     needs_script()
-        "Allow JavaScript: without it this page does not stay current and its buttons do not work."
-        "Autorisez JavaScript : sans lui, la page reste figée et ses boutons sont sans effet."
-        "Erlauben Sie JavaScript: sonst veraltet die Seite, und ihre Schaltflächen wirken nicht."
-        "Permita JavaScript: sin él, la página no se actualiza y sus botones no funcionan.";
+        "Enable JavaScript. Without it, this page is not updated and its buttons do not work."
+        "Activez JavaScript. Sans cela, cette page n’est pas actualisée et ses boutons ne \
+         fonctionnent pas."
+        "Aktivieren Sie JavaScript. Sonst wird diese Seite nicht aktualisiert, und die \
+         Schaltflächen funktionieren nicht."
+        "Active JavaScript. De lo contrario, esta página no se actualiza y sus botones no \
+         funcionan.";
     same_command()
-        "The same on the command line:" "La même chose en ligne de commande :"
-        "Dasselbe auf der Kommandozeile:" "Lo mismo en la línea de comandos:";
+        "Command-line equivalent:" "Équivalent en ligne de commande :"
+        "Auf der Kommandozeile:" "Equivalente en la línea de comandos:";
     not_found(name)
-        "There is no “{name}” here" "« {name} » n’existe pas ici"
-        "„{name}“ gibt es hier nicht" "Aquí no existe «{name}»";
+        "“{name}” was not found" "« {name} » est introuvable"
+        "„{name}“ wurde nicht gefunden" "No se ha encontrado «{name}»";
     may_only_look()
-        "Your account may only look." "Votre compte ne permet que de consulter."
-        "Ihr Konto darf nur zusehen." "Su cuenta solo permite consultar.";
+        "Your account is read-only." "Votre compte est en lecture seule."
+        "Ihr Konto hat nur Leserechte." "Su cuenta únicamente tiene permiso de lectura.";
     been_away()
-        "You have been away for a while. The picture stays live."
-        "Vous n’avez rien fait depuis un moment. L’affichage reste à jour."
-        "Sie waren eine Weile fort. Die Anzeige bleibt aktuell."
-        "Ha estado ausente un rato. La vista sigue al día.";
-    buttons_locked()
-        "Buttons are locked" "Les boutons sont verrouillés"
-        "Schaltflächen sind gesperrt" "Los botones están bloqueados";
-    only_look() "Only look" "Consulter seulement" "Nur zusehen" "Solo consultar";
+        "Your session was locked due to inactivity. The page is still being updated."
+        "Votre session a été verrouillée pour inactivité. La page continue d’être actualisée."
+        "Ihre Sitzung wurde wegen Inaktivität gesperrt. Die Seite wird weiter aktualisiert."
+        "Su sesión se ha bloqueado por inactividad. La página se sigue actualizando.";
+    buttons_locked() "Session locked" "Session verrouillée" "Sitzung gesperrt" "Sesión bloqueada";
+    only_look()
+        "Continue read-only" "Continuer en lecture seule"
+        "Nur lesend fortfahren" "Continuar en modo de lectura";
     password_of(name)
-        "Password of {name}" "Mot de passe de {name}" "Passwort von {name}" "Contraseña de {name}";
-    sign_out() "Sign out" "Se déconnecter" "Abmelden" "Salir";
-    somebody_else()
-        "I am somebody else" "Je suis quelqu’un d’autre"
-        "Ich bin jemand anderes" "Soy otra persona";
+        "Password for {name}" "Mot de passe de {name}" "Passwort für {name}" "Contraseña de {name}";
+    sign_out() "Sign out" "Se déconnecter" "Abmelden" "Cerrar sesión";
+    somebody_else() "Switch user" "Changer d’utilisateur" "Benutzer wechseln" "Cambiar de usuario";
     unlock() "Unlock" "Déverrouiller" "Entsperren" "Desbloquear";
 }

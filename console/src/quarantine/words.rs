@@ -28,17 +28,17 @@ words! {
         "No files are quarantined." "Aucun fichier n’est en quarantaine."
         "Keine Dateien sind in Quarantäne." "No hay archivos en cuarentena.";
     no_answer(node)
-        "{node} is not responding." "{node} ne répond pas." "{node} antwortet nicht."
-        "{node} no responde.";
+        "{node} is not responding." "{node} ne répond pas."
+        "{node} antwortet nicht." "{node} no responde.";
     not_done(node, error)
         "The request to {node} failed: {error}" "La requête à {node} a échoué : {error}"
         "Die Anfrage an {node} ist fehlgeschlagen: {error}" "La petición a {node} falló: {error}";
     acknowledge() "Acknowledge" "Acquitter" "Quittieren" "Dar por revisado";
     deletes_nothing()
-        "This ends the warning and deletes nothing."
-        "Cela met fin à l’avertissement et ne supprime rien."
-        "Das beendet die Warnung und löscht nichts."
-        "Esto retira el aviso y no borra nada.";
+        "This clears the warning. No files are deleted."
+        "L’avertissement disparaît. Aucun fichier n’est supprimé."
+        "Die Warnung wird aufgehoben. Es werden keine Dateien gelöscht."
+        "Se retira el aviso. No se borra ningún archivo.";
     acknowledged(count)
         "Acknowledged files: {count}." "Fichiers acquittés : {count}."
         "Quittierte Dateien: {count}." "Archivos revisados: {count}.";
@@ -50,7 +50,7 @@ words! {
     size() "Size" "Taille" "Größe" "Tamaño";
     modified() "Last modified" "Dernière modification" "Zuletzt geändert" "Última modificación";
     not_listed(count)
-        "Further files that are not listed or were deleted: {count}."
+        "Other files, not listed or since deleted: {count}."
         "Autres fichiers, non listés ou supprimés : {count}."
         "Weitere Dateien, die nicht aufgeführt sind oder gelöscht wurden: {count}."
         "Otros archivos que no se muestran o se borraron: {count}.";
@@ -58,8 +58,8 @@ words! {
         "The resync is paused." "La resynchronisation est en pause."
         "Die Resynchronisierung ist angehalten." "La resincronización está en pausa.";
     amount(files, bytes)
-        "{files} file(s), {bytes}" "{files} fichier(s), {bytes}" "{files} Datei(en), {bytes}"
-        "{files} archivo(s), {bytes}";
+        "{files} file(s), {bytes}" "{files} fichier(s), {bytes}"
+        "{files} Datei(en), {bytes}" "{files} archivo(s), {bytes}";
     amount_at_least(files, bytes)
         "at least {files} files, {bytes}" "au moins {files} fichiers, {bytes}"
         "mindestens {files} Dateien, {bytes}" "al menos {files} archivos, {bytes}";
@@ -78,12 +78,10 @@ words! {
         "Diese Kopie ist viel kleiner und daher vielleicht die falsche."
         "Esa copia es mucho más pequeña, así que puede no ser la correcta.";
     too_little_room(node, free)
-        "With the quarantined files, the disk of {node} may fill up: {free} are free."
-        "Avec les fichiers en quarantaine, le disque de {node} risque de se remplir : il reste \
-         {free}."
-        "Mit den Dateien in Quarantäne kann der Datenträger von {node} voll werden: {free} sind \
-         frei."
-        "Con los archivos en cuarentena, el disco de {node} puede llenarse: quedan {free}.";
+        "The quarantined files may fill up the disk of {node}, which has {free} free."
+        "Les fichiers en quarantaine risquent de remplir le disque de {node} : il reste {free}."
+        "Die Dateien in Quarantäne könnten den Datenträger von {node} füllen; frei sind {free}."
+        "Los archivos en cuarentena pueden llenar el disco de {node}: quedan {free} libres.";
     to_keep_them(node)
         "If the application needs the files of {node}, copy them to the primary first. Files that \
          still differ are quarantined."
@@ -94,11 +92,11 @@ words! {
         "Si la aplicación necesita los archivos de {node}, cópielos antes al servidor primario. \
          Los que sigan difiriendo pasan a cuarentena.";
     discard(node)
-        "Do not quarantine: permanently erase the files of {node} that differ"
+        "Do not quarantine: permanently erase the files on {node} that differ"
         "Sans quarantaine : effacer définitivement les fichiers de {node} qui diffèrent"
         "Keine Quarantäne: abweichende Dateien von {node} endgültig löschen"
-        "Sin cuarentena: borrar para siempre los archivos de {node} que difieren";
+        "Sin cuarentena: borrar definitivamente los archivos de {node} que difieren";
     replace(node)
-        "Replace the copy on {node}" "Remplacer la copie sur {node}" "Kopie auf {node} ersetzen"
-        "Sustituir la copia de {node}";
+        "Replace the copy on {node}" "Remplacer la copie sur {node}"
+        "Kopie auf {node} ersetzen" "Sustituir la copia de {node}";
 }

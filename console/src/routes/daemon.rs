@@ -1,4 +1,4 @@
-//! The routes that `havre_runtime::api` serves, for the description of the interface.
+//! Describes the routes that `havre_runtime::api` serves, for the OpenAPI document.
 
 use havre_core::checks_record::LoopStatus;
 use havre_runtime::{
@@ -20,26 +20,26 @@ pub(super) fn operations() -> Vec<ApiOperation> {
     vec![
         get("/api/v1/status", "The state of this node.").answers::<NodeSnapshot>(),
         get("/api/v1/about", "Host, system and version.").answers::<NodeDescription>(),
-        get("/api/v1/nodes", "The nodes; `/api/v1/nodes/NODE/...` asks one. On the socket only.")
+        get("/api/v1/nodes", "The nodes; `/api/v1/nodes/NODE/...` queries one. Socket only.")
             .answers::<NodeNames>(),
         log("/api/v1/log", "The log of the node."),
-        log("/api/v1/commands", "The orders that this node was given."),
+        log("/api/v1/commands", "The commands that this node has received."),
         log("/api/v1/modules/{name}/log", "The log of a module."),
-        post("/api/v1/modules/{name}/log", "Writes a text into the log.")
+        post("/api/v1/modules/{name}/log", "Writes a message to the module's log.")
             .query::<routes::PrintQuery>()
             .takes_media("text/plain"),
-        get("/api/v1/modules/{name}/explain", "Which node of a farm takes a client.")
+        get("/api/v1/modules/{name}/explain", "Which node of a farm serves a client.")
             .query::<routes::ExplainQuery>()
             .answers::<ExplainReply>(),
-        post("/api/v1/modules/{name}/{order}", "Gives an order to this node.")
+        post("/api/v1/modules/{name}/{order}", "Sends a command to this node.")
             .query::<routes::CommandQuery>(),
         post("/api/v1/modules/{name}/resource", "Sets a resource.")
             .query::<checks::ResourceQuery>(),
         post("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")
             .query::<checks::SwitchQuery>(),
-        post("/api/v1/modules/{name}/class", "Switches a class of checkers.")
+        post("/api/v1/modules/{name}/class", "Enables or disables a class of checkers.")
             .query::<checks::ClassQuery>(),
-        post("/api/v1/modules/{name}/loop", "Reads or changes the loop guard.")
+        post("/api/v1/modules/{name}/loop", "Reads or changes the restart limit.")
             .query::<checks::LoopQuery>()
             .answers::<LoopStatus>(),
         get("/api/v1/modules/{name}/quarantine", "The quarantined files of this node.")
@@ -49,21 +49,24 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         post("/api/v1/modules/{name}/quarantine/confirm", "Confirms a paused resync.")
             .query::<quarantine::ConfirmQuery>()
             .answers::<()>(),
-        get("/api/v1/modules/{name}/verification", "The present or last comparison of the copies.")
+        get("/api/v1/modules/{name}/verification", "The current or last comparison of the copies.")
             .answers::<VerificationReport>(),
-        post("/api/v1/modules/{name}/verification", "Starts or stops a comparison, or repairs.")
-            .query::<verification::VerificationQuery>()
-            .answers::<()>(),
-        post("/api/v1/reload", "Reads the active modules again."),
+        post(
+            "/api/v1/modules/{name}/verification",
+            "Starts or stops a comparison of the copies, or repairs the differences.",
+        )
+        .query::<verification::VerificationQuery>()
+        .answers::<()>(),
+        post("/api/v1/reload", "Reloads the active modules."),
         get("/api/v1/configurations", "The installed modules.").answers::<Vec<InstalledEntry>>(),
         post("/api/v1/configurations/{name}/stage", "Checks and stores a package.")
             .query::<StageQuery>()
             .takes_media("application/zip")
             .answers::<StagedConfiguration>(),
-        post("/api/v1/configurations/{name}/apply", "Puts the staged package in force.")
+        post("/api/v1/configurations/{name}/apply", "Activates the staged package.")
             .answers::<SetupReport>(),
         post("/api/v1/configurations/{name}/unstage", "Discards the staged package."),
-        post("/api/v1/configurations/{name}/deconfig", "Runs a stopped module no longer.")
+        post("/api/v1/configurations/{name}/deconfig", "Deactivates a stopped module.")
             .answers::<SetupReport>(),
         post("/api/v1/configurations/{name}/uninstall", "Removes a module.")
             .answers::<RemovedModule>(),

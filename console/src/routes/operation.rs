@@ -1,4 +1,4 @@
-//! The OpenAPI 3.1 description, made from the table of routes and the types of the handlers.
+//! Generates the OpenAPI 3.1 document from the route table and the types of the handlers.
 
 use havre_runtime::api::ErrorReply;
 use schemars::{JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings};
@@ -15,12 +15,12 @@ enum Content {
     Other(&'static str),
 }
 
-/// A route of the interface, as its description tells it.
+/// The description of one API route.
 pub(crate) struct ApiOperation {
     method: &'static str,
     pub(super) path: &'static str,
     summary: &'static str,
-    /// `None`: for root and the other nodes only.
+    /// The role that may call the route. If `None`, only root and the other nodes may call it.
     pub(super) role: Option<AccountRole>,
     query: Option<SchemaSource>,
     takes: Option<Content>,
@@ -36,7 +36,7 @@ impl ApiOperation {
         Self { method: "post", ..Self::get(path, summary) }
     }
 
-    /// Also served on the console's port, to accounts with this role.
+    /// Also serves the route on the console port, to accounts with this role.
     pub(crate) fn open_to(self, role: AccountRole) -> Self {
         Self { role: Some(role), ..self }
     }
@@ -106,7 +106,7 @@ impl Content {
     }
 }
 
-/// The description of the whole interface, as JSON.
+/// Returns the OpenAPI document for the whole API, as JSON.
 pub(crate) fn openapi(table: RouteTable) -> String {
     let mut settings = SchemaSettings::draft2020_12();
     settings.definitions_path = "/components/schemas".into();
@@ -121,14 +121,15 @@ pub(crate) fn openapi(table: RouteTable) -> String {
         "info": {
             "title": "Havre",
             "version": "1",
-            "description": "Within version 1, routes and fields are added and never changed. The \
-                tag of an operation is the role that it needs on the console's port; those tagged \
-                `nodes` are served only on the daemon's socket and between nodes.",
+            "description": "Within version 1, routes and fields may be added but are never \
+                changed. An operation's tag names the role that a caller needs on the \
+                console's port. Operations tagged `nodes` are served only on the daemon's \
+                socket and between nodes.",
         },
         "paths": paths,
         "components": {
             "schemas": types.take_definitions(true),
-            "responses": { "refused": { "description": "Why not.", "content": refused } },
+            "responses": { "refused": { "description": "Refused.", "content": refused } },
             "securitySchemes": {
                 "account": { "type": "http", "scheme": "basic" },
                 "member": { "type": "mutualTLS" },

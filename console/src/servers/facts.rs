@@ -1,5 +1,7 @@
-//! Room and certificate of each node. A page gets what is known at once; what is old is fetched in
-//! the background, so that neither a silent node nor a hanging disk holds it up.
+//! Fetches the free disk space and the certificate expiry of each node.
+//!
+//! A page gets the cached values immediately. Stale values are refreshed in the background, so that
+//! neither an unresponsive node nor a hanging disk delays the page.
 
 use std::{
     collections::BTreeMap,
@@ -22,16 +24,18 @@ use crate::{
 
 const PATH: &str = "/api/v1/machine";
 const AGE_MAX: Duration = Duration::from_secs(30);
-/// For all directories together.
+/// The time limit for measuring all directories together.
 const MEASURE_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub(super) struct MachineFacts {
-    /// On the disk of the state directory.
+    /// The space on the disk of the state directory.
     pub(super) state: Option<DiskRoom>,
-    /// For each module with replicated directories: on the disk with the least.
+    /// The space for the data of each module that has replicated directories. If the directories
+    /// are on several disks, this is the disk with the least free space.
     pub(super) data: BTreeMap<String, DiskRoom>,
-    /// The end of the certificate that the node shows to the others, in seconds since 1970.
+    /// When the node's certificate expires, in seconds since 1970. This is the certificate that the
+    /// node presents to other nodes.
     pub(super) certificate_end_s: Option<u64>,
 }
 
@@ -45,13 +49,13 @@ pub(super) struct DiskRoom {
 
 #[derive(Clone, Default)]
 pub(super) struct KnownFacts {
-    /// `None`: the node has not told them.
+    /// `None` if the node has not reported its facts.
     pub(super) facts: Option<MachineFacts>,
     pub(super) is_fetching: bool,
     fetched: Option<Instant>,
 }
 
-/// One entry for each node of the cluster at most.
+/// The cached facts. There is at most one entry for each node of the cluster.
 #[derive(Default)]
 pub(crate) struct MachineCache(Mutex<BTreeMap<String, KnownFacts>>);
 
@@ -82,8 +86,10 @@ async fn fetch(console: Arc<Console>, node: String) {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation =
-        ApiOperation::get(PATH, "Room on this node's disks, and its certificate's end.");
+    let operation = ApiOperation::get(
+        PATH,
+        "The free space on this node's disks, and the expiry of its certificate.",
+    );
     table.api(operation.answers::<MachineFacts>(), get(own));
 }
 
@@ -97,7 +103,8 @@ async fn own(State(console): ConsoleState) -> Json<MachineFacts> {
             let rfs = module.installed.as_ref().and_then(|own| own.config.rfs.as_ref());
             let directories = rfs.iter().flat_map(|rfs| &rfs.directories);
             let mut folders: Vec<_> = directories.map(|one| one.dir.clone()).collect();
-            // The image of a virtual disk grows, so the drive beneath it can fill up too.
+            // The image of a virtual disk grows, so the drive that stores the image can fill up
+            // too.
             for image in module.installed.iter().flat_map(|own| image_paths(&own.config)) {
                 folders.extend(image.parent().map(Path::to_owned));
             }
@@ -108,14 +115,14 @@ async fn own(State(console): ConsoleState) -> Json<MachineFacts> {
             }
         }
     };
-    // What was measured until then is told.
+    // On timeout, return what has been measured so far.
     let _ = timeout(MEASURE_LIMIT, measure).await;
     Json(facts)
 }
 
 async fn room(console: &Console, directory: &Path) -> Option<DiskRoom> {
     if cfg!(unix) {
-        return room_by_df(directory).await;
+        return space_from_df(directory).await;
     }
     let (machine, directory) = (console.machine, directory.to_owned());
     let measure = move || {
@@ -125,16 +132,18 @@ async fn room(console: &Console, directory: &Path) -> Option<DiskRoom> {
     tokio::task::spawn_blocking(measure).await.ok()?
 }
 
-/// Asks another process. The daemon serves the replicated directories itself: a thread of its own
-/// that waits for one of them when the daemon is killed could keep it from ending.
-async fn room_by_df(directory: &Path) -> Option<DiskRoom> {
+/// Runs `df` instead of making the system call in the daemon. The daemon itself serves the
+/// replicated directories. If one of its threads waited on such a directory, a killed daemon might
+/// never exit.
+async fn space_from_df(directory: &Path) -> Option<DiskRoom> {
     let mut df = Command::new("df");
     df.args(["-Pk", "--"]).arg(directory).stdin(Stdio::null()).kill_on_drop(true);
-    room_in(&String::from_utf8_lossy(&df.output().await.ok()?.stdout))
+    parse_df(&String::from_utf8_lossy(&df.output().await.ok()?.stdout))
 }
 
-/// Reads the portable format of df(1p). Names may have blanks, so the percentage is the landmark.
-fn room_in(output: &str) -> Option<DiskRoom> {
+/// Parses the portable output format of df(1p). Names may contain spaces, so the columns are
+/// located relative to the percentage.
+fn parse_df(output: &str) -> Option<DiskRoom> {
     let words: Vec<&str> = output.lines().nth(1)?.split_whitespace().collect();
     let numbers = words.windows(4).find(|four| four[3].ends_with('%'))?;
     let bytes = |kib: &str| kib.parse::<u64>().ok()?.checked_mul(1024);
@@ -146,9 +155,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_is_found_between_names_with_blanks() {
-        let found = room_in("Filesystem 1024-blocks\nmy disk 2 10 7 2 78% /srv/my data\n");
+    fn df_output_is_parsed_when_names_contain_spaces() {
+        let found = parse_df("Filesystem 1024-blocks\nmy disk 2 10 7 2 78% /srv/my data\n");
         assert_eq!(found, Some(DiskRoom { free_bytes: 2048, total_bytes: 10_240 }));
-        assert_eq!(room_in(""), None);
+        assert_eq!(parse_df(""), None);
     }
 }

@@ -1,4 +1,5 @@
-//! What is wrong between the servers. What that means for an application is the verdict's matter.
+//! Detects connection problems between the servers. It does not say how they affect an application,
+//! because the application's verdict reports that.
 
 use std::collections::BTreeSet;
 
@@ -7,30 +8,30 @@ use havre_runtime::api::remote::ADMIN_PORT_DEFAULT;
 use super::{hearing::heard_by, words};
 use crate::{cluster_status::ClusterStatus, context::Console, page::parts::Tone, words::Language};
 
-/// The worst comes first.
+/// A finding about the servers. The variants are ordered from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ServerFinding<'a> {
-    /// Neither answers nor heartbeats arrive.
+    /// The node neither replies to requests nor sends heartbeats.
     Silent(&'a str),
-    /// Both run, and heartbeats do not pass on that network.
+    /// Both nodes are running, but heartbeats do not get through on this network.
     NotHeard {
         network: &'a str,
     },
     WitnessSilent,
-    /// Its heartbeats arrive, and it does not answer questions.
+    /// The node's heartbeats arrive, but it does not reply to requests.
     PortClosed(&'a str),
     SingleServer,
     AllAnswer,
 }
 
-/// Never empty.
+/// Returns all findings. The result is never empty.
 pub(super) fn all(cluster_status: &ClusterStatus) -> BTreeSet<ServerFinding<'_>> {
     let heard: Vec<_> = cluster_status.nodes.iter().map(heard_by).collect();
     let mut found = BTreeSet::new();
     for node in &cluster_status.nodes {
         let links = heard.iter().filter_map(|heard| heard.get(&*node.name)).flatten();
         match node.current() {
-            Some(said) if said.snapshot.node.witness == Some(false) => {
+            Some(answer) if answer.snapshot.node.witness == Some(false) => {
                 found.insert(ServerFinding::WitnessSilent);
             }
             Some(_) => {}
@@ -54,8 +55,8 @@ pub(super) fn all(cluster_status: &ClusterStatus) -> BTreeSet<ServerFinding<'_>>
 }
 
 impl ServerFinding<'_> {
-    /// With headline and remedy.
-    pub(super) fn told(self, l: Language, console: &Console) -> (Tone, String, String) {
+    /// Returns the tone, the headline and the remedy.
+    pub(super) fn describe(self, l: Language, console: &Console) -> (Tone, String, String) {
         match self {
             Self::Silent(node) => (Tone::Bad, words::is_silent(l, node), words::silent_remedy(l)),
             Self::NotHeard { network } => {

@@ -1,4 +1,4 @@
-//! Who hears whom on which network, as each node says itself.
+//! Shows which heartbeats each node receives on each network, as reported by that node.
 
 use std::{collections::BTreeMap, time::SystemTime};
 
@@ -13,13 +13,13 @@ use crate::{
     words::Language,
 };
 
-/// By peer and network: whether heartbeats arrive. Only modules send them, so nodes without a
-/// common one are not in it.
+/// Whether heartbeats arrive, by peer and by network. Heartbeats are sent per module, so a peer has
+/// no entry unless it shares a module with the node.
 pub(super) type HeardPeers<'a> = BTreeMap<&'a str, BTreeMap<&'a str, bool>>;
 
 pub(super) fn heard_by(node: &NodeOverview) -> HeardPeers<'_> {
     let mut heard = HeardPeers::new();
-    let modules = node.current().into_iter().flat_map(|said| &said.snapshot.node.modules);
+    let modules = node.current().into_iter().flat_map(|answer| &answer.snapshot.node.modules);
     for peer in modules.flat_map(|module| &module.peers) {
         for (_, network, arrives) in &peer.links {
             *heard.entry(&peer.name).or_default().entry(network).or_default() |= *arrives;
@@ -31,8 +31,10 @@ pub(super) fn heard_by(node: &NodeOverview) -> HeardPeers<'_> {
 pub(super) fn render(l: Language, cluster_status: &ClusterStatus) -> Markup {
     html! {
         section.card {
-            h2 { (words::who_hears_whom(l)) }
-            div.columns { @for node in &cluster_status.nodes { (statement(l, cluster_status, node)) } }
+            h2 { (words::connections(l)) }
+            div.columns {
+                @for node in &cluster_status.nodes { (statement(l, cluster_status, node)) }
+            }
         }
     }
 }
@@ -51,20 +53,20 @@ fn statement(l: Language, cluster_status: &ClusterStatus, node: &NodeOverview) -
                     }
                 }
             }
-            @if let Some(said) = node.current() {
+            @if let Some(answer) = node.current() {
                 @if heard.is_empty() { (fact(Tone::Off, words::no_heartbeats(l))) }
-                (match said.snapshot.node.witness {
+                (match answer.snapshot.node.witness {
                     Some(true) => fact(Tone::Ok, words::witness_answers(l)),
                     Some(false) => fact(Tone::Warn, words::witness_silent(l)),
                     None => fact(Tone::Off, words::no_witness(l)),
                 })
-                @for module in &said.snapshot.node.modules {
+                @for module in &answer.snapshot.node.modules {
                     @if let Some(progress) = module.resync { (copying(l, &module.name, progress)) }
-                    @let cause = cluster_status.module(&module.name).map(|module| &module.verdict.cause);
+                    @let cause = cluster_status.module(&module.name).map(|it| &it.verdict.cause);
                     @if cause == Some(&VerdictCause::TwoPrimaries) {
                         (fact(Tone::Bad, html! {
                             (words::runs_apart(l, &module.name)) " "
-                            (moment(said.wall_ms(module.since)))
+                            (moment(answer.wall_ms(module.since)))
                         }))
                     }
                 }

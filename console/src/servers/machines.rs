@@ -1,4 +1,4 @@
-//! Version, clock, room and certificate of each server.
+//! The table with the version, clock, free disk space and certificate of each server.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,11 +15,12 @@ use crate::{
     words::Language,
 };
 
-/// Clocks that differ by less make no log hard to read.
+/// Clock offsets below this value are not reported, because the logs are still easy to compare.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
-/// A disk is nearly full when less than one of so many parts is free.
+/// A disk is nearly full when less than `1 / ROOM_PARTS` of it is free.
 const ROOM_PARTS: u64 = 20;
-/// As long before the end as the node's log warns.
+/// The page starts to warn this long before a certificate expires. The node's log starts warning at
+/// the same time.
 const CERTIFICATE_WARNING_S: u64 = 180 * 86_400;
 
 pub(super) fn render(
@@ -38,12 +39,12 @@ pub(super) fn render(
             @for node in &cluster_status.nodes {
                 @let facts = known.get(&node.name).and_then(|known| known.facts.as_ref());
                 @let cells = [
-                    node.current().map(|said| version(l, own, said)),
-                    match node.current().and_then(|said| said.clock_offset_ms) {
+                    node.current().map(|answer| version(l, own, answer)),
+                    match node.current().and_then(|answer| answer.clock_offset_ms) {
                         _ if node.name == own => Some(html! { (words::reference(l)) }),
                         ahead_ms => ahead_ms.map(|ahead_ms| clock(l, own, ahead_ms)),
                     },
-                    facts.and_then(|facts| rooms(l, facts)),
+                    facts.and_then(|facts| free_space(l, facts)),
                     facts.and_then(|facts| facts.certificate_end_s).map(|end| certificate(l, end)),
                 ];
                 tr data-node=(node.name) {
@@ -59,13 +60,13 @@ pub(super) fn render(
     }
 }
 
-fn version(l: Language, own: &str, said: &NodeAnswer) -> Markup {
+fn version(l: Language, own: &str, answer: &NodeAnswer) -> Markup {
     html! {
-        (said.about.version)
-        @if said.about.version != env!("CARGO_PKG_VERSION") {
+        (answer.about.version)
+        @if answer.about.version != env!("CARGO_PKG_VERSION") {
             (fact(Tone::Warn, words::other_version(l, own)))
         }
-        div.help { (said.about.system) }
+        div.help { (answer.about.system) }
     }
 }
 
@@ -77,7 +78,7 @@ fn clock(l: Language, own: &str, ahead_ms: i64) -> Markup {
     }
 }
 
-fn rooms(l: Language, facts: &MachineFacts) -> Option<Markup> {
+fn free_space(l: Language, facts: &MachineFacts) -> Option<Markup> {
     let line = |what: String, room: DiskRoom| {
         html! {
             div { (what) ": " (l.bytes(room.free_bytes)) }

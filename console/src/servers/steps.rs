@@ -1,5 +1,6 @@
-//! What a technician does to get a server or the witness back, or to replace a server, with the
-//! names, addresses and ports of this cluster. A browser test runs the commands as they stand here.
+//! Instructions for recovering a server or the witness, and for replacing a server. They use the
+//! actual names, addresses and ports of this cluster. A browser test runs the commands exactly as
+//! they are shown.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use crate::{cluster_status::ClusterStatus, context::Console, words::Language};
 
 const WITNESS_UNIT: &str = "havre-witness";
 
-/// A sentence, and the commands that belong to it, to be given on one machine.
+/// Renders one step: a sentence, and the commands to run on the machine `on`.
 fn step<T: AsRef<str>>(sentence: String, on: &str, lines: impl IntoIterator<Item = T>) -> Markup {
     html! {
         li { (sentence) @for line in lines { div { code data-on=(on) { (line.as_ref()) } } } }
@@ -32,11 +33,12 @@ pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFindin
     let cluster = console.membership.config();
     let admin_port = console.ports.admin.unwrap_or(ADMIN_PORT_DEFAULT);
     let service = |on: &str, unit: &str| {
-        // A witness that joined by a code has run as `havre`.
+        // The pattern `havre*` covers both systemd units. If a witness joined with a setup code, it
+        // has also run under the unit `havre`.
         let mut lines =
             vec![format!("systemctl start {unit}"), "journalctl -u 'havre*' -n 50".to_owned()];
         if cfg!(windows) {
-            // The witness may have either system, and does not tell which.
+            // The witness does not report its operating system, so show the commands for both.
             lines.retain(|_| unit == WITNESS_UNIT);
             lines.iter_mut().for_each(|line| *line += " # Linux");
             lines.splice(0..0, [START_DAEMON, SHOW_TRACE].map(String::from));
@@ -89,7 +91,8 @@ pub(super) fn replace(l: Language, console: &Console, cluster_status: &ClusterSt
     }
 }
 
-/// The cluster's key stays, so that the witness needs no restart while one node depends on it.
+/// Renders the steps that replace a lost server. The steps keep the cluster key. A new key would
+/// need a restart of the witness, at a time when the remaining node depends on it.
 fn replacement(
     l: Language,
     console: &Console,

@@ -1,5 +1,6 @@
-//! One file for support: the snapshot of every node as `havre snapshot` makes it, so without
-//! secrets. A node that gives none is named in `missing.txt`.
+//! Builds the support archive. It contains a snapshot of every node, as created by `havre
+//! snapshot`. Snapshots contain no secrets. Nodes that do not deliver a snapshot are listed in
+//! `missing.txt`.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -34,16 +35,18 @@ use crate::{
 
 pub(super) const PATH: &str = "/servers/support.zip";
 const OF_NODE: &str = "/api/v1/snapshot";
-/// Size from which on further nodes are asked to leave their input journals out.
+/// Once the archive has reached this size, the remaining nodes are asked to omit their input
+/// journals.
 const WITH_JOURNALS_BYTES_MAX: usize = 64 << 20;
 
-/// Archives are made in memory: one of each kind at a time.
+/// Archives are built in memory, so only one cluster archive and one node archive are built at a
+/// time.
 static GATHERING: Mutex<()> = Mutex::const_new(());
 static PACKING: Mutex<()> = Mutex::const_new(());
 
 #[derive(Deserialize, JsonSchema)]
 struct SnapshotQuery {
-    /// Put the input journal in.
+    /// Include the input journal.
     #[serde(default)]
     journal: bool,
 }
@@ -106,7 +109,8 @@ async fn fetch(
         return Err(ClientError::Refused(Refusal::new(RefusalCode::Other, why)));
     }
     let (client, whole) = (console.client(&node.name), format!("{OF_NODE}?journal=true"));
-    // Over a slow line the journal may take longer than nodes wait for each other.
+    // If this fails, retry without the journal. On a slow link, the journal may take longer than
+    // the timeout for requests between nodes.
     if bytes_so_far < WITH_JOURNALS_BYTES_MAX
         && let Ok(bytes) = client.send(Method::GET, &whole, Bytes::new()).await
     {

@@ -1,153 +1,167 @@
-//! The words of the page about the servers.
+//! The texts of the Servers page.
 
 pub(super) mod steps;
 
 crate::words::words! {
     all_answer()
-        "All servers answer" "Tous les serveurs répondent"
+        "All servers are responding" "Tous les serveurs répondent"
         "Alle Server antworten" "Todos los servidores responden";
     nothing_lost()
-        "No connection between them is missing." "Aucune liaison ne manque entre eux."
-        "Zwischen ihnen fehlt keine Verbindung." "No falta ninguna conexión entre ellos.";
+        "All connections between the servers are up."
+        "Toutes les connexions entre les serveurs sont actives."
+        "Alle Verbindungen zwischen den Servern sind aktiv."
+        "Todas las conexiones entre los servidores están activas.";
     single()
         "No second server yet" "Pas encore de second serveur"
         "Noch kein zweiter Server" "Aún no hay un segundo servidor";
     single_remedy()
-        "Nobody can take over if this one fails. Make a cluster of two servers for that."
-        "Personne ne prend le relais si celui-ci tombe. Il faut pour cela un cluster de deux \
-         serveurs."
-        "Niemand übernimmt, wenn dieser ausfällt. Bilden Sie dafür einen Cluster aus zwei Servern."
-        "Nadie toma el relevo si este falla. Cree para ello un clúster de dos servidores.";
-    is_silent(node) "{node} is silent" "{node} est muet" "{node} schweigt" "{node} no da señales";
+        "If this server fails, no other can take over. Failover requires a cluster of two servers."
+        "Si ce serveur tombe en panne, aucun autre ne peut prendre le relais. Le basculement \
+         nécessite un cluster de deux serveurs."
+        "Fällt dieser Server aus, kann kein anderer übernehmen. Ein Failover erfordert einen \
+         Cluster aus zwei Servern."
+        "Si este servidor falla, ningún otro puede tomar el relevo. La conmutación por error \
+         requiere un clúster de dos servidores.";
+    is_silent(node)
+        "{node} is not responding" "{node} est injoignable"
+        "{node} antwortet nicht" "{node} no responde";
     silent_remedy()
-        "It is switched off, Havre does not run there, or its network is cut. The steps to get \
-         it back are below."
-        "Il est éteint, Havre n’y fonctionne pas, ou son réseau est coupé. Les étapes pour le \
-         rétablir sont ci-dessous."
-        "Er ist aus, Havre läuft dort nicht, oder sein Netz ist unterbrochen. Unten steht, wie \
-         Sie ihn zurückholen."
-        "Está apagado, Havre no funciona allí o su red está cortada. Abajo están los pasos para \
-         recuperarlo.";
+        "The server is powered off, the Havre service is not running, or the network is down. See \
+         the recovery steps below."
+        "Le serveur est éteint, le service Havre est arrêté ou le réseau est coupé. Suivez la \
+         procédure de rétablissement ci-dessous."
+        "Der Server ist ausgeschaltet, der Havre-Dienst läuft nicht oder das Netzwerk ist \
+         unterbrochen. Die Schritte zur Behebung stehen unten."
+        "El servidor está apagado, el servicio Havre no está en ejecución o la red está caída. \
+         Siga los pasos de recuperación que figuran abajo.";
     network_lost(network)
-        "Heartbeats are missing on the network {network}"
-        "Des signaux de vie manquent sur le réseau {network}"
-        "Im Netz {network} fehlen Lebenszeichen"
-        "Faltan latidos en la red {network}";
+        "Heartbeats are missing on the network “{network}”"
+        "Perte de heartbeats sur le réseau « {network} »"
+        "Im Netzwerk „{network}“ fehlen Heartbeats"
+        "Faltan latidos en la red «{network}»";
     network_remedy(port)
-        "Check cables and switch of that network, and that UDP port {port} is open in both \
+        "Check the cables and switch of that network, and that UDP port {port} is open in both \
          directions."
-        "Vérifiez câbles et commutateur de ce réseau, et que le port UDP {port} est ouvert dans \
-         les deux sens."
-        "Prüfen Sie Kabel und Switch dieses Netzes, und ob UDP-Port {port} in beide Richtungen \
+        "Vérifiez les câbles et le commutateur de ce réseau, et assurez-vous que le port UDP \
+         {port} est ouvert dans les deux sens."
+        "Prüfen Sie Kabel und Switch dieses Netzwerks und ob UDP-Port {port} in beide Richtungen \
          offen ist."
-        "Revise cables y conmutador de esa red, y que el puerto UDP {port} esté abierto en ambos \
-         sentidos.";
+        "Revise los cables y el switch de esa red, y compruebe que el puerto UDP {port} esté \
+         abierto en ambos sentidos.";
     witness_silent()
-        "The witness is silent" "Le témoin est muet"
-        "Der Zeuge schweigt" "El testigo no da señales";
+        "The witness is not responding" "Le témoin est injoignable"
+        "Der Witness antwortet nicht" "El testigo no responde";
     witness_remedy()
-        "If a server fails now, the applications that rely on the witness can stop. The steps to \
-         get it back are below."
-        "Si un serveur tombe maintenant, les applications qui dépendent du témoin peuvent \
-         s’arrêter. Les étapes pour le rétablir sont ci-dessous."
-        "Fällt jetzt ein Server aus, können Anwendungen stoppen, die den Zeugen brauchen. Unten \
-         steht, wie Sie ihn zurückholen."
+        "If a server fails now, applications that depend on the witness may stop. See the \
+         recovery steps below."
+        "Si un serveur tombe en panne maintenant, les applications qui dépendent du témoin \
+         risquent de s’arrêter. Suivez la procédure de rétablissement ci-dessous."
+        "Fällt jetzt ein Server aus, können Anwendungen ausfallen, die den Witness benötigen. Die \
+         Schritte zur Behebung stehen unten."
         "Si ahora falla un servidor, las aplicaciones que dependen del testigo pueden detenerse. \
-         Abajo están los pasos para recuperarlo.";
+         Siga los pasos de recuperación que figuran abajo.";
     port_closed(node, port)
-        "{node} is heard, but does not answer on port {port}"
-        "{node} est entendu, mais ne répond pas sur le port {port}"
-        "{node} wird gehört, antwortet aber nicht auf Port {port}"
-        "Se oye a {node}, pero no responde en el puerto {port}";
+        "{node} sends heartbeats but is not responding on port {port}"
+        "{node} envoie des heartbeats mais ne répond pas sur le port {port}"
+        "{node} sendet Heartbeats, antwortet aber nicht auf Port {port}"
+        "{node} envía latidos, pero no responde en el puerto {port}";
     port_remedy(port)
-        "Orders and settings do not reach it; a takeover does not need them. If this lasts, open \
-         TCP port {port} between the servers."
-        "Ordres et réglages ne lui parviennent pas ; une reprise n’en a pas besoin. Si cela \
-         dure, ouvrez le port TCP {port} entre les serveurs."
-        "Befehle und Einstellungen erreichen ihn nicht; eine Übernahme braucht sie nicht. Bleibt \
-         es dabei, öffnen Sie TCP-Port {port} zwischen den Servern."
-        "No le llegan órdenes ni ajustes; un relevo no los necesita. Si esto dura, abra el \
-         puerto TCP {port} entre los servidores.";
-    who_hears_whom() "Who hears whom" "Qui entend qui" "Wer wen hört" "Quién oye a quién";
-    says(node) "{node} says" "Selon {node}" "{node} meldet" "Según {node}";
+        "Commands and settings cannot reach this server. Failover is not affected. If this \
+         persists, open TCP port {port} between the servers."
+        "Les commandes et les réglages ne parviennent pas à ce serveur. Le basculement n’est pas \
+         affecté. Si cela persiste, ouvrez le port TCP {port} entre les serveurs."
+        "Befehle und Einstellungen erreichen diesen Server nicht. Das Failover ist davon nicht \
+         betroffen. Hält der Zustand an, öffnen Sie TCP-Port {port} zwischen den Servern."
+        "Los comandos y los ajustes no llegan a este servidor. La conmutación por error no se ve \
+         afectada. Si persiste, abra el puerto TCP {port} entre los servidores.";
+    connections() "Connections" "Connexions" "Verbindungen" "Conexiones";
+    says(node) "Seen from {node}" "Vu depuis {node}" "Aus Sicht von {node}" "Visto desde {node}";
     heard_on(node, network)
-        "{node} is heard on the network {network}" "{node} est entendu sur le réseau {network}"
-        "{node} ist im Netz {network} zu hören" "Se oye a {node} en la red {network}";
+        "Heartbeat from {node} OK (network “{network}”)"
+        "Heartbeat de {node} OK (réseau « {network} »)"
+        "Heartbeat von {node} OK (Netzwerk „{network}“)"
+        "Latido de {node} OK (red «{network}»)";
     not_heard_on(node, network)
-        "{node} is not heard on the network {network}"
-        "{node} n’est pas entendu sur le réseau {network}"
-        "{node} ist im Netz {network} nicht zu hören"
-        "No se oye a {node} en la red {network}";
+        "No heartbeat from {node} (network “{network}”)"
+        "Pas de heartbeat de {node} (réseau « {network} »)"
+        "Kein Heartbeat von {node} (Netzwerk „{network}“)"
+        "Sin latido de {node} (red «{network}»)";
     no_heartbeats()
-        "No application needs heartbeats here"
-        "Aucune application n’a besoin de signaux de vie ici"
-        "Keine Anwendung braucht hier Lebenszeichen"
-        "Ninguna aplicación necesita latidos aquí";
+        "No application on this server uses heartbeats"
+        "Aucune application de ce serveur n’utilise de heartbeat"
+        "Keine Anwendung auf diesem Server verwendet Heartbeats"
+        "Ninguna aplicación de este servidor usa latidos";
     witness_answers()
-        "The witness answers" "Le témoin répond" "Der Zeuge antwortet" "El testigo responde";
+        "The witness is responding" "Le témoin répond"
+        "Der Witness antwortet" "El testigo responde";
     no_witness()
         "No witness is in use" "Aucun témoin n’est utilisé"
-        "Kein Zeuge wird verwendet" "No se usa ningún testigo";
+        "Kein Witness in Verwendung" "No se usa ningún testigo";
     cannot_be_asked()
-        "Nothing: it does not answer" "Rien : il ne répond pas"
-        "Nichts: er antwortet nicht" "Nada: no responde";
-    last_answer() "Last answer:" "Dernière réponse :" "Letzte Antwort:" "Última respuesta:";
+        "No information: the server is not responding"
+        "Aucune information : le serveur est injoignable"
+        "Keine Angaben: Der Server antwortet nicht"
+        "Sin información: el servidor no responde";
+    last_answer() "Last response:" "Dernière réponse :" "Letzte Antwort:" "Última respuesta:";
     copying(module, sent, speed)
-        "{module} is being copied: {sent} sent, at {speed}/s"
-        "Copie de {module} : {sent} envoyés, à {speed}/s"
-        "{module} wird kopiert: {sent} gesendet, mit {speed}/s"
-        "Copiando {module}: {sent} enviados, a {speed}/s";
+        "Resyncing {module}: {sent} sent at {speed}/s"
+        "Resynchronisation de {module} : {sent} envoyés à {speed}/s"
+        "Resynchronisierung von {module}: {sent} mit {speed}/s übertragen"
+        "Resincronizando {module}: {sent} enviados a {speed}/s";
     runs_apart(module)
-        "{module} runs here without the other server since:"
+        "{module} has been running here without the other server since:"
         "{module} fonctionne ici sans l’autre serveur depuis :"
         "{module} läuft hier ohne den anderen Server seit:"
         "{module} funciona aquí sin el otro servidor desde:";
     server() "Server" "Serveur" "Server" "Servidor";
     version() "Version" "Version" "Version" "Versión";
     clock() "Clock" "Horloge" "Uhr" "Reloj";
-    room() "Free room" "Espace libre" "Freier Platz" "Espacio libre";
+    room() "Free space" "Espace libre" "Freier Speicherplatz" "Espacio libre";
     certificate() "Certificate" "Certificat" "Zertifikat" "Certificado";
-    not_known() "not known" "inconnu" "unbekannt" "se desconoce";
+    not_known() "unknown" "inconnu" "unbekannt" "desconocido";
     other_version(node)
-        "Not the same as on {node}: update the older one."
-        "Différente de celle de {node} : mettez à jour la plus ancienne."
-        "Nicht wie auf {node}: aktualisieren Sie die ältere."
-        "No es la de {node}: actualice la más antigua.";
-    reference() "reference" "référence" "Bezug" "referencia";
-    same_time(node) "as on {node}" "comme sur {node}" "wie auf {node}" "como en {node}";
+        "Differs from the version on {node}. Update the older one."
+        "Version différente de celle de {node}. Mettez à jour la plus ancienne."
+        "Weicht von der Version auf {node} ab. Aktualisieren Sie die ältere."
+        "Distinta de la versión de {node}. Actualice la más antigua.";
+    reference() "reference" "référence" "Referenz" "referencia";
+    same_time(node)
+        "in sync with {node}" "synchronisée avec {node}"
+        "synchron mit {node}" "sincronizado con {node}";
     ahead(span, node)
         "{span} ahead of {node}: check NTP." "{span} d’avance sur {node} : vérifiez NTP."
         "{span} vor {node}: prüfen Sie NTP." "{span} por delante de {node}: revise NTP.";
     behind(span, node)
         "{span} behind {node}: check NTP." "{span} de retard sur {node} : vérifiez NTP."
         "{span} hinter {node}: prüfen Sie NTP." "{span} por detrás de {node}: revise NTP.";
-    data_of(module)
-        "Data of {module}" "Données de {module}" "Daten von {module}" "Datos de {module}";
+    data_of(module) "{module} data" "Données de {module}" "Daten von {module}" "Datos de {module}";
     state_and_logs()
         "State and logs" "État et journaux" "Zustand und Protokolle" "Estado y registros";
     nearly_full()
-        "Nearly full: make room." "Presque plein : libérez de l’espace."
-        "Fast voll: schaffen Sie Platz." "Casi lleno: libere espacio.";
-    until(date) "until {date}" "jusqu’au {date}" "bis {date}" "hasta el {date}";
+        "Almost full: free up space." "Presque plein : libérez de l’espace."
+        "Fast voll: Geben Sie Speicherplatz frei." "Casi lleno: libere espacio.";
+    until(date)
+        "valid until {date}" "valide jusqu’au {date}" "gültig bis {date}" "válido hasta el {date}";
     renew()
-        "Replication ends with it. Renew it:"
-        "La réplication s’arrête avec lui. Renouvelez-le :"
-        "Mit ihm endet die Replikation. Erneuern Sie es:"
-        "La replicación termina con él. Renuévelo:";
+        "Replication stops when this certificate expires. To renew it, run:"
+        "La réplication s’arrêtera à l’expiration de ce certificat. Pour le renouveler, exécutez :"
+        "Läuft dieses Zertifikat ab, stoppt die Replikation. Erneuern Sie es mit:"
+        "La replicación se detendrá cuando caduque este certificado. Para renovarlo, ejecute:";
     save_for_support()
-        "Save everything for support" "Tout enregistrer pour le support"
-        "Alles für den Support speichern" "Guardar todo para el soporte";
+        "Download support archive" "Télécharger l’archive de support"
+        "Support-Archiv herunterladen" "Descargar el archivo de soporte";
     trust()
-        "Trust this console in your browser" "Faire confiance à cette console dans le navigateur"
+        "Trust this console in your browser" "Approuver cette console dans votre navigateur"
         "Dieser Konsole im Browser vertrauen" "Confiar en esta consola en el navegador";
     about_support()
-        "An admin can save logs and settings of all servers in one file. Keys and the values of \
-         variables are left out; names and addresses are in it."
-        "Un administrateur peut enregistrer journaux et réglages de tous les serveurs dans un \
-         fichier. Clés et valeurs des variables sont omises ; noms et adresses y figurent."
-        "Administratoren können Protokolle und Einstellungen aller Server in einer Datei \
-         speichern. Schlüssel und Werte von Variablen fehlen darin; Namen und Adressen sind \
-         enthalten."
-        "Un administrador puede guardar registros y ajustes de todos los servidores en un \
-         archivo. Se omiten claves y valores de variables; nombres y direcciones sí figuran.";
+        "An administrator can download the logs and settings of all servers as one file. It \
+         contains names and addresses, but no keys or values of variables."
+        "Un administrateur peut télécharger les journaux et les réglages de tous les serveurs en \
+         un seul fichier. Celui-ci contient les noms et les adresses, mais ni les clés ni les \
+         valeurs des variables."
+        "Administratoren können die Protokolle und Einstellungen aller Server als eine Datei \
+         herunterladen. Sie enthält Namen und Adressen, aber keine Schlüssel und keine \
+         Variablenwerte."
+        "Un administrador puede descargar los registros y ajustes de todos los servidores en un \
+         único archivo. Contiene nombres y direcciones, pero no claves ni valores de variables.";
 }

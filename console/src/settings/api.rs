@@ -1,4 +1,4 @@
-//! Settings for programs: check, read, apply, restore, download.
+//! The API routes that check, read, apply, restore and download settings.
 
 use std::collections::BTreeMap;
 
@@ -36,18 +36,19 @@ use crate::{
 
 type Answer<T> = Result<Json<T>, RefusedRequest>;
 
-/// Under which name a text is checked that is for no module in particular.
+/// If a request names no module, its text is checked under this module name.
 const NEW_MODULE: &str = "new-module";
 
 #[derive(Deserialize, JsonSchema)]
 struct CheckQuery {
-    /// The module whose configuration the text would replace; without it, the text is a new one's.
+    /// The module whose configuration the text would replace. If absent, the text is checked as a
+    /// new module.
     module: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct CheckedText {
-    /// Whether there is no error among the diagnostics.
+    /// Whether the text is free of errors. It may still have warnings.
     usable: bool,
     diagnostics: Vec<CheckFinding>,
 }
@@ -66,7 +67,7 @@ struct CheckFinding {
 #[derive(Serialize, JsonSchema)]
 struct ModuleSettings {
     version: SettingsVersion,
-    /// By path; null for a file that is no UTF-8 text.
+    /// The text of each file, by path. Null for a file that is not UTF-8 text.
     files: BTreeMap<String, Option<String>>,
     /// Labels of the earlier versions on this node, newest first.
     earlier: Vec<String>,
@@ -74,15 +75,15 @@ struct ModuleSettings {
 
 #[derive(Deserialize, JsonSchema)]
 struct ChangedFiles {
-    /// The version that was read.
+    /// The version that the change is based on.
     base: SettingsVersion,
-    /// New texts by path; other files stay. An empty text removes a script.
+    /// The new texts by path. Other files are unchanged. An empty text removes a script.
     files: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 struct RestoredVersion {
-    /// The version that was read.
+    /// The current version, as the caller last saw it.
     base: SettingsVersion,
     label: String,
 }
@@ -96,16 +97,19 @@ pub(super) fn routes(table: &mut RouteTable) {
     };
     let one = ApiOperation::post("/api/v1/check", "Checks a userconfig.xml; changes nothing.");
     add(one.query::<CheckQuery>().takes_media("text/xml").answers::<CheckedText>(), post(check));
-    let one = ApiOperation::get("/api/v1/settings/{name}", "The files that a module runs with.");
+    let one = ApiOperation::get("/api/v1/settings/{name}", "The active files of a module.");
     add(one.answers::<ModuleSettings>(), get(read));
     let one =
         ApiOperation::get("/api/v1/settings/{name}/version", "The version of a module's files.");
     add(one.answers::<SettingsVersion>(), get(version));
     let one = ApiOperation::get("/api/v1/settings/{name}/package", "A module as a .safe package.");
     add(one.answers_media(ZIP), get(download));
-    let one = changing("/api/v1/settings/{name}", "Changes files on all nodes, or on none.");
+    let one = changing(
+        "/api/v1/settings/{name}",
+        "Changes a module's files on all nodes, or on none if any node fails.",
+    );
     add(one.takes::<ChangedFiles>(), post(change).layer(BODY_LIMIT));
-    let one = changing("/api/v1/settings/{name}/restore", "Brings an earlier version back.");
+    let one = changing("/api/v1/settings/{name}/restore", "Restores an earlier version.");
     add(one.takes::<RestoredVersion>(), post(restore));
 }
 

@@ -1,4 +1,5 @@
-//! Carries a change out: claim, stop if needed, distribute, start again, note who did it.
+//! Applies a change of settings. It claims (locks) the module, stops it if necessary, distributes
+//! the package and starts the module again. It also logs who made the change.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,20 +25,23 @@ use super::{
 };
 use crate::{commands, context::Console, words::Language};
 
-/// More than a stop script and its forced repetition may take by default.
+/// How long to wait for a module to stop. With the default timeouts, this covers a stop script and
+/// its forced retry.
 const STOP_LIMIT: Duration = Duration::from_mins(11);
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct AppliedSettings {
     pub(super) version: SettingsVersion,
-    /// The nodes on which the settings are in force.
+    /// The nodes on which the new settings are active.
     pub(super) nodes: Vec<String>,
-    /// What failed afterwards, each led by its node: applying there, a script, or the start.
+    /// Failures that came after the change was accepted: in activating the settings, in a script,
+    /// or in starting the module. Each begins with the name of its node.
     pub(super) problems: Vec<String>,
 }
 
-/// Runs to its end even if the caller goes away: an application that was stopped must be started.
+/// Applies a draft. It runs to completion even if the caller disconnects, because an application
+/// that was stopped must be started again.
 pub(super) async fn run(
     console: Arc<Console>,
     caller: Caller,
@@ -105,7 +109,7 @@ impl Change<'_> {
             distribution.check().await.map_err(|refused| SettingsRefusal::Objections(refused.0))?;
         }
         let report = self.stop_and_distribute(&stopped, distribution).await;
-        // Also after a refusal: then it goes on with the settings that it had.
+        // Start the module even if the change was refused. It then runs with its previous settings.
         let not_started = self.give(ModuleCommand::Start, &stopped).await;
         let DistributionReport { configured, left_behind } = report?;
         let scripts = (configured.iter())
@@ -133,10 +137,11 @@ impl Change<'_> {
         done.map_err(|refused| SettingsRefusal::Objections(refused.0))
     }
 
-    /// Also ends if the node is silent; the distribution then names it.
+    /// Waits until the module has stopped on a node. Also returns if the node does not respond.
+    /// That failure is reported later, when the package is distributed.
     async fn until_stopped(&self, node: &str) {
-        while let Ok(said) = self.console.client(node).status().await {
-            let status = said.node.modules.iter().find(|one| one.name == self.plan.module);
+        while let Ok(reply) = self.console.client(node).status().await {
+            let status = reply.node.modules.iter().find(|one| one.name == self.plan.module);
             if status.is_none_or(|status| status.state == State::Stop) {
                 return;
             }
@@ -144,7 +149,7 @@ impl Change<'_> {
         }
     }
 
-    /// Returns the refusals.
+    /// Sends a command to the nodes, and returns their refusals.
     async fn give(&self, command: ModuleCommand, nodes: &[String]) -> Vec<String> {
         if nodes.is_empty() {
             return Vec::new();
@@ -167,7 +172,7 @@ impl Change<'_> {
         if done.is_ok()
             && let Err(error) = self.console.shared.set(&LastChange::key(module), &change).await
         {
-            warn!(module, %error, "the author of the settings is in the command log only");
+            warn!(module, %error, "cannot store who changed the settings; see the command log");
         }
     }
 }

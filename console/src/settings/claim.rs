@@ -1,8 +1,8 @@
-//! One change of a module's settings at a time, in the whole cluster.
+//! A cluster-wide lock that allows only one change of a module's settings at a time.
 //!
-//! Who applies settings first claims the module on each node, in the order of `cluster.xml`, so
-//! that of two people exactly one gets through. A claim that is not renewed ends by itself: its
-//! holder may have died.
+//! Before applying settings, a console *claims* the module on each node. It claims the nodes in the
+//! order of `cluster.xml`, so if two users compete, exactly one succeeds. A claim expires unless it
+//! is renewed, because its holder may have died.
 
 use std::{
     collections::BTreeMap,
@@ -42,13 +42,13 @@ use crate::{
 };
 
 const LIFETIME: Duration = Duration::from_secs(30);
-/// Pause between renewals, and the longest wait for one.
+/// The interval between renewals, which is also the timeout of a renewal.
 const RENEWAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 struct ClaimHolder {
     by: String,
-    /// Tells two changes of one person apart.
+    /// A random number that distinguishes two changes by the same user.
     number: u32,
 }
 
@@ -69,12 +69,13 @@ struct ClaimRequest {
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum ClaimAnswer {
-    /// When it is taken: the version that the node runs, if it has the module.
+    /// The claim is granted. If the node has the module, the reply to `Take` includes the version
+    /// of its active settings.
     Granted(Option<SettingsVersion>),
     HeldBy(String),
 }
 
-/// The claims on this node with their ends, by module.
+/// The claims on this node with their expiry times, by module.
 #[derive(Default)]
 pub(crate) struct SettingsClaims(Mutex<BTreeMap<String, (ClaimHolder, Instant)>>);
 
@@ -86,7 +87,7 @@ impl SettingsClaims {
         if let Some((other, _)) = in_the_way.filter(|(holder, _)| *holder != request.holder) {
             return ClaimAnswer::HeldBy(other.by.clone());
         }
-        // A renewal that arrives after the release must not claim anew.
+        // A renewal that arrives after the release must not create a new claim.
         let renewed = claims.remove(module).is_some() && request.step == ClaimStep::Renew;
         if renewed || request.step == ClaimStep::Take {
             claims.insert(module.to_owned(), (request.holder.clone(), now + LIFETIME));
@@ -114,7 +115,8 @@ async fn answer(
     }))
 }
 
-/// Saves what was edited in the installed folder, which applying replaces; returns what runs.
+/// Backs up the module's installed folder if it contains edits that were never applied, because
+/// this change will replace the folder. Returns the version of the active settings.
 async fn prepare(
     console: &Console,
     module: &str,
@@ -137,7 +139,7 @@ async fn prepare(
     .await
 }
 
-/// The claims of one change.
+/// The claims that one change holds.
 pub(crate) struct HeldClaims<'a> {
     console: &'a Console,
     path: String,
@@ -157,7 +159,9 @@ impl<'a> HeldClaims<'a> {
         }
     }
 
-    /// Returns the version that the node runs, if it has the module and its release tells.
+    /// Claims the module on a node. Returns the version of the node's active settings. Returns
+    /// `None` if the node does not have the module, or if its Havre release is too old to report
+    /// versions.
     pub(crate) async fn take(
         &mut self,
         node: &'a str,
@@ -166,7 +170,8 @@ impl<'a> HeldClaims<'a> {
         match self.ask(node, ClaimStep::Take).await {
             Ok(ClaimAnswer::Granted(version)) => Ok(version),
             Ok(ClaimAnswer::HeldBy(by)) => Err(SettingsRefusal::Claimed(by)),
-            // A release without claims has no console either, so nobody competes from there.
+            // This node runs an old Havre release without claims. Such a release has no console
+            // either, so no competing change can come from that node.
             Err(ClientError::Unusable(why)) if why == StatusCode::NOT_FOUND.to_string() => Ok(None),
             Err(error) => {
                 let objection = NodeObjection { node: node.to_owned(), cause: error.into() };
@@ -178,15 +183,15 @@ impl<'a> HeldClaims<'a> {
     pub(crate) async fn renew(&self) -> Infallible {
         loop {
             sleep(RENEWAL).await;
-            self.tell_all(ClaimStep::Renew).await;
+            self.send_to_all(ClaimStep::Renew).await;
         }
     }
 
     pub(crate) async fn release(self) {
-        self.tell_all(ClaimStep::Release).await;
+        self.send_to_all(ClaimStep::Release).await;
     }
 
-    async fn tell_all(&self, step: ClaimStep) {
+    async fn send_to_all(&self, step: ClaimStep) {
         join_all(self.nodes.iter().map(|node| timeout(RENEWAL, self.ask(node, step)))).await;
     }
 
@@ -201,7 +206,7 @@ mod tests {
     use super::{ClaimStep::*, *};
 
     #[test]
-    fn a_claim_keeps_others_out_until_it_is_released_or_no_longer_renewed() {
+    fn a_claim_blocks_others_until_it_is_released_or_expires() {
         let (claims, start) = (SettingsClaims::default(), Instant::now());
         let granted = |by: &str, step, second| {
             let request = ClaimRequest { holder: ClaimHolder { by: by.into(), number: 1 }, step };

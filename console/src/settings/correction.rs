@@ -1,4 +1,4 @@
-//! Turns the parser's "did you mean" into a change of the text.
+//! Turns the parser's "did you mean" suggestion into an edit of the text.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use havre_core::config::{
 };
 
 pub(super) struct TextCorrection<'a> {
-    /// The misspelt word, in UTF-16 units as browsers count.
+    /// The position of the misspelt word, in the UTF-16 units that browsers use.
     pub(super) place: Range<usize>,
     pub(super) word: &'a str,
 }
@@ -18,7 +18,8 @@ fn is_separator(c: char) -> bool {
     !c.is_alphanumeric() && !"_-.".contains(c)
 }
 
-/// `None` without a suggestion, or if the misspelt word stands elsewhere, as in a macro.
+/// Returns the correction for a finding. Returns `None` if there is no suggestion, or if the
+/// misspelt word is somewhere else, such as in a macro.
 pub(super) fn of<'a>(text: &str, finding: &'a Diagnostic) -> Option<TextCorrection<'a>> {
     let word = finding.suggestion.as_deref()?;
     let mut start = offset_of(text, TextPosition { line: finding.line, column: finding.column })?;
@@ -50,7 +51,7 @@ mod tests {
         </heart></service></safe>"#;
 
     #[test]
-    fn what_the_parser_suggests_gives_the_right_text_back() {
+    fn applying_the_suggestion_restores_the_correct_text() {
         let file = Path::new("userconfig.xml");
         let cluster = cluster::parse(file, CLUSTER).expect("a cluster").value;
         for (right, wrong) in [

@@ -1,4 +1,5 @@
-//! What a person or a program wants to change, and the package that results from it.
+//! A draft: the changes that a user or a program wants to make, and the package that results from
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -19,23 +20,23 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 #[derive(Clone)]
 pub(super) struct SettingsDraft {
-    /// What ran when its author began.
+    /// The version that was active when the author began editing.
     pub(super) base: SettingsVersion,
     pub(super) edit: DraftEdit,
 }
 
 #[derive(Clone)]
 pub(super) enum DraftEdit {
-    /// New values by the keys of the form's fields.
+    /// New values, by the keys of the form's fields.
     Fields(BTreeMap<String, String>),
-    /// New texts by path; an empty text removes a script.
+    /// New texts, by path. An empty text removes a script.
     Files(BTreeMap<String, String>),
     /// The label of an earlier version.
     Restore(String),
 }
 
 impl SettingsDraft {
-    /// Reads what the editor posts.
+    /// Builds a draft from the fields that the editor posts.
     pub(super) fn posted(mut posted: BTreeMap<String, String>) -> Self {
         let base = SettingsVersion(posted.remove("base").unwrap_or_default());
         let edit = match (posted.remove("restore"), posted.remove("path"), posted.remove("text")) {
@@ -63,7 +64,7 @@ impl DraftEdit {
                 for (path, typed) in texts {
                     let before = editable(&package, path)?;
                     if as_typed(before) != as_typed(typed) {
-                        let text = in_the_manner_of(before, typed);
+                        let text = with_format_of(before, typed);
                         put(&mut package, path, text);
                     }
                 }
@@ -78,7 +79,7 @@ impl DraftEdit {
     }
 }
 
-/// The text of a file that is there, or the empty one of a new script with a plain name.
+/// Returns the text of an existing file, or an empty text for a new script with a valid name.
 pub(super) fn editable<'a>(package: &'a Package, path: &str) -> Result<&'a str, SettingsRefusal> {
     let is_plain = |name: &str| {
         name.len() <= NAME_BYTES_MAX
@@ -98,13 +99,14 @@ fn put(package: &mut Package, path: &str, text: String) {
     }
 }
 
-/// A text as a browser's text area holds it.
+/// Normalises a text as a browser's text area does: no byte order mark, and `\n` line endings.
 pub(super) fn as_typed(text: &str) -> String {
     text.trim_start_matches(BYTE_ORDER_MARK).replace("\r\n", "\n").replace('\r', "\n")
 }
 
-/// A typed text with the line ends and the mark of the file that it replaces.
-fn in_the_manner_of(before: &str, typed: &str) -> String {
+/// Converts an edited text to the format of the file that it replaces: the same line endings, and a
+/// byte order mark if that file had one.
+fn with_format_of(before: &str, typed: &str) -> String {
     let marked = before.starts_with(BYTE_ORDER_MARK) && !typed.is_empty();
     let mark = if marked { BYTE_ORDER_MARK } else { "" };
     let of_windows = before.split_inclusive('\n').next().is_some_and(|line| line.ends_with("\r\n"));

@@ -1,5 +1,6 @@
-//! The page on which a module's settings are edited: as a form, as a file, script by script, or by
-//! choosing an earlier version. `assets/settings.js` keeps its drafts and marks its lines.
+//! The page for editing a module's settings. Users can edit a form, the XML file or the scripts, or
+//! restore an earlier version. `assets/settings.js` keeps the drafts and highlights lines with
+//! errors.
 
 use axum::{
     extract::{Path, Query},
@@ -66,16 +67,17 @@ pub(super) async fn show(
     } else if access::is_locked(&visit) {
         html! { div #withheld { (note(Tone::Off, words::unlock_first(l))) } }
     } else if headers.contains_key("havre-refresh") {
-        // An open page takes only the regions, which need no disk.
+        // An automatic refresh replaces only the live regions, which need nothing from disk.
         html! {}
     } else {
         match StoredSettings::of(&visit.console, &name).await {
             Ok(stored) => editor(l, &name, &stored, &query),
             Err(SettingsRefusal::Unknown(_)) => elsewhere(&visit, module),
-            Err(refusal) => note(Tone::Bad, refusal.told(l)),
+            Err(refusal) => note(Tone::Bad, refusal.describe(l)),
         }
     };
-    // Whom a change stops depends on these, and the page asks anew when this region changes.
+    // The module's states determine on which nodes a change must stop the module. They are written
+    // into a live region, so that the page reviews the draft again whenever a state changes.
     let statuses = module.members.iter().filter_map(|node| cluster_status.status(node, &name));
     let states: String = statuses.map(|one| format!("{} {} ", one.state, one.phase)).collect();
     let title = words::title(l, &name);
@@ -99,7 +101,7 @@ pub(super) fn last_change(visit: &Visit, module: &str) -> Markup {
     }
 }
 
-/// What the state of the module means for changes.
+/// Renders a notice if the state of the module affects changes.
 fn standing(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
     html! {
         (crate::card::witness::notice(l, module))
@@ -165,7 +167,8 @@ fn editor(l: Language, module: &str, stored: &StoredSettings, query: &EditorQuer
         @if query.view == EditorView::Scripts { (scripts(l, &names, script)) }
         form #settings .stacked method="post" action=(path) data-check={ (path) "/review" }
             data-into="review" data-part=(part) autocomplete="off" spellcheck="false" {
-            // Enter in a field presses the first button, which must not be one that stops.
+            // Pressing Enter in a field activates the first button, so that button must not stop
+            // the application.
             button hidden disabled {}
             input type="hidden" name="base" value=(stored.version.0);
             fieldset { (fields) }
@@ -182,7 +185,7 @@ fn file(l: Language, stored: &StoredSettings, path: String) -> (String, Markup) 
             label for="text" { (path) }
             div.editor.mono {
                 div #lines aria-hidden="true" {}
-                // Browsers drop a line end that follows the tag.
+                // Browsers drop a newline directly after the opening tag, so add one.
                 textarea #text name="text" rows="16" wrap="off" autocapitalize="off" {
                     "\n" (as_typed(text))
                 }

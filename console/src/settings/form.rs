@@ -1,5 +1,7 @@
-//! The settings that matter most, as a form. Kinds, ranges and defaults come from the schema; only
-//! values that were changed are written back, each into its place in the text.
+//! A form for the most important settings of a module.
+//!
+//! Types, ranges and defaults come from the configuration schema. Only changed values are written
+//! back. Each is replaced in place in the XML text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +17,16 @@ use super::{refusal::SettingsRefusal, words::labels};
 use crate::words::Language;
 
 type Label = fn(Language) -> String;
-/// Element, attribute and label. Those without a label are called by their names.
-type Offer = (&'static str, &'static str, Option<Label>);
+/// A setting in the form: element, attribute and label. A setting without a label is shown under
+/// its name.
+type FormSetting = (&'static str, &'static str, Option<Label>);
 
-/// Before a key: the hidden field with the value that the page came with.
+/// A hidden field holds the original value of each setting. Its key is the setting's key with this
+/// prefix.
 const WAS: &str = "was.";
 
 #[rustfmt::skip]
-const GROUPS: [(Label, &[Offer]); 4] = [
+const GROUPS: [(Label, &[FormSetting]); 4] = [
     (labels::address_and_data, &[
         ("virtual_addr", "addr", Some(labels::address)),
         ("rule", "port", Some(labels::shared_port)),
@@ -48,22 +52,23 @@ const GROUPS: [(Label, &[Offer]); 4] = [
 ];
 
 pub(super) struct FormField {
-    /// Names the same place in later versions of the text, too.
+    /// The key of the field. It identifies the same setting in later versions of the text.
     pub(super) key: String,
-    /// Where findings about it point.
+    /// The position of this setting in the text, as the parser reports it in its findings.
     pub(super) position: Option<TextPosition>,
     group: usize,
     label: Option<Label>,
     name: Option<String>,
     spec: &'static AttributeSpec,
-    /// Where the value stands: at the attribute, or at the macro that is all of the attribute.
+    /// Where the value is written. This is normally the attribute itself. If the attribute contains
+    /// nothing but a macro, it is the macro's definition.
     home: (WrittenElement, &'static str),
 }
 
-/// The label of a setting, if the form has one.
+/// Returns the label of a setting, if the form has one.
 pub(super) fn label_of(l: Language, element: &str, attribute: &str) -> Option<String> {
-    let mut offers = GROUPS.iter().flat_map(|(_, offers)| *offers);
-    Some(offers.find(|offer| (offer.0, offer.1) == (element, attribute))?.2?(l))
+    let mut settings = GROUPS.iter().flat_map(|(_, settings)| *settings);
+    Some(settings.find(|offer| (offer.0, offer.1) == (element, attribute))?.2?(l))
 }
 
 pub(super) fn fields(text: &str) -> Vec<FormField> {
@@ -72,8 +77,9 @@ pub(super) fn fields(text: &str) -> Vec<FormField> {
     let macros: BTreeMap<_, _> = named("macro").map(|one| (one.value("name"), one)).collect();
     let is_mirror = named("heart").next().is_some();
     let (mut found, mut homes, mut counts) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
-    for (group, (_, offers)) in GROUPS.iter().enumerate() {
-        for &(kind, attribute, label) in offers.iter().filter(|o| is_mirror || o.1 != "failover") {
+    for (group, (_, settings)) in GROUPS.iter().enumerate() {
+        for &(kind, attribute, label) in settings.iter().filter(|o| is_mirror || o.1 != "failover")
+        {
             for element in named(kind) {
                 let Some(spec) = element.spec.attribute(attribute) else { continue };
                 let used = || element.value(attribute)?.strip_prefix('%')?.strip_suffix('%');
@@ -82,7 +88,8 @@ pub(super) fn fields(text: &str) -> Vec<FormField> {
                 let name = element.value("name");
                 let count = counts.entry((kind, name, attribute)).or_insert(0);
                 *count += 1;
-                // A field of one line would lose the line ends of a value.
+                // Skip a value that contains line breaks, because a single-line field would lose
+                // them. Also skip a value that already has a field.
                 if home.0.value(home.1).is_some_and(|value| value.contains(char::is_control))
                     || home.0.position(home.1).is_some_and(|at| !homes.insert(at))
                 {
@@ -103,7 +110,7 @@ pub(super) fn fields(text: &str) -> Vec<FormField> {
     found
 }
 
-/// The posted fields that have another value than they came with.
+/// Returns the posted fields whose values differ from their original values.
 pub(super) fn changed(posted: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let differs = |(key, was): (&String, &String)| {
         let (key, value) = posted.get_key_value(key.strip_prefix(WAS)?)?;
@@ -112,13 +119,14 @@ pub(super) fn changed(posted: &BTreeMap<String, String>) -> BTreeMap<String, Str
     posted.iter().filter_map(differs).collect()
 }
 
-/// The text with these values. An empty one gives a setting its default back.
+/// Returns the text with these values written into it. An empty value resets a setting to its
+/// default.
 pub(super) fn written(
     text: &str,
     values: &BTreeMap<String, String>,
 ) -> Result<String, SettingsRefusal> {
     values.iter().try_fold(text.to_owned(), |text, (key, value)| {
-        // Each change moves the places behind it.
+        // Parse the text again, because each change shifts the positions after it.
         let field = fields(&text).into_iter().find(|field| field.key == *key);
         let written = field.and_then(|FormField { home: (element, attribute), .. }| {
             let needed = element.spec.attribute(attribute)?.presence == AttributePresence::Required;

@@ -1,11 +1,13 @@
-//! The lines in which two texts differ.
+//! A simple line-by-line diff of two texts.
 
-/// How many lines are searched for the place where both texts agree again.
+/// After a difference, the diff looks at most this many lines ahead for a line that both texts
+/// share.
 const LOOK_AHEAD_MAX: usize = 100;
-/// Differences after which the comparison ends.
+/// The maximum number of changed lines that are reported.
 pub(super) const LINES_MAX: usize = 400;
 
-/// A line with its number in the text that has it.
+/// A changed line. Its number refers to the old text if it was removed, and to the new text if it
+/// was added.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ChangedLine<'a> {
     Removed(usize, &'a str),

@@ -1,4 +1,4 @@
-//! What a draft would change, on which nodes, and what stands in its way.
+//! Works out what a draft would change, on which nodes, and what prevents it from being applied.
 
 use havre_core::{
     config::{
@@ -23,15 +23,16 @@ use super::{
 };
 use crate::{cluster_status::ClusterStatus, context::Console};
 
-/// What a change may do that it does not do unasked.
+/// Some changes need the caller's explicit permission. These are the permissions that the caller
+/// can grant.
 #[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(super) struct ChangeConsent {
-    /// Stop the application if the change needs that, and start it again.
+    /// Stop the application if the change requires it, and start it again afterwards.
     pub(super) stop: bool,
     /// Change this node only.
     pub(super) local: bool,
-    /// Go on although another node runs other settings than this one.
+    /// Continue even if another node has different settings from this node.
     pub(super) overwrite: bool,
 }
 
@@ -39,13 +40,13 @@ pub(super) struct ChangePlan {
     pub(super) module: String,
     pub(super) stored: StoredSettings,
     pub(super) base: SettingsVersion,
-    /// The module as it would be.
+    /// The module's package after the change.
     pub(super) package: Package,
-    /// With an error among them, the fields below are empty.
+    /// The parser's findings. If they include an error, the fields below are empty.
     pub(super) findings: Vec<Diagnostic>,
     pub(super) changes: Vec<ConfigurationChange>,
     pub(super) needs_stop: bool,
-    /// In the order of `cluster.xml`.
+    /// The module's nodes after the change, in the order of `cluster.xml`.
     pub(super) members: Vec<String>,
 }
 
@@ -63,7 +64,8 @@ impl ChangePlan {
                 match folders.preview_change(module, stored.id, &package, cluster) {
                     Ok(preview) => {
                         let config = preview.module.config;
-                        // Any node could run a light module; it stays on those that do.
+                        // Any node could run a module of mode `light`. Keep such a module on the
+                        // nodes that already have it.
                         let is_light = config.service.mode == ServiceMode::Light;
                         let members = (cluster.node_ids().filter(|id| config.members.contains(id)))
                             .map(|id| cluster.name_of(id).to_owned())
@@ -86,19 +88,20 @@ impl ChangePlan {
         self.findings.iter().any(|finding| finding.severity == Severity::Error)
     }
 
-    /// The nodes that get it.
+    /// Returns the nodes that receive the change.
     pub(super) fn nodes(&self, console: &Console, consent: ChangeConsent) -> Vec<String> {
         if consent.local { vec![console.own_name().to_owned()] } else { self.members.clone() }
     }
 
-    /// Those of them on which the module must be stopped first.
+    /// Returns the nodes on which the module must be stopped before the change.
     pub(super) fn to_stop(&self, console: &Console, consent: ChangeConsent) -> Vec<String> {
         let cluster_status = console.cluster_status();
         let own = cluster_status.status(console.own_name(), &self.module).map(|own| own.signature);
         let mut started = self.nodes(console, consent);
         started.retain(|node| {
             cluster_status.status(node, &self.module).is_some_and(|status| {
-                // A node that waits takes no settings, although they may be why it waits.
+                // A module in state WAIT must be stopped, because it accepts no new settings. That
+                // holds even if its settings are the reason why it waits.
                 let waits = (status.state, status.phase) == (State::Wait, Phase::NotReady);
                 let missed_a_change = own != Some(status.signature);
                 status.state != State::Stop && (self.needs_stop || waits || missed_a_change)
@@ -107,7 +110,7 @@ impl ChangePlan {
         started
     }
 
-    /// Whether it may be applied now. Page and interface both ask this.
+    /// Checks whether the change can be applied now. The page and the API both use this check.
     pub(super) fn allowed(
         &self,
         console: &Console,
@@ -138,10 +141,10 @@ impl ChangePlan {
     }
 }
 
-/// Whether the node had the module when it answered last.
+/// Returns whether the node had the module in its last report.
 fn has_module(cluster_status: &ClusterStatus, node: &str, module: &str) -> bool {
     let answer = cluster_status.node(node).and_then(|node| node.answer.as_ref());
-    answer.is_some_and(|said| said.snapshot.node.modules.iter().any(|one| one.name == module))
+    answer.is_some_and(|report| report.snapshot.node.modules.iter().any(|one| one.name == module))
 }
 
 pub(super) fn is_split(cluster_status: &ClusterStatus, module: &str) -> bool {
@@ -149,7 +152,8 @@ pub(super) fn is_split(cluster_status: &ClusterStatus, module: &str) -> bool {
     matches!(cause, Some(VerdictCause::TwoPrimaries | VerdictCause::Diverged))
 }
 
-/// A node that is being resynchronised takes no configuration, not even one that needs no stop.
+/// Returns whether a resync is in progress. During a resync, a node accepts no new configuration,
+/// even if the change needs no stop.
 pub(super) fn is_copying(cluster_status: &ClusterStatus, module: &str) -> bool {
     let cause = cluster_status.module(module).map(|module| &module.verdict.cause);
     matches!(cause, Some(VerdictCause::Resynchronising { .. }))

@@ -1,4 +1,4 @@
-//! Why settings stay as they are.
+//! The reasons why a change of settings is refused.
 
 use std::io;
 
@@ -15,17 +15,17 @@ use crate::{page, words::Language};
 
 #[derive(Debug)]
 pub(crate) enum SettingsRefusal {
-    /// This node has no module, earlier version or field of that name.
+    /// This node has no module, earlier version or field with this name.
     Unknown(String),
     NotEditable(String),
     Errors(ConfigErrors),
-    /// The draft was made on another version than the one that runs.
+    /// The draft is based on a version that is no longer active.
     Outdated,
-    /// That caller is applying settings right now.
+    /// The named caller is currently applying settings.
     Claimed(String),
-    /// That node runs other settings than this one.
+    /// The named node has different settings from this node.
     Differs(String),
-    /// That node would be a member no longer.
+    /// The named node would no longer be a member of the module.
     DropsMember(String),
     Silent(String),
     SplitBrain,
@@ -33,12 +33,13 @@ pub(crate) enum SettingsRefusal {
     NeedsStop,
     DoesNotStop(String),
     Objections(Vec<NodeObjection>),
-    /// The text of the operating system, or of the module's folders.
+    /// An error from the operating system, or from the module's folders.
     Failed(String),
 }
 
 impl SettingsRefusal {
-    /// Quotes no value of the settings, so that it may stand in the command log.
+    /// Returns the message. It quotes no value from the settings, so it is safe for the command
+    /// log.
     pub(crate) fn sentence(&self, l: Language) -> String {
         match self {
             Self::Unknown(name) => page::words::not_found(l, name),
@@ -58,8 +59,8 @@ impl SettingsRefusal {
         }
     }
 
-    /// The sentence, and below it what parser, nodes or system said.
-    pub(super) fn told(&self, l: Language) -> String {
+    /// Returns the message, followed by the details from the parser, the nodes or the system.
+    pub(super) fn describe(&self, l: Language) -> String {
         let details = match self {
             Self::Errors(errors) => format!("\n{errors}"),
             Self::Objections(objections) => NodeObjection::list(objections),
@@ -80,7 +81,7 @@ impl SettingsRefusal {
 
 impl From<SettingsRefusal> for RefusedRequest {
     fn from(refusal: SettingsRefusal) -> Self {
-        Self::new(refusal.status(), refusal.told(Language::En))
+        Self::new(refusal.status(), refusal.describe(Language::En))
     }
 }
 

@@ -1,5 +1,6 @@
-//! What stands below the editor while people type: findings, differences, and the button that fits
-//! the state of the cluster. And what that button is answered.
+//! The review that appears below the editor and is updated while the user types. It shows errors,
+//! the differences, and an apply button that suits the state of the cluster. This file also handles
+//! that button.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -37,7 +38,8 @@ use crate::{
     words::Language,
 };
 
-/// How long typing waits for the versions of other nodes. Applying asks them again.
+/// How long the review waits for the other nodes to report the versions of their settings. The
+/// nodes are asked again when the change is applied.
 const PEER_LIMIT: Duration = Duration::from_millis(600);
 
 pub(super) async fn show(
@@ -49,7 +51,9 @@ pub(super) async fn show(
     let discard = html! { button type="button" data-discard { (words::discard(l)) } };
     let plan = match ChangePlan::of(&visit.console, &module, draft.clone()).await {
         Ok(plan) => plan,
-        Err(refusal) => return html! { (note(Tone::Bad, refusal.told(l))) div.acts { (discard) } },
+        Err(refusal) => {
+            return html! { (note(Tone::Bad, refusal.describe(l))) div.acts { (discard) } };
+        }
     };
     let differing = differing(&visit.console, &plan).await;
     let is_edited = plan.package.files != plan.stored.package.files;
@@ -84,7 +88,8 @@ pub(super) async fn apply(
     let (l, path, draft) = (visit.language, path_of(&module), SettingsDraft::posted(posted));
     let console = Arc::clone(&visit.console);
     let applied = super::apply::run(console, visit.caller(), module, draft, consent).await;
-    let applied = applied.map_err(|refusal| FormRefusal::new(refusal.status(), refusal.told(l)))?;
+    let applied =
+        applied.map_err(|refusal| FormRefusal::new(refusal.status(), refusal.describe(l)))?;
     if applied.problems.is_empty() {
         return Ok(FormAnswer::GoTo(format!("{path}?applied={}", applied.version.0)));
     }
@@ -92,7 +97,8 @@ pub(super) async fn apply(
     Ok(FormAnswer::Show(note(Tone::Warn, format!("{sentence}\n{}", applied.problems.join("\n")))))
 }
 
-/// The other members that answer, and run other settings than this node, or none.
+/// Returns the module's other nodes whose settings differ from this node's, or that do not have the
+/// module. Nodes that do not respond are left out.
 async fn differing(console: &Console, plan: &ChangePlan) -> Vec<String> {
     let (cluster_status, path) =
         (&console.cluster_status(), &format!("/api/v1/settings/{}/version", plan.module));
@@ -163,7 +169,7 @@ fn changes(l: Language, plan: &ChangePlan) -> Markup {
     }
 }
 
-/// Setting, old value and new value, in the words of the form where it has some.
+/// Returns the setting, its old value and its new value. Uses the form's labels where they exist.
 fn described(l: Language, change: &ConfigurationChange) -> [String; 3] {
     let place = change.place.strip_prefix("<service>").filter(|rest| rest.starts_with('<'));
     let place = place.unwrap_or(&change.place);
@@ -206,7 +212,8 @@ fn changed_lines(l: Language, plan: &ChangePlan) -> Markup {
     }
 }
 
-/// Each button carries the consent that the sentences above it ask for, and no more.
+/// Renders the apply buttons. Each button grants exactly the permissions that the text above it
+/// describes.
 fn decision(visit: &Visit, plan: &ChangePlan, differing: &[String], discard: Markup) -> Markup {
     let (l, console, module) = (visit.language, &*visit.console, &plan.module);
     let offer = |id: &str, local: bool, beside: Markup| {

@@ -1,4 +1,4 @@
-//! The settings that this node runs, and their version.
+//! The active settings of a module on this node, and their version.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::refusal::SettingsRefusal;
 use crate::context::Console;
 
-/// Digest of all files of a module, comments and scripts included.
+/// A digest of all files of a module, including comments and scripts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct SettingsVersion(pub(super) String);
 
@@ -28,7 +28,7 @@ impl SettingsVersion {
     }
 }
 
-/// The last change that was made through a console; every node knows it.
+/// The last change that was made through a console. It is shared with every node.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LastChange {
     pub(super) by: String,
@@ -47,7 +47,7 @@ pub(super) struct StoredSettings {
     pub(super) version: SettingsVersion,
     /// Labels of the earlier versions, newest first.
     pub(super) earlier: Vec<String>,
-    /// Whether somebody has edited the installed folder and not applied it.
+    /// Whether the installed folder has edits that have not been applied.
     pub(super) edited_on_disk: bool,
 }
 
@@ -64,25 +64,26 @@ impl StoredSettings {
             version: SettingsVersion::of(&package),
             package,
             earlier: folders.earlier(module)?.into_iter().map(|kept| kept.label).collect(),
-            // An installed folder that cannot be read is replaced by the next change.
+            // Ignore an installed folder that cannot be read, because the next change replaces it.
             edited_on_disk: folders.differs(module).unwrap_or(false),
         })
     }
 
-    /// Every file, with its text if it can be edited.
+    /// Returns every file, with its text if the file can be edited.
     pub(super) fn texts(&self) -> BTreeMap<String, Option<String>> {
         let text = |path: &String| (path.clone(), text_of(&self.package, path).map(str::to_owned));
         self.package.files.keys().map(text).collect()
     }
 }
 
-/// The text of a file; empty if there is no such file, `None` if a browser would damage it.
+/// Returns the text of a file. The text is empty if the file does not exist. Returns `None` if the
+/// file is too large, or if editing it in a browser would damage it.
 pub(super) fn text_of<'a>(package: &'a Package, path: &str) -> Option<&'a str> {
     let bytes = package.files.get(path).map_or(&[][..], |file| &file.bytes);
     str::from_utf8(bytes).ok().filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'))
 }
 
-/// Works with the folders of a module on a thread that may block.
+/// Runs `work` on the module folders, on a thread that may block.
 pub(super) async fn on_disk<T, W>(
     console: &Console,
     module: &str,

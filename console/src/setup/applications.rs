@@ -1,5 +1,5 @@
-//! The applications that the set-up knows: one row of [`APPLICATIONS`] each, with a template from
-//! `modules/` that is part of the program.
+//! The applications that the set-up knows. Each has a row in [`APPLICATIONS`], and a template from
+//! `modules/` that is compiled into the program.
 
 mod postgresql;
 mod windows;
@@ -23,48 +23,50 @@ use super::{
 use crate::words::Language;
 
 pub struct KnownApplication {
-    /// Its name in commands, and that of its module unless another is given.
+    /// The application's name on the command line, which is also the default name of its module.
     pub key: &'static str,
     pub(super) title: fn(Language) -> String,
     pub about: fn(Language) -> String,
     pub(super) mode: ServiceMode,
-    /// Path and text of each file.
+    /// The path and text of each file of the template.
     template: &'static [(&'static str, &'static str)],
-    /// Name, kind and usual answer. A macro of that name in the template gets the answer.
+    /// The name, kind and default answer of each question. In the template, the answer becomes the
+    /// value of the macro that has the question's name.
     questions: &'static [(&'static str, AnswerKind, &'static str)],
-    /// Writes into the configuration what no macro can hold.
+    /// Makes the changes to the configuration that a macro cannot express.
     pub(super) adapt: fn(String, &SetupValues) -> String,
-    /// The answers that this machine suggests, if the application is installed. Blocks.
+    /// Returns suggested answers if the application is installed on this machine. It blocks.
     pub(super) find: fn() -> Option<SetupValues>,
     pub(super) needs: fn(&SetupValues) -> ApplicationNeeds,
-    /// Checks beyond those that follow from its needs.
+    /// Runs further checks, in addition to those derived from `needs`.
     pub(super) check: fn(&mut SetupChecks<'_>),
 }
 
 /// What an application needs on each server, besides its module's folders and addresses.
 #[derive(Debug, Default)]
 pub(super) struct ApplicationNeeds {
-    /// Its program, and the option for which that tells its version.
+    /// The application's program, and the option that prints its version.
     pub(super) program: Option<(String, &'static str)>,
     pub(super) services: Vec<(String, ServicePart)>,
-    /// Files of settings that are not replicated, and should be equal.
+    /// Configuration files that are not replicated, but should be identical on all servers.
     pub(super) files: Vec<String>,
-    /// Counts in its folder the databases that people have made.
+    /// Counts the user-created databases in the application's folder.
     pub(super) databases: Option<fn(&Path) -> Option<usize>>,
 }
 
-/// What a service is to a module. None of them may start at boot.
+/// How a system service relates to a module. None of these services may start at boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ServicePart {
-    /// The module starts and stops it.
+    /// The module starts and stops the service.
     Used,
-    /// The module runs the program instead, and stops what of the service is in its way.
+    /// The module bypasses the service and runs the program directly. It stops any part of the
+    /// service that would conflict with that program.
     Replaced,
-    /// It holds the module's port: the set-up stops it.
+    /// The service uses the module's port, so the set-up stops it.
     InTheWay,
 }
 
-/// The files that every module has, and the scripts that are named.
+/// Lists the files of a template: those that every module has, and the named scripts.
 macro_rules! template {
     (services of $module:literal) => {
         template!($module: "application.sh", "check_services", "start_prim", "stop_prim")
@@ -241,7 +243,8 @@ fn web_server() -> Option<SetupValues> {
     Some([(SERVICES.0.to_owned(), server.to_owned())].into())
 }
 
-/// Answers `SERVICES` with the first of these that is installed. Links are second names.
+/// Finds the first of these services that is installed, and suggests it as the answer to the
+/// question `SERVICES`. Symbolic links are skipped, because they are aliases.
 fn first_service(names: &[&str]) -> Option<SetupValues> {
     let is_unit = |file: PathBuf| file.is_file() && !file.is_symlink();
     let is_here = |name| UNITS.iter().any(|at| is_unit(format!("{at}/{name}.service").into()));
@@ -255,7 +258,8 @@ fn valkey() -> Option<SetupValues> {
     Some(values)
 }
 
-/// Debian also runs the name service, which works on the same state.
+/// Suggests the Samba services. On Debian, these include the name service `nmbd`, because it shares
+/// its state with `smbd`.
 fn samba() -> Option<SetupValues> {
     let debian = |_| [(SERVICES.0.to_owned(), "smbd,nmbd".to_owned())].into();
     first_service(&["smbd"]).map(debian).or_else(|| first_service(&["smb"]))
@@ -270,7 +274,7 @@ fn named_services(values: &SetupValues) -> ApplicationNeeds {
     ApplicationNeeds { services: services.collect(), ..ApplicationNeeds::default() }
 }
 
-/// The module that runs any services in that mode.
+/// Returns the generic module that runs arbitrary services in this mode.
 pub fn generic_module(mode: ServiceMode) -> Option<Package> {
     let key = if mode == ServiceMode::Farm { "farm" } else { "service" };
     KnownApplication::named(key).map(KnownApplication::package)

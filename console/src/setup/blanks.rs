@@ -1,5 +1,6 @@
-//! The values of a package that people fill in: its macros, and the attributes that its author left
-//! empty or marked as to be defined.
+//! The *blanks* of an imported package, which are the values that the user must fill in. Every
+//! macro is a blank. So is every attribute that the package's author left empty or marked as "to be
+//! defined".
 
 use std::{collections::BTreeMap, ops::Range, path::Path};
 
@@ -13,7 +14,7 @@ use havre_runtime::packages::{archive::CONFIGURATION, fill};
 
 use super::question::{AnswerKind, SetupQuestion, SetupValues};
 
-/// Questions of one package; the rest keep the values of its author.
+/// The maximum number of questions for one package. Further blanks keep the author's values.
 const BLANKS_MAX: usize = 100;
 
 pub(super) struct PackageBlank {
@@ -21,7 +22,8 @@ pub(super) struct PackageBlank {
     place: Range<usize>,
 }
 
-/// In the order of the text. `environment` has the variables that values may name.
+/// Returns the blanks in the order in which they appear. `environment` contains the variables that
+/// values may refer to.
 pub(super) fn of(
     text: &str,
     cluster: &ClusterConfig,
@@ -42,7 +44,8 @@ pub(super) fn of(
     places.into_iter().take(BLANKS_MAX).map(blank).collect()
 }
 
-/// `element.attribute.line`, and where its value stands; `None` if that comes from a macro.
+/// Returns the name of a blank as `element.attribute.line`, and the position of its value. Returns
+/// `None` if the value comes from a macro.
 fn attribute_at(text: &str, error: &Diagnostic) -> Option<(String, Range<usize>)> {
     let at = offset_of(text, TextPosition { line: error.line, column: error.column })?;
     let quote = at + text[at..].find(['"', '\''])?;
@@ -53,7 +56,8 @@ fn attribute_at(text: &str, error: &Diagnostic) -> Option<(String, Range<usize>)
     (!text[place.clone()].contains('%')).then_some((name, place))
 }
 
-/// What was not changed stays as it is written, so that a macro still follows those that it names.
+/// Fills in the answers. A value that the user did not change keeps its original text. If that text
+/// refers to other macros, the references are thus preserved.
 pub(super) fn filled(text: &str, blanks: &[PackageBlank], values: &SetupValues) -> String {
     let mut text = text.to_owned();
     for PackageBlank { question, place } in blanks.iter().rev() {

@@ -1,4 +1,5 @@
-//! Would the application run on each server? A pure judgement of their surveys.
+//! Checks whether the application could run on each server. The checks are pure functions of the
+//! servers' surveys (the facts that each server has reported).
 
 mod files;
 pub(super) mod words;
@@ -22,12 +23,12 @@ use crate::{
 
 #[derive(Debug)]
 pub struct SetupFinding {
-    /// [`Tone::Bad`] keeps the set-up from going on.
+    /// The severity. [`Tone::Bad`] blocks the set-up.
     pub tone: Tone,
     pub sentence: String,
-    /// Quoted from files.
+    /// Lines that are quoted from files.
     pub lines: Vec<String>,
-    /// Any one of them corrects it.
+    /// Alternative repairs. Any one of them fixes the problem.
     pub offers: Vec<RepairOffer>,
 }
 
@@ -35,7 +36,7 @@ pub struct SetupFinding {
 pub struct RepairOffer {
     pub label: String,
     pub command: String,
-    /// Each with its node.
+    /// The repairs, each with the node on which it is made.
     pub repairs: Vec<(String, SetupRepair)>,
 }
 
@@ -45,14 +46,15 @@ impl RepairOffer {
         Self { label, command: repair.to_string(), repairs }
     }
 
-    /// Names it in a form; another one as soon as it would do something else.
+    /// Returns a digest that identifies the offer in a form. If the repairs change, the digest
+    /// changes too.
     pub fn digest(&self) -> String {
         let json = serde_json::to_vec(&self.repairs).expect("plain values");
         blake3::hash(&json).to_hex()[..32].to_owned()
     }
 }
 
-/// A judgement under way.
+/// The state of the checks while they run.
 pub(super) struct SetupChecks<'a> {
     pub(super) language: Language,
     pub(super) module: &'a PlannedModule,
@@ -60,7 +62,7 @@ pub(super) struct SetupChecks<'a> {
     findings: Vec<SetupFinding>,
 }
 
-/// The findings, worst first.
+/// Runs all checks, and returns the findings, worst first.
 pub(super) fn judge(
     language: Language,
     module: &PlannedModule,
@@ -77,7 +79,7 @@ pub(super) fn judge(
     checks.addresses();
     if module.is_mirror() {
         let timeout = language.span(module.config.heart.timing.timeout);
-        checks.say(Tone::Ok, words::failover_after(language, timeout));
+        checks.report(Tone::Ok, words::failover_after(language, timeout));
     }
     needs.services.iter().for_each(|(name, part)| checks.service(name, *part));
     module.folders().iter().for_each(|path| checks.folder(path));
@@ -91,26 +93,26 @@ pub(super) fn judge(
     checks.findings
 }
 
-/// The first finding that keeps the set-up from going on.
+/// Returns the first finding that blocks the set-up.
 pub(super) fn obstacle(findings: &[SetupFinding]) -> Option<&SetupFinding> {
     findings.iter().find(|finding| finding.tone == Tone::Bad)
 }
 
 impl<'a> SetupChecks<'a> {
-    fn say(&mut self, tone: Tone, sentence: String) {
+    fn report(&mut self, tone: Tone, sentence: String) {
         self.findings.push(SetupFinding { tone, sentence, lines: Vec::new(), offers: Vec::new() });
     }
 
     pub(super) fn warn(&mut self, sentence: String) {
-        self.say(Tone::Warn, sentence);
+        self.report(Tone::Warn, sentence);
     }
 
-    /// Adds a remedy to what was said last.
+    /// Adds a repair to the last finding.
     pub(super) fn offer(&mut self, offer: RepairOffer) {
-        self.findings.last_mut().expect("something was said").offers.push(offer);
+        self.findings.last_mut().expect("a finding precedes its repair").offers.push(offer);
     }
 
-    /// The servers of which something is true, if there are any.
+    /// Returns the servers that match a condition, or `None` if there are none.
     fn those(&self, is: impl Fn(&ServerSurvey) -> bool) -> Option<Vec<&'a str>> {
         let those = self.surveys.iter().filter(|(_, survey)| is(survey));
         Some(those.map(|(node, _)| node.as_str()).collect::<Vec<_>>()).filter(|all| !all.is_empty())
@@ -118,14 +120,14 @@ impl<'a> SetupChecks<'a> {
 
     fn is_everywhere(&mut self, what: &str, has: impl Fn(&ServerSurvey) -> bool) -> bool {
         let Some(lacking) = self.those(|survey| !has(survey)) else { return true };
-        self.say(Tone::Bad, words::not_installed(self.language, what, lacking.join(", ")));
+        self.report(Tone::Bad, words::not_installed(self.language, what, lacking.join(", ")));
         false
     }
 
     fn same_version(&mut self, of: impl Fn(&ServerSurvey) -> String) {
         let Some(first) = self.surveys.first().map(|(_, survey)| of(survey)) else { return };
         if self.those(|survey| of(survey) != first).is_none() {
-            return self.say(Tone::Ok, words::same_version(self.language, first));
+            return self.report(Tone::Ok, words::same_version(self.language, first));
         }
         let all = self.surveys.iter().map(|(node, survey)| format!("{node}: {}", of(survey)));
         self.warn(words::versions_differ(self.language, all.collect::<Vec<_>>().join("; ")));
@@ -133,17 +135,18 @@ impl<'a> SetupChecks<'a> {
 
     fn addresses(&mut self) {
         let l = self.language;
-        for card in &self.module.config.interfaces {
-            for address in card.addresses.iter().map(|one| one.addr.to_string()) {
+        for nic in &self.module.config.interfaces {
+            for address in nic.addresses.iter().map(|one| one.addr.to_string()) {
                 let is = |kind| self.those(|survey| survey.addresses.get(&address) == Some(&kind));
                 match (is(AddressUse::Taken), is(AddressUse::Outside)) {
-                    (Some(_), _) => self.say(Tone::Bad, words::address_taken(l, address)),
-                    // On a card that is named, an address may have a network of its own.
-                    (None, Some(_)) if card.name.is_some() => {}
+                    (Some(_), _) => self.report(Tone::Bad, words::address_taken(l, address)),
+                    // If the configuration names the network interface, the address may be in a
+                    // separate network.
+                    (None, Some(_)) if nic.name.is_some() => {}
                     (None, Some(far)) => {
-                        self.say(Tone::Bad, words::address_outside(l, address, far.join(", ")));
+                        self.report(Tone::Bad, words::address_outside(l, address, far.join(", ")));
                     }
-                    (None, None) => self.say(Tone::Ok, words::address_free(l, address)),
+                    (None, None) => self.report(Tone::Ok, words::address_free(l, address)),
                 }
             }
         }
@@ -154,27 +157,27 @@ impl<'a> SetupChecks<'a> {
         if is_used && !self.is_everywhere(name, |survey| survey.services.contains_key(name)) {
             return;
         }
-        let users = virtual_addresses(&self.module.config);
-        let serves = |at: &SocketAddr| at.ip().is_unspecified() || users.contains(&at.ip());
+        let virtual_ips = virtual_addresses(&self.module.config);
+        let serves = |at: &SocketAddr| at.ip().is_unspecified() || virtual_ips.contains(&at.ip());
         let those = |is: &dyn Fn(&ServiceFacts) -> bool| {
             self.those(|survey| survey.services.get(name).is_some_and(is))
         };
-        let deaf = those(&|it| !it.listens.is_empty() && !it.listens.iter().any(serves));
+        let not_listening = those(&|it| !it.listens.is_empty() && !it.listens.iter().any(serves));
         match (those(&|it| it.starts_at_boot), those(&|it| it.runs)) {
             (Some(nodes), _) => {
                 let repair = SetupRepair::DisableService(name.to_owned());
-                self.say(Tone::Bad, words::starts_at_boot(l, name, nodes.join(", ")));
-                self.offer(RepairOffer::on_each(&nodes, words::leave_to_havre(l), &repair));
+                self.report(Tone::Bad, words::starts_at_boot(l, name, nodes.join(", ")));
+                self.offer(RepairOffer::on_each(&nodes, words::disable_autostart(l), &repair));
             }
-            (None, Some(nodes)) => self.say(Tone::Ok, words::runs_on(l, name, nodes.join(", "))),
-            (None, None) => self.say(Tone::Ok, words::left_to_havre(l, name)),
+            (None, Some(nodes)) => self.report(Tone::Ok, words::runs_on(l, name, nodes.join(", "))),
+            (None, None) => self.report(Tone::Ok, words::left_to_havre(l, name)),
         }
-        if let Some(nodes) = deaf.filter(|_| is_used) {
+        if let Some(nodes) = not_listening.filter(|_| is_used) {
             self.warn(words::listens_elsewhere(l, name, nodes.join(", ")));
         }
     }
 }
 
-// They plan the applications of Linux.
+// These tests use the Linux applications.
 #[cfg(all(test, unix))]
 mod tests;

@@ -1,6 +1,9 @@
-//! Plans between two pages, in `STATE/setup/drafts`: they outlive a reload and a restart, and their
-//! values, which may be passwords, are in no address. A draft is named by a random number and never
-//! changes, so what a page has shown is what its button protects. Every call blocks.
+//! Stores a set-up plan in `STATE/setup/drafts` while the user moves from one page to the next. The
+//! plan therefore survives a reload and a restart. Its values may be passwords, and this way they
+//! never appear in a URL.
+//!
+//! A stored plan is called a draft. It is identified by a random number and never changes, so a
+//! page's button applies exactly what the page showed. Every function here blocks.
 
 use std::{fs, path::PathBuf};
 
@@ -15,10 +18,10 @@ use super::{
     question::SetupValues, site::SetupSite, words,
 };
 
-/// The oldest make room for more.
+/// The maximum number of drafts. The oldest drafts are deleted first.
 const DRAFTS_MAX: usize = 12;
 
-/// The first line of a draft; the package follows.
+/// The first line of a draft file. The package follows it.
 #[derive(Serialize, Deserialize)]
 struct DraftHead {
     application: Option<String>,

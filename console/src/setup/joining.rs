@@ -1,9 +1,13 @@
-//! A machine without a cluster, whose daemon serves nothing but the set-up. It shows its [`code`]
-//! to root. Whoever knows that may make it the first server of a cluster ([`welcome`],
-//! [`founding`]), or bring it into one ([`handshake`], [`invitation`]).
+//! The set-up of a machine that is not in a cluster yet. The daemon of such a machine serves only
+//! this set-up.
 //!
-//! All machines join or none: the others only store their bundles at first, and install them when
-//! the first server has installed its own.
+//! The machine shows its setup [`code`] to root. Anyone who knows the code can make the machine the
+//! first server of a new cluster ([`welcome`], [`founding`]), or add it to a new cluster
+//! ([`handshake`], [`invitation`]).
+//!
+//! Either all machines join or none does. Each machine gets a *bundle*, a file with the cluster's
+//! keys and certificates. An invited machine only stores its bundle at first. It installs the
+//! bundle after the first server has installed its own.
 
 pub(super) mod code;
 pub mod founding;
@@ -39,20 +43,21 @@ use crate::{
     page::assets,
 };
 
-/// Enough for the bundle of the largest cluster.
+/// The limit for a request body. It is enough for the bundle of the largest cluster.
 const BODY_BYTES_MAX: usize = 64 * 1024;
-/// For the answer to the request that made this machine a member.
+/// After the machine has joined, the set-up keeps serving for this long, so that the reply to the
+/// last request is still delivered.
 const LAST_ANSWER: Duration = Duration::from_millis(500);
 
 struct UnjoinedMachine {
     state_dir: PathBuf,
     port: u16,
     code: SetupCode,
-    /// Held by whatever may make it a member.
+    /// Locked by any operation that may make this machine a cluster member.
     joining: Mutex<()>,
 }
 
-/// What the daemon leaves for `havre setup`.
+/// The information that the daemon writes to a file for `havre setup` to display.
 #[derive(Serialize, Deserialize)]
 pub struct SetupNotice {
     pub code: String,
@@ -75,17 +80,19 @@ impl SetupNotice {
     }
 }
 
-/// Whether this machine is a node or a witness; one that is damaged counts, too.
+/// Returns whether this machine is a node or a witness. Also returns `true` if its membership files
+/// exist but are damaged.
 pub fn has_joined(state_dir: &Path) -> bool {
     !matches!(ClusterMembership::load(state_dir), Err(ClusterError::NotMember(_)))
         || !witness::disk::clusters(state_dir).is_ok_and(|all| all.is_empty())
 }
 
-/// Serves the set-up until this machine is a node or a witness, by whatever way; without a port
-/// for the console it returns at once. Calls `ready` when `havre setup` can show the code.
+/// Serves the set-up until this machine has become a node or a witness, whether through the set-up
+/// or in another way. Returns immediately if there is no console port. Calls `ready` as soon as
+/// `havre setup` can show the code.
 ///
 /// # Errors
-/// The state directory cannot be written.
+/// Fails if the state directory cannot be written.
 pub async fn await_cluster(
     state_dir: &Path,
     ports: Ports,
@@ -93,7 +100,8 @@ pub async fn await_cluster(
     ready: impl FnOnce(),
 ) -> Result<()> {
     let Some(port) = ports.console.filter(|_| !has_joined(state_dir)) else { return Ok(()) };
-    // A new one at each start: machines that are copies of one image must not share a code.
+    // Generate a new code at each start, so that machines cloned from one image do not share a
+    // code.
     let code = SetupCode::random();
     let addresses = machine.addresses();
     let hosts: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
@@ -107,14 +115,15 @@ pub async fn await_cluster(
         .merge(welcome::routes())
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .with_state(Arc::clone(&this));
-    info!("this machine belongs to no cluster yet: `havre setup` shows how to go on");
+    info!("this machine is not in a cluster yet: run `havre setup` to continue");
     ready();
     tokio::select! {
         () = listener::attend(port, move || Arc::clone(&tls), router) => {}
         () = invitation::watch_founder(&this, ports.admin) => {}
         () = this.joined() => {}
     }
-    // What stays is of no use to anybody: the code ends with this function.
+    // Ignore errors. Leftover files are harmless, because the code becomes invalid when this
+    // function returns.
     let _ = fs::remove_dir_all(folder(state_dir));
     Ok(())
 }

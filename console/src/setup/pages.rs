@@ -1,5 +1,5 @@
-//! The set-up in the console of a cluster, one page for each step. A page has all that it needs in
-//! its address, so it can be reloaded, and the browser's way back works.
+//! The set-up wizard in the console of an existing cluster, with one page for each step. The URL of
+//! a page identifies all of its state, so reloading and the browser's Back button both work.
 
 mod application;
 mod check;
@@ -28,7 +28,7 @@ use crate::{
     words::Language,
 };
 
-/// The one page of a machine without a cluster.
+/// The only page of a machine that is not in a cluster yet.
 pub(super) const SERVERS: &str = "/setup/servers";
 
 #[derive(Clone, Copy)]
@@ -41,7 +41,7 @@ pub(super) enum SetupStep {
     Protected,
 }
 
-/// The number of a draft, in the address of a page.
+/// The number of a draft, in the URL of a page.
 #[derive(Clone, Copy, Deserialize)]
 struct DraftQuery {
     draft: u64,
@@ -59,7 +59,8 @@ pub(super) fn routes(table: &mut RouteTable) {
     add("/setup/protected/{name}", get(progress::show));
 }
 
-/// An open page fetches itself for the verdict on top; the servers are not surveyed again for that.
+/// Replies to an automatic refresh with the page frame only. The refresh needs only the verdict at
+/// the top, so the servers are not surveyed again.
 async fn frame_only(visit: Visit, request: Request, next: Next) -> Response {
     if request.headers().contains_key("havre-refresh") {
         return SetupStep::Application.page(&visit, Ok(html! {})).into_response();

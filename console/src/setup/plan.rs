@@ -1,4 +1,5 @@
-//! What shall be protected and with which answers, and the module that this makes.
+//! A set-up plan, which consists of the application to protect and the user's answers. This file
+//! also builds the module from a plan.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -30,23 +31,23 @@ use super::{
 
 #[derive(Clone)]
 pub struct SetupPlan {
-    /// `None`: somebody brought the package.
+    /// The known application, or `None` if the user imported a package.
     pub(super) application: Option<&'static KnownApplication>,
     pub(super) package: Package,
-    /// Of the module.
+    /// The name of the module.
     pub name: String,
-    /// As they were typed or found.
+    /// The answers as they were typed or detected, not yet validated.
     pub values: SetupValues,
 }
 
-/// A plan whose answers are good.
+/// The module that results from a plan with valid answers.
 pub struct PlannedModule {
     pub(super) application: Option<&'static KnownApplication>,
     pub name: String,
     pub(super) id: ModuleId,
-    /// One for each question.
+    /// The validated answer to each question.
     pub(super) values: SetupValues,
-    /// Of `userconfig.xml`.
+    /// The text of `userconfig.xml`.
     pub(super) text: String,
     pub(super) zip: Vec<u8>,
     pub config: ModuleConfig,
@@ -71,7 +72,8 @@ impl SetupPlan {
     }
 
     fn blanks(&self, site: &SetupSite) -> Vec<blanks::PackageBlank> {
-        // Variables stand for themselves: their values change with the name that is being asked.
+        // Leave variables unexpanded. Their values depend on the module name, and the user may
+        // still change that name.
         let names = packages::environment(&site.state_dir, &self.name).into_keys();
         let environment: BTreeMap<_, _> = names.map(|n| (n.clone(), format!("%{n}%"))).collect();
         blanks::of(&self.text(), site.membership.config(), &environment)
@@ -88,7 +90,8 @@ impl SetupPlan {
         self.values.get(&question.name).unwrap_or(&question.usual)
     }
 
-    /// Checks the answers, and the module against the others of this node. Blocks.
+    /// Validates the answers, and checks the module against the other modules of this node. It
+    /// blocks.
     pub(super) fn module(mut self, site: &SetupSite, id: ModuleId) -> SetupResult<PlannedModule> {
         let (l, cluster) = (site.language, site.membership.config());
         packages::check_name(&self.name)
@@ -121,7 +124,8 @@ impl SetupPlan {
     }
 
     fn preview(&self, site: &SetupSite, id: ModuleId) -> SetupResult<InstalledModule> {
-        // The folder in which it is read is gone at once.
+        // Remove the path from diagnostics, because it refers to a temporary folder that no longer
+        // exists.
         let rename =
             |all: &mut [Diagnostic]| all.iter_mut().for_each(|d| d.file = CONFIGURATION.into());
         let folders = ModuleFolders::of(&site.state_dir);
@@ -135,7 +139,8 @@ impl SetupPlan {
     }
 }
 
-/// The network on which a module of this mode can run with this node.
+/// Returns a network for a module of this mode. The network must include this node and have the
+/// number of nodes that the mode needs.
 pub(super) fn network_for(site: &SetupSite, mode: ServiceMode) -> Option<&Lan> {
     let size = if mode == ServiceMode::Mirror { 2 } else { site.nodes().len() };
     let is_here = |lan: &Lan| lan.nodes.iter().any(|one| one.node == site.membership.node());
@@ -166,12 +171,13 @@ impl PlannedModule {
         all.map(|replicated| replicated.dir.display().to_string()).collect()
     }
 
-    /// Whether one server must be chosen to begin with.
+    /// Returns whether the module is a mirror, for which the user must choose the first primary.
     pub fn is_mirror(&self) -> bool {
         self.config.service.mode == ServiceMode::Mirror
     }
 
-    /// The command for this plan. The values of a package are left out: they may be passwords.
+    /// Returns the command line for this plan. It omits the values of an imported package, because
+    /// they may be passwords.
     pub(super) fn command(&self) -> String {
         let set = match self.application {
             Some(_) => {
@@ -189,9 +195,9 @@ pub(super) fn command_for(application: Option<&KnownApplication>) -> String {
 }
 
 pub fn virtual_addresses(config: &ModuleConfig) -> Vec<IpAddr> {
-    config.interfaces.iter().flat_map(|card| &card.addresses).map(|one| one.addr).collect()
+    config.interfaces.iter().flat_map(|nic| &nic.addresses).map(|one| one.addr).collect()
 }
 
-// They plan the applications of Linux.
+// These tests use the Linux applications.
 #[cfg(all(test, unix))]
 pub(super) mod tests;

@@ -1,5 +1,6 @@
-//! The last step: the module goes to all its servers and is started, as by `havre module config`,
-//! `prim` and `second`. It can be repeated for as long as the module has not run.
+//! The last step of the set-up: distributes the module to all its servers and starts it, like
+//! `havre module config`, `prim` and `second`. The step can be repeated as long as the module has
+//! never run.
 
 use std::{fs, time::Duration};
 
@@ -21,23 +22,24 @@ use super::{
     checks::{self, SetupFinding},
     plan::{PlannedModule, SetupPlan},
     repair::{self, SetupRepair},
-    site::{SetupSite, patiently},
+    site::{SetupSite, retry_for},
     survey::{self, ServerSurvey},
     words,
 };
 use crate::{quarantine::concern_text, words::Language};
 
-/// For nodes to hear of each other's new module.
+/// A refused start command is retried for this long. The nodes need that time to learn that their
+/// peers have the new module too.
 const COMMAND_WAIT_LIMIT: Duration = Duration::from_secs(15);
 
-/// A plan with what its servers say of it now.
+/// A plan with the current surveys of its servers, and the findings of the checks.
 pub struct CheckedPlan {
     pub module: PlannedModule,
     pub surveys: Vec<(String, ServerSurvey)>,
     pub findings: Vec<SetupFinding>,
 }
 
-/// The module of a plan, unless an answer is wrong or the name is taken.
+/// Builds the module of a plan. Fails if an answer is invalid or the name is taken.
 pub(super) async fn admit(site: &SetupSite, plan: SetupPlan) -> SetupResult<PlannedModule> {
     let lists = site.ask(site.nodes(), |client| async move { client.installed().await }).await?;
     let all = || lists.iter().flat_map(|(node, list)| list.iter().map(move |entry| (node, entry)));
@@ -53,7 +55,7 @@ pub(super) async fn admit(site: &SetupSite, plan: SetupPlan) -> SetupResult<Plan
     }
 }
 
-/// Whether the module of that name is this very one, left by an attempt that did not start it.
+/// Returns whether an earlier attempt installed this same module but never started it.
 async fn is_unfinished(site: &SetupSite, module: &PlannedModule) -> SetupResult<bool> {
     let (own, name) = (site.clone(), module.name.clone());
     let active = blocking(move || {
@@ -80,7 +82,8 @@ impl CheckedPlan {
         Err(words::correct_first(site.language, &obstacle.sentence).into())
     }
 
-    /// Why keeping this server's data needs a confirmation: the other server, and both sides.
+    /// Checks whether the user must confirm the choice of the server `keep`, whose data will be
+    /// kept. If so, returns the other server and a text that describes both copies.
     pub(super) fn concern(&self, l: Language, keep: &str) -> Option<(&str, String)> {
         let (_, chosen) = self.surveys.iter().find(|(node, _)| node == keep)?;
         let mut others = self.surveys.iter().filter(|(node, _)| node != keep);
@@ -97,7 +100,7 @@ impl CheckedPlan {
         })
     }
 
-    /// Whether the data of this server can replace those of the other.
+    /// Checks whether the data of `keep` may replace the data of the other server.
     pub fn check_choice(
         &self,
         site: &SetupSite,
@@ -121,8 +124,8 @@ impl CheckedPlan {
         }
     }
 
-    /// Returns when every server has taken its order. `keep` and `is_confirmed` matter for a mirror
-    /// only.
+    /// Installs and starts the module. Returns when every server has accepted its start command.
+    /// `keep` and `is_confirmed` apply only to a mirror.
     pub async fn protect(
         &self,
         site: &SetupSite,
@@ -136,7 +139,8 @@ impl CheckedPlan {
         self.distribute(site).await?;
         if let Some((other, _)) = self.concern(site.language, keep) {
             let consent = QuarantineConsent::Quarantine;
-            // If this fails, that server asks again before its copy is replaced.
+            // Ignore a failure. The other server then simply asks for confirmation again before its
+            // copy is replaced.
             let _ = site.client(other).confirm_resync(&self.module.name, consent).await;
         }
         repair::make(site, &self.stops()).await?;
@@ -150,7 +154,7 @@ impl CheckedPlan {
         for (at, &(node, command)) in commands.iter().enumerate() {
             let client = site.client(node);
             if let Err(error) =
-                patiently(COMMAND_WAIT_LIMIT, || client.give(name, command, None)).await
+                retry_for(COMMAND_WAIT_LIMIT, || client.give(name, command, None)).await
             {
                 let rest = commands[at..].iter().map(line).collect::<Vec<_>>().join("; ");
                 return Err(words::not_started(site.language, name, node, error, rest).into());
@@ -162,7 +166,8 @@ impl CheckedPlan {
     async fn distribute(&self, site: &SetupSite) -> SetupResult<()> {
         let PlannedModule { id, name, zip, members, .. } = &self.module;
         let mut nodes: Vec<_> = members.iter().map(|n| (n.clone(), site.client(n))).collect();
-        // This node first: by its copy an unfinished attempt is known.
+        // Install on this node first, because `is_unfinished` looks at this node's installed module
+        // to recognise an earlier attempt.
         nodes.sort_by_key(|(node, _)| node != site.membership.name());
         let all = PackageDistribution { module: name, id: *id, package: zip, nodes: &nodes };
         let report = all.run().await.map_err(SetupRefusal::quoting)?;
@@ -173,8 +178,8 @@ impl CheckedPlan {
         left.chain(failed).next().map_or(Ok(()), Err)
     }
 
-    /// The commands that move folders of Windows onto virtual disks. That can take hours, so it is
-    /// left to a terminal, which shows the progress.
+    /// Returns the commands that move folders onto virtual disks on Windows. The move can take
+    /// hours, so the user runs it in a terminal, which shows the progress.
     fn adoptions(&self) -> Vec<String> {
         let kind = self.module.config.rfs.as_ref().map(|rfs| rfs.disk.kind);
         if cfg!(unix) || kind != Some(ReplicatedKind::Directory) {
@@ -195,7 +200,8 @@ impl CheckedPlan {
         stops
     }
 
-    /// The primary first; a secondary waits for it by itself.
+    /// Returns the start command for each node, primary first. A secondary waits for its primary
+    /// automatically.
     fn commands(&self, keep: &str) -> Vec<(&str, ModuleCommand)> {
         let command = |node| match (self.module.is_mirror(), node == keep) {
             (false, _) => ModuleCommand::Start,

@@ -1,5 +1,7 @@
-//! What people are asked, and which answers are taken. Answers end in XML, in patterns and in
-//! root's scripts, so those for a template have no character that means something there.
+//! The questions of the set-up, and the validation of the answers.
+//!
+//! Answers end up in XML, in patterns and in scripts that run as root. An answer for a built-in
+//! template therefore must not contain any character that has a special meaning in these places.
 
 use std::{collections::BTreeMap, net::IpAddr, num::NonZeroU16};
 
@@ -9,7 +11,7 @@ use super::{SetupResult, words};
 use crate::words::Language;
 
 const ANSWER_BYTES_MAX: usize = 1_024;
-/// A copy over one of these would ruin the server that gets it.
+/// Folders that must not be replicated, because overwriting one would break the receiving server.
 const SYSTEM_FOLDERS: &str = "/bin /boot /dev /etc /lib /lib64 /proc /root /run /sbin /sys /tmp \
     /usr /usr/bin /usr/lib /usr/sbin /var /var/lib /var/log /var/run";
 const WINDOWS_FOLDERS: [&str; 5] =
@@ -27,7 +29,7 @@ pub(super) enum AnswerKind {
     Ports,
     Services,
     Version,
-    /// A value of a package, whose meaning only its author knows.
+    /// A value of an imported package. Only the package's author knows its meaning.
     Text,
 }
 
@@ -35,7 +37,7 @@ pub(super) enum AnswerKind {
 pub struct SetupQuestion {
     pub name: String,
     pub(super) kind: AnswerKind,
-    /// The answer unless another is given; may be empty.
+    /// The default answer, which may be empty.
     pub(super) usual: String,
 }
 
@@ -53,7 +55,7 @@ impl SetupQuestion {
         }
     }
 
-    /// What a good answer looks like.
+    /// Describes what a valid answer looks like.
     pub(super) fn help(&self, l: Language) -> String {
         match self.kind {
             AnswerKind::Address => words::address_help(l),
@@ -65,7 +67,7 @@ impl SetupQuestion {
         }
     }
 
-    /// The answer as it goes into the module.
+    /// Validates an answer, and returns it in the form that is written into the module.
     pub fn take(&self, l: Language, typed: &str) -> SetupResult<String> {
         let refusal = || words::bad_answer(l, self.label(l), typed, self.help(l)).into();
         self.kind.read(typed).ok_or_else(refusal)
@@ -93,8 +95,8 @@ impl AnswerKind {
     }
 }
 
-fn is_plain(text: &str, signs: &str) -> bool {
-    !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || signs.contains(c))
+fn is_plain(text: &str, allowed: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || allowed.contains(c))
 }
 
 fn number(text: &str) -> Option<String> {
@@ -110,7 +112,7 @@ fn folder(text: &str) -> Option<String> {
 }
 
 fn windows_folder(text: &str) -> Option<String> {
-    // Explorer copies a path with quotes around it.
+    // Windows Explorer copies a path with quotes around it.
     let path = text.trim_matches('"').replace('/', "\\");
     let path = path.trim_end_matches('\\');
     let inner =
@@ -134,7 +136,7 @@ mod tests {
     use super::AnswerKind::*;
 
     #[test]
-    fn a_folder_of_windows_may_have_blanks_but_is_none_of_the_system() {
+    fn a_windows_folder_may_contain_spaces_but_must_not_be_a_system_folder() {
         let read = super::windows_folder;
         assert_eq!(read(r#""C:\Program Files/a.b\""#).as_deref(), Some(r"C:\Program Files\a.b"));
         for path in ["/srv", "C:/", "C:a", "c:/USERS", "C:/Windows/a", "C:/a/..", "C:/%A%", "C:/&"]
@@ -145,7 +147,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn answers_are_tidied() {
+    fn answers_are_normalised() {
         assert_eq!(Folders.read(" /srv/a/ , /srv/é").as_deref(), Some("/srv/a,/srv/é"));
         assert_eq!(Services.read("a@1, b.service").as_deref(), Some("a@1,b.service"));
         assert_eq!(Ports.read("80, 0443").as_deref(), Some("80,443"));
@@ -153,7 +155,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn nothing_is_taken_that_a_script_or_xml_would_interpret() {
+    fn characters_that_a_script_or_xml_would_interpret_are_refused() {
         for sign in [" b", "\"", "'", "$(id)", "`", ";", "%SAFE%", "<", "&", "\n", "*", "\\", ","] {
             assert_eq!(Folders.read(&format!("/srv/a{sign}")), None, "{sign}");
             assert_eq!(Services.read(&format!("a{sign}")), None, "{sign}");
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_of_the_system_are_not_taken() {
+    fn system_folders_are_refused() {
         for path in ["", "/", "/etc/", "//etc", "/srv/../etc", "/var/lib", "/usr", "srv"] {
             assert_eq!(Folder.read(path), None, "{path}");
         }

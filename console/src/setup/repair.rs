@@ -1,5 +1,6 @@
-//! The changes that the set-up makes to a server outside of Havre's own files. Only root and the
-//! other nodes can ask for them, and each is in the command log of the server that it changes.
+//! Repairs, which are the changes that the set-up makes to a server outside Havre's own files. Only
+//! root and the other nodes can request a repair. Each repair is written to the command log of the
+//! affected server.
 
 use std::{
     fmt, fs,
@@ -31,7 +32,7 @@ pub enum SetupRepair {
     DisableService(String),
     StopService(String),
     MakeFolder(String),
-    /// The old file is kept beside it.
+    /// Replaces a file, and keeps the old version next to it.
     ReplaceFile {
         path: String,
         text: String,
@@ -43,7 +44,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.api(operation.takes::<SetupRepair>().answers::<()>(), post(repair_here));
 }
 
-/// Makes each on its node, up to the first that fails.
+/// Makes each repair on its node, and stops at the first failure.
 pub async fn make(site: &SetupSite, repairs: &[(String, SetupRepair)]) -> SetupResult<()> {
     for (node, repair) in repairs {
         let done = site.client(node).post::<()>(PATH, repair).await;
@@ -77,12 +78,14 @@ impl SetupRepair {
     }
 }
 
-/// Keeps owner and mode. After a crash the file is the old or the new one.
+/// Replaces a file atomically, and keeps its owner and mode. After a crash, the file has either the
+/// old or the new content.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
-    // The folder belongs to the application's user: root follows no link there.
+    // Do not follow a symbolic link, because this runs as root in a folder that the application's
+    // user owns.
     let old = fs::symlink_metadata(path)?;
     if !old.is_file() {
-        return Err(io::Error::other("it is no plain file: change it by hand"));
+        return Err(io::Error::other("not a regular file: change it by hand"));
     }
     let beside = |word: &str| path.with_added_extension(format!("{word}-{}", now_ms()));
     let new = beside("havre");

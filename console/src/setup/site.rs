@@ -1,4 +1,5 @@
-//! The servers of the cluster, as one person reaches them through this node's daemon.
+//! The set-up's access to the servers of the cluster. Requests go through this node's daemon, on
+//! behalf of one user.
 
 use std::{fmt::Display, path::PathBuf, time::Duration};
 
@@ -19,7 +20,7 @@ pub struct SetupSite {
     pub state_dir: PathBuf,
     pub membership: ClusterMembership,
     pub language: Language,
-    /// As the command log names them.
+    /// The user, as named in the command log.
     pub person: String,
 }
 
@@ -37,7 +38,8 @@ impl SetupSite {
         &self.membership.config().nodes
     }
 
-    /// By which people know a server whose name says little.
+    /// Returns a node's address. The address helps users to recognise a server whose name tells
+    /// them nothing.
     pub fn address_of(&self, node: &str) -> &str {
         let cluster = self.membership.config();
         let mut all = cluster.lans.iter().flat_map(|lan| &lan.nodes);
@@ -49,7 +51,7 @@ impl SetupSite {
         if node == self.membership.name() { own } else { own.on_node(node) }
     }
 
-    /// Asks these nodes at the same time; all must answer.
+    /// Sends a request to these nodes concurrently. Fails unless all of them reply.
     pub(super) async fn ask<T, A: Future<Output = Result<T, ClientError>>>(
         &self,
         nodes: &[String],
@@ -69,8 +71,9 @@ impl SetupSite {
     }
 }
 
-/// Repeats what fails for as long as daemons have not started, or not heard each other.
-pub async fn patiently<T, E, A: Future<Output = Result<T, E>>>(
+/// Retries `attempt` until it succeeds or `grace_period` has passed. This gives the daemons time to
+/// start and to receive each other's heartbeats.
+pub async fn retry_for<T, E, A: Future<Output = Result<T, E>>>(
     grace_period: Duration,
     attempt: impl Fn() -> A,
 ) -> Result<T, E> {

@@ -1,4 +1,5 @@
-//! What each server has of an application: facts, without a judgement. Changes nothing.
+//! The survey: collects facts about an application on each server, such as its version, services
+//! and folders. It changes nothing, and leaves the evaluation to `checks`.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +27,7 @@ use super::{
     blocking,
     plan::{PlannedModule, virtual_addresses},
     question::SetupValues,
-    site::{SetupSite, patiently},
+    site::{SetupSite, retry_for},
 };
 use crate::{
     context::ConsoleState,
@@ -41,16 +42,16 @@ const FOUND: &str = "/api/v1/setup/applications";
 const SURVEY: &str = "/api/v1/setup/survey";
 pub(super) const USERS: &str = "/etc/passwd";
 pub(super) const GROUPS: &str = "/etc/group";
-/// For servers that have joined a moment ago.
+/// How long to wait for the daemons of servers that have only just joined.
 const START_WAIT_LIMIT: Duration = Duration::from_secs(10);
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// Time for counting the files of all folders.
+/// The time limit for counting the files of all folders.
 const COUNTING: Duration = Duration::from_secs(3);
 
 /// The answers that a server suggests, for each application that is installed there.
 type InstalledApplications = BTreeMap<String, SetupValues>;
 
-/// What the servers have, this one first.
+/// The applications that are installed on each server, local server first.
 pub struct FoundApplications(Vec<(String, InstalledApplications)>);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -61,11 +62,11 @@ struct SurveyRequest {
     addresses: Vec<IpAddr>,
 }
 
-/// What is not there has no entry.
+/// The facts about one server. Services, folders and files that do not exist have no entry.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ServerSurvey {
     pub(super) havre: String,
-    /// Of the application's program.
+    /// The version of the application's program.
     pub(super) version: Option<String>,
     pub(super) addresses: BTreeMap<String, AddressUse>,
     pub(super) services: BTreeMap<String, ServiceFacts>,
@@ -76,20 +77,19 @@ pub struct ServerSurvey {
 pub(super) fn routes(table: &mut RouteTable) {
     let found = ApiOperation::get(FOUND, "The known applications that are installed on this node.");
     table.api(found.answers::<InstalledApplications>(), get(find_here));
-    let survey =
-        ApiOperation::post(SURVEY, "What this node has of an application to be protected.");
+    let survey = ApiOperation::post(SURVEY, "Collects facts about an application on this node.");
     table.api(survey.takes::<SurveyRequest>().answers::<ServerSurvey>(), post(survey_here));
 }
 
 impl FoundApplications {
     pub async fn on(site: &SetupSite) -> SetupResult<Self> {
         let ask = || site.ask(site.nodes(), |client| async move { client.get(FOUND).await });
-        let mut all = patiently(START_WAIT_LIMIT, ask).await?;
+        let mut all = retry_for(START_WAIT_LIMIT, ask).await?;
         all.sort_by_key(|(node, _)| node != site.membership.name());
         Ok(Self(all))
     }
 
-    /// The servers that have it, as a list for people.
+    /// Returns the servers on which the application is installed, as a comma-separated list.
     pub fn servers(&self, application: &KnownApplication) -> Option<String> {
         let having = self.0.iter().filter(|(_, all)| all.contains_key(application.key));
         having.map(|(node, _)| node.clone()).reduce(|list, node| format!("{list}, {node}"))
@@ -100,7 +100,8 @@ impl FoundApplications {
     }
 }
 
-/// One server after the other: two that probe for an address at once take each other for its owner.
+/// Surveys the module's servers one at a time. If two servers probed an IP address at the same
+/// time, each would conclude that the other server already uses that address.
 pub(super) async fn of(
     site: &SetupSite,
     module: &PlannedModule,
@@ -135,7 +136,9 @@ impl SurveyRequest {
     fn needs(&self) -> anyhow::Result<ApplicationNeeds> {
         let Some(key) = &self.application else { return Ok(ApplicationNeeds::default()) };
         let known = KnownApplication::named(key);
-        let known = known.with_context(|| format!("{key} is not known here: upgrade havre"))?;
+        let known = known.with_context(|| {
+            format!("this server does not know the application {key}: upgrade havre")
+        })?;
         for question in known.questions() {
             question
                 .take(Language::En, self.values.get(&question.name).map_or("", String::as_str))?;

@@ -1,30 +1,30 @@
-//! The words of the steps from the choice of an application on.
+//! The texts of the set-up, from the choice of an application onwards.
 
 use havre_runtime::system::host::{DAEMON_USER, either};
 
-/// Where people find the names of services.
+/// The tool in which users find the names of services.
 const MANAGER: &str = either("systemd", "Get-Service");
 
 crate::words::words! {
-    title() "Set-up" "Mise en place" "Einrichtung" "Puesta en marcha";
+    title() "Set-up" "Configuration" "Einrichtung" "Configuración";
     step_application() "Application" "Application" "Anwendung" "Aplicación";
     step_check() "Check" "Vérification" "Prüfung" "Comprobación";
     step_data() "Data" "Données" "Daten" "Datos";
     step_protected() "Protected" "Protection" "Geschützt" "Protección";
-    go_on() "Go on" "Continuer" "Weiter" "Continuar";
+    go_on() "Continue" "Continuer" "Weiter" "Continuar";
     back() "Back" "Retour" "Zurück" "Atrás";
     try_again() "Try again" "Réessayer" "Erneut versuchen" "Reintentar";
-    begin_again() "Begin again" "Recommencer" "Neu beginnen" "Empezar de nuevo";
+    begin_again() "Start over" "Recommencer" "Neu beginnen" "Empezar de nuevo";
     failed_on(node, error)
-        "This step failed on {node}, and can be repeated: {error}"
-        "Cette étape a échoué sur {node} et peut être répétée : {error}"
-        "Dieser Schritt ist auf {node} gescheitert und kann wiederholt werden: {error}"
-        "Este paso ha fallado en {node} y se puede repetir: {error}";
+        "This step failed on {node}. You can try it again. Error: {error}"
+        "Cette étape a échoué sur {node}. Vous pouvez la relancer. Erreur : {error}"
+        "Dieser Schritt ist auf {node} fehlgeschlagen. Sie können ihn wiederholen. Fehler: {error}"
+        "Este paso ha fallado en {node}. Puede volver a intentarlo. Error: {error}";
     draft_gone()
-        "This server does not have these answers. Choose the application again."
-        "Ce serveur n’a pas ces réponses. Choisissez à nouveau l’application."
-        "Dieser Server hat diese Angaben nicht. Wählen Sie die Anwendung erneut."
-        "Este servidor no tiene estas respuestas. Vuelva a elegir la aplicación.";
+        "Your answers are not stored on this server. Choose the application again."
+        "Vos réponses ne sont pas enregistrées sur ce serveur. Choisissez à nouveau l’application."
+        "Ihre Angaben sind auf diesem Server nicht gespeichert. Wählen Sie die Anwendung erneut."
+        "Sus respuestas no están guardadas en este servidor. Vuelva a elegir la aplicación.";
 
     what_to_protect()
         "What do you want to protect?" "Que voulez-vous protéger ?"
@@ -32,60 +32,72 @@ crate::words::words! {
     found_on(nodes)
         "Found on {nodes}" "Trouvé sur {nodes}" "Gefunden auf {nodes}" "Encontrado en {nodes}";
     about_file_server()
-        "One server shares the files, the other has every change."
-        "Un serveur partage les fichiers, l’autre reçoit chaque modification."
-        "Ein Server gibt die Dateien frei, der andere hat jede Änderung."
-        "Un servidor comparte los archivos, el otro recibe cada cambio.";
+        "One server shares the files, and every change is replicated to the other."
+        "Un serveur partage les fichiers ; chaque modification est répliquée sur l’autre."
+        "Ein Server gibt die Dateien frei; jede Änderung wird auf den anderen repliziert."
+        "Un servidor comparte los archivos y cada cambio se replica en el otro.";
     about_database()
-        "One server runs the database, the other has every change."
-        "Un serveur fait tourner la base, l’autre reçoit chaque modification."
-        "Ein Server betreibt die Datenbank, der andere hat jede Änderung."
-        "Un servidor ejecuta la base de datos, el otro recibe cada cambio.";
-    web_site() "A web site" "Un site web" "Eine Website" "Un sitio web";
+        "One server runs the database, and every change is replicated to the other."
+        "Un serveur exécute la base de données ; chaque modification est répliquée sur l’autre."
+        "Ein Server betreibt die Datenbank; jede Änderung wird auf den anderen repliziert."
+        "Un servidor ejecuta la base de datos y cada cambio se replica en el otro.";
+    web_site() "Website" "Site web" "Website" "Sitio web";
     about_web_site()
-        "nginx serves the files of one folder, which both servers have."
-        "nginx sert les fichiers d’un dossier, présent sur les deux serveurs."
-        "nginx liefert die Dateien eines Ordners aus, den beide Server haben."
-        "nginx sirve los archivos de una carpeta que tienen ambos servidores.";
+        "nginx serves one folder, which is replicated between the two servers."
+        "nginx sert un dossier, répliqué entre les deux serveurs."
+        "nginx liefert einen Ordner aus, der zwischen beiden Servern repliziert wird."
+        "nginx sirve una carpeta que se replica entre los dos servidores.";
     own_nginx_settings()
-        "Your settings in /etc/nginx are not used. To keep them, protect nginx as a service."
-        "Vos réglages de /etc/nginx sont ignorés. Pour les garder, protégez nginx comme service."
-        "/etc/nginx wird nicht verwendet. Wenn Sie es brauchen, schützen Sie nginx als Dienst."
-        "No se usan sus ajustes de /etc/nginx. Para conservarlos, proteja nginx como servicio.";
-    web_farm() "A web farm" "Une ferme web" "Eine Webfarm" "Una granja web";
+        "Your configuration in /etc/nginx is not used. To keep it, protect nginx as a Linux \
+         service instead."
+        "Votre configuration dans /etc/nginx n’est pas utilisée. Pour la conserver, protégez \
+         plutôt nginx en tant que service Linux."
+        "Ihre Konfiguration in /etc/nginx wird nicht verwendet. Um sie zu behalten, schützen Sie \
+         nginx stattdessen als Linux-Dienst."
+        "No se usa su configuración de /etc/nginx. Para conservarla, proteja nginx como servicio \
+         de Linux.";
+    web_farm() "Web farm" "Ferme web" "Webfarm" "Granja web";
     about_web_farm()
-        "All servers run and share the clients. No files are copied."
-        "Tous les serveurs tournent et se partagent les clients. Aucun fichier n’est copié."
-        "Alle Server laufen und teilen sich die Clients. Dateien werden nicht kopiert."
-        "Todos los servidores funcionan y se reparten los clientes. No se copian archivos.";
-    any_service() "A service of Linux" "Un service Linux" "Ein Linux-Dienst" "Un servicio de Linux";
+        "All servers are active and share the load. No files are replicated."
+        "Tous les serveurs sont actifs et se répartissent la charge. Aucun fichier n’est répliqué."
+        "Alle Server sind aktiv und teilen sich die Last. Dateien werden nicht repliziert."
+        "Todos los servidores están activos y se reparten la carga. No se replican archivos.";
+    any_service()
+        "Another Linux service" "Autre service Linux"
+        "Anderer Linux-Dienst" "Otro servicio de Linux";
     about_any_service()
         "Any systemd service with its folders." "Tout service systemd, avec ses dossiers."
         "Jeder systemd-Dienst mit seinen Ordnern." "Cualquier servicio systemd con sus carpetas.";
     windows_service()
-        "A service of Windows" "Un service Windows" "Ein Windows-Dienst" "Un servicio de Windows";
+        "Another Windows service" "Autre service Windows"
+        "Anderer Windows-Dienst" "Otro servicio de Windows";
     about_windows_service()
         "Any service with its folders." "Tout service, avec ses dossiers."
         "Jeder Dienst mit seinen Ordnern." "Cualquier servicio con sus carpetas.";
     about_balanced_farm()
-        "All servers run behind your load balancer. No files are copied."
-        "Tous les serveurs tournent derrière votre répartiteur. Aucun fichier n’est copié."
-        "Alle Server laufen hinter Ihrem Load Balancer. Dateien werden nicht kopiert."
-        "Todos los servidores funcionan tras su balanceador. No se copian archivos.";
+        "All servers are active behind your load balancer. No files are replicated."
+        "Tous les serveurs sont actifs derrière votre répartiteur de charge. Aucun fichier n’est \
+         répliqué."
+        "Alle Server sind hinter Ihrem Load Balancer aktiv. Dateien werden nicht repliziert."
+        "Todos los servidores están activos tras su balanceador de carga. No se replican archivos.";
     no_pair()
-        "This needs a network of exactly two servers in cluster.xml."
-        "Il faut pour cela un réseau d’exactement deux serveurs dans cluster.xml."
-        "Dafür muss cluster.xml ein Netz mit genau zwei Servern haben."
-        "Para esto hace falta una red de exactamente dos servidores en cluster.xml.";
-    package() "A package (.safe)" "Un paquet (.safe)" "Ein Paket (.safe)" "Un paquete (.safe)";
+        "Requires a network of exactly two servers in cluster.xml."
+        "Nécessite un réseau d’exactement deux serveurs dans cluster.xml."
+        "Erfordert in cluster.xml ein Netzwerk mit genau zwei Servern."
+        "Requiere una red de exactamente dos servidores en cluster.xml.";
+    package()
+        "Import a module (.safe)" "Importer un module (.safe)"
+        "Modul importieren (.safe)" "Importar un módulo (.safe)";
     about_package()
-        "Also one of SafeKit. Its scripts run as {DAEMON_USER}: take only what you trust."
-        "Ceux de SafeKit conviennent. Ses scripts tournent en {DAEMON_USER} : il doit être \
-         de confiance."
-        "Auch von SafeKit. Seine Skripte laufen als {DAEMON_USER}: es muss vertrauenswürdig sein."
-        "También de SafeKit. Sus scripts se ejecutan como {DAEMON_USER}: use solo uno de \
-         confianza.";
-    use_package() "Use this package" "Utiliser ce paquet" "Paket verwenden" "Usar este paquete";
+        "SafeKit modules work too. A module’s scripts run as {DAEMON_USER}, so import only \
+         modules that you trust."
+        "Les modules SafeKit conviennent aussi. Les scripts d’un module s’exécutent en tant que \
+         {DAEMON_USER} : n’importez que des modules de confiance."
+        "Auch SafeKit-Module sind möglich. Die Skripte eines Moduls laufen als {DAEMON_USER}; \
+         importieren Sie daher nur vertrauenswürdige Module."
+        "También se admiten módulos de SafeKit. Los scripts de un módulo se ejecutan como \
+         {DAEMON_USER}: importe únicamente módulos de confianza.";
+    use_package() "Import" "Importer" "Importieren" "Importar";
 
     few_questions(what)
         "{what}: a few questions" "{what} : quelques questions"
@@ -95,30 +107,38 @@ crate::words::words! {
         "Letters, digits, - and _." "Lettres, chiffres, - et _."
         "Buchstaben, Ziffern, - und _." "Letras, cifras, - y _.";
     name_taken(name, node)
-        "{node} has an application “{name}” already. Choose another name for a further one."
-        "{node} a déjà une application « {name} ». Pour une autre, choisissez un autre nom."
-        "{node} hat schon eine Anwendung „{name}“. Eine weitere braucht einen anderen Namen."
-        "{node} ya tiene una aplicación «{name}». Para otra, elija otro nombre.";
+        "{node} already has an application named “{name}”. Choose a different name."
+        "{node} a déjà une application nommée « {name} ». Choisissez un autre nom."
+        "Auf {node} gibt es bereits eine Anwendung namens „{name}“. Wählen Sie einen anderen \
+         Namen."
+        "{node} ya tiene una aplicación llamada «{name}». Elija otro nombre.";
     address()
-        "Address for your users" "Adresse pour vos utilisateurs"
-        "Adresse für Ihre Benutzer" "Dirección para sus usuarios";
+        "Virtual IP address" "Adresse IP virtuelle" "Virtuelle IP-Adresse" "Dirección IP virtual";
     address_help()
-        "A free IP address of the servers’ network. It follows the application."
-        "Une adresse IP libre du réseau des serveurs. Elle suit l’application."
-        "Eine freie IP-Adresse aus dem Netz der Server. Sie folgt der Anwendung."
-        "Una dirección IP libre de la red de los servidores. Sigue a la aplicación.";
+        "A free address in the servers’ network that clients connect to. It moves with the \
+         application."
+        "Une adresse libre du réseau des serveurs, à laquelle les clients se connectent. Elle \
+         suit l’application."
+        "Eine freie Adresse im Netzwerk der Server, mit der sich die Clients verbinden. Sie \
+         wandert mit der Anwendung."
+        "Una dirección libre de la red de los servidores, a la que se conectan los clientes. Se \
+         traslada con la aplicación.";
     servers_have(addresses)
-        "The servers have {addresses}." "Les serveurs ont {addresses}."
-        "Die Server haben {addresses}." "Los servidores tienen {addresses}.";
-    folder() "Folder with the data" "Dossier des données" "Datenordner" "Carpeta de los datos";
+        "The servers’ own addresses are {addresses}." "Adresses des serveurs : {addresses}."
+        "Adressen der Server: {addresses}." "Direcciones de los servidores: {addresses}.";
+    folder() "Data folder" "Dossier de données" "Datenordner" "Carpeta de datos";
     folders()
-        "Folders with the data, separated by commas" "Dossiers de données, séparés par des virgules"
+        "Data folders, separated by commas" "Dossiers de données, séparés par des virgules"
         "Datenordner, durch Kommas getrennt" "Carpetas de datos, separadas por comas";
     folder_help()
-        "A whole path of letters, digits and . _ - that only this application uses."
-        "Un chemin complet (lettres, chiffres et . _ -) propre à cette application."
-        "Ein ganzer Pfad aus Buchstaben, Ziffern und . _ -, den nur diese Anwendung nutzt."
-        "Una ruta completa (letras, cifras y . _ -) que solo use esta aplicación.";
+        "An absolute path that only this application uses. Allowed characters: letters, digits \
+         and . _ -"
+        "Un chemin absolu propre à cette application. Caractères autorisés : lettres, chiffres et \
+         . _ -"
+        "Ein absoluter Pfad, den nur diese Anwendung verwendet. Erlaubte Zeichen: Buchstaben, \
+         Ziffern und . _ -"
+        "Una ruta absoluta exclusiva de esta aplicación. Caracteres permitidos: letras, cifras y \
+         . _ -";
     port() "Port" "Port" "Port" "Puerto";
     ports()
         "Ports, separated by commas" "Ports, séparés par des virgules"
@@ -126,18 +146,23 @@ crate::words::words! {
     port_help() "TCP, 1 to 65535." "TCP, de 1 à 65535." "TCP, 1 bis 65535." "TCP, de 1 a 65535.";
     services() "Services" "Services" "Dienste" "Servicios";
     services_help()
-        "Their names in {MANAGER}, in the order of their start, separated by commas."
-        "Leurs noms dans {MANAGER}, dans l’ordre de démarrage, séparés par des virgules."
-        "Ihre Namen in {MANAGER}, in der Reihenfolge des Starts, durch Kommas getrennt."
-        "Sus nombres en {MANAGER}, en orden de arranque, separados por comas.";
+        "The service names in {MANAGER}, in start order, separated by commas."
+        "Les noms des services dans {MANAGER}, dans l’ordre de démarrage, séparés par des \
+         virgules."
+        "Die Dienstnamen in {MANAGER}, in Startreihenfolge und durch Kommas getrennt."
+        "Los nombres de los servicios en {MANAGER}, en orden de inicio y separados por comas.";
     version() "Version" "Version" "Version" "Versión";
     version_help()
-        "Its first number, as 15." "Son premier nombre, par exemple 15."
-        "Ihre erste Zahl, etwa 15." "Su primer número, por ejemplo 15.";
-    text_help() "One line of text." "Une ligne de texte." "Eine Zeile Text." "Una línea de texto.";
+        "The major version, such as 15." "La version majeure, par exemple 15."
+        "Die Hauptversion, z. B. 15." "La versión principal, por ejemplo 15.";
+    text_help()
+        "A value that this module requires. See the module’s documentation."
+        "Une valeur requise par ce module. Consultez sa documentation."
+        "Ein Wert, den dieses Modul benötigt. Siehe die Dokumentation des Moduls."
+        "Un valor que requiere este módulo. Consulte su documentación.";
     bad_answer(label, typed, help)
         "{label}: “{typed}” cannot be used. {help}" "{label} : « {typed} » ne convient pas. {help}"
-        "{label}: „{typed}“ ist nicht möglich. {help}" "{label}: «{typed}» no sirve. {help}";
+        "{label}: „{typed}“ ist ungültig. {help}" "{label}: «{typed}» no es válido. {help}";
 
     check() "Check" "Vérifier" "Prüfen" "Comprobar";
     check_again() "Check again" "Vérifier à nouveau" "Erneut prüfen" "Volver a comprobar";
@@ -147,17 +172,20 @@ crate::words::words! {
         "Correct this first: {what}" "Corrigez d’abord ceci : {what}"
         "Beheben Sie zuerst dies: {what}" "Corrija primero esto: {what}";
     changed_meanwhile()
-        "A server has changed meanwhile, so nothing was done. Check again."
-        "Un serveur a changé entre-temps : rien n’a été fait. Vérifiez à nouveau."
-        "Ein Server hat sich inzwischen geändert, daher geschah nichts. Prüfen Sie erneut."
-        "Un servidor ha cambiado entretanto y no se ha hecho nada. Vuelva a comprobar.";
+        "Nothing was done, because a server has changed since the check. Check again."
+        "Action non effectuée : un serveur a changé depuis la vérification. Vérifiez à nouveau."
+        "Die Aktion wurde nicht ausgeführt, weil sich ein Server seit der Prüfung geändert hat. \
+         Prüfen Sie erneut."
+        "No se ha realizado la acción porque un servidor ha cambiado desde la comprobación. \
+         Vuelva a comprobar.";
 
     which_data()
-        "Which server has the data you want to keep?" "Quel serveur a les données à garder ?"
+        "Which server has the data you want to keep?"
+        "Quel serveur a les données à garder ?"
         "Welcher Server hat die Daten, die bleiben sollen?"
         "¿Qué servidor tiene los datos que quiere conservar?";
     keep_data_of(node)
-        "Keep the data of {node}" "Garder les données de {node}"
+        "Keep the data on {node}" "Conserver les données de {node}"
         "Die Daten von {node} behalten" "Conservar los datos de {node}";
     empty() "empty" "vide" "leer" "vacía";
     amount(bytes, files)
@@ -167,50 +195,51 @@ crate::words::words! {
         "more than {bytes} and {files} files" "plus de {bytes} et de {files} fichiers"
         "mehr als {bytes} und {files} Dateien" "más de {bytes} y de {files} archivos";
     own_databases(count)
-        "Databases besides those of the installation: {count}"
-        "Bases en plus de celles de l’installation : {count}"
-        "Datenbanken außer denen der Installation: {count}"
-        "Bases de datos aparte de las de la instalación: {count}";
+        "User databases: {count}" "Bases utilisateur : {count}"
+        "Benutzerdatenbanken: {count}" "Bases de datos de usuario: {count}";
     oldest_file(age)
         "Age of the oldest file: {age}" "Âge du plus ancien fichier : {age}"
         "Alter der ältesten Datei: {age}" "Antigüedad del archivo más viejo: {age}";
     last_change() "Last change:" "Dernière modification :" "Letzte Änderung:" "Último cambio:";
     other_is_replaced()
-        "These folders on the other server are replaced by a copy. Its files that differ are \
-         quarantined in .havre/diverged."
-        "Sur l’autre serveur, ces dossiers sont remplacés par une copie. Ses fichiers qui \
-         diffèrent sont mis en quarantaine dans .havre/diverged."
-        "Auf dem anderen Server werden diese Ordner durch eine Kopie ersetzt. Seine abweichenden \
-         Dateien kommen in .havre/diverged in Quarantäne."
-        "En el otro servidor, estas carpetas se sustituyen por una copia. Sus archivos que \
-         difieren pasan a cuarentena en .havre/diverged.";
+        "On the other server, these folders will be replaced by a copy of the chosen data. Files \
+         that differ there are quarantined in .havre/diverged."
+        "Sur l’autre serveur, ces dossiers seront remplacés par une copie des données choisies. \
+         Ses fichiers divergents seront mis en quarantaine dans .havre/diverged."
+        "Auf dem anderen Server werden diese Ordner durch eine Kopie der gewählten Daten ersetzt. \
+         Dort abweichende Dateien kommen unter .havre/diverged in Quarantäne."
+        "En el otro servidor, estas carpetas se sustituirán por una copia de los datos elegidos. \
+         Sus archivos divergentes se pondrán en cuarentena en .havre/diverged.";
     is_restarted()
         "Your users will be interrupted: Havre stops the application and starts it again."
-        "Vos utilisateurs seront interrompus : Havre arrête l’application, puis la relance."
-        "Ihre Benutzer werden unterbrochen: Havre beendet die Anwendung und startet sie neu."
-        "Sus usuarios notarán un corte: Havre detiene la aplicación y la vuelve a iniciar.";
+        "Le service sera interrompu : Havre arrête l’application, puis la redémarre."
+        "Es kommt zu einer Unterbrechung: Havre stoppt die Anwendung und startet sie neu."
+        "El servicio se interrumpirá: Havre detiene la aplicación y la vuelve a iniciar.";
     nothing_copied()
-        "No files are copied: keep them equal on all servers yourself"
-        "Aucun fichier n’est copié : gardez-les vous-même identiques partout"
-        "Dateien werden nicht kopiert: halten Sie sie selbst überall gleich"
-        "No se copian archivos: manténgalos usted iguales en todos los servidores";
+        "No files are replicated: you must keep them identical on all servers"
+        "Aucun fichier n’est répliqué : il vous revient de les garder identiques sur tous les \
+         serveurs"
+        "Dateien werden nicht repliziert: Sie müssen sie selbst auf allen Servern gleich halten"
+        "No se replican archivos: debe mantenerlos idénticos en todos los servidores";
     type_name()
-        "To confirm, type the name of the server whose data you keep"
-        "Pour confirmer, tapez le nom du serveur dont vous gardez les données"
-        "Geben Sie zur Bestätigung den Namen des Servers ein, dessen Daten bleiben"
-        "Para confirmar, escriba el nombre del servidor cuyos datos conserva";
+        "To confirm, type the name of the server whose data you want to keep"
+        "Pour confirmer, saisissez le nom du serveur dont vous voulez conserver les données"
+        "Geben Sie zur Bestätigung den Namen des Servers ein, dessen Daten Sie behalten möchten"
+        "Para confirmar, escriba el nombre del servidor cuyos datos desea conservar";
     choose_server(nodes)
-        "Choose the server whose data you keep, and type its name: {nodes}."
-        "Choisissez le serveur dont vous gardez les données, et tapez son nom : {nodes}."
-        "Wählen Sie den Server, dessen Daten bleiben, und geben Sie seinen Namen ein: {nodes}."
-        "Elija el servidor cuyos datos conserva y escriba su nombre: {nodes}.";
+        "Choose the server whose data you want to keep, and type its name: {nodes}."
+        "Choisissez le serveur dont vous voulez conserver les données et saisissez son nom : \
+         {nodes}."
+        "Wählen Sie den Server, dessen Daten Sie behalten möchten, und geben Sie seinen Namen \
+         ein: {nodes}."
+        "Elija el servidor cuyos datos desea conservar y escriba su nombre: {nodes}.";
     choose_or_confirm(other)
         "Choose {other}, or confirm the replacement (in a terminal: --confirm)."
         "Choisissez {other}, ou confirmez le remplacement (dans un terminal : --confirm)."
         "Wählen Sie {other}, oder bestätigen Sie das Ersetzen (im Terminal: --confirm)."
         "Elija {other} o confirme la sustitución (en un terminal: --confirm).";
     if_kept(node)
-        "If you keep the data of {node}:" "Si vous gardez les données de {node} :"
+        "If you keep the data on {node}:" "Si vous conservez les données de {node} :"
         "Wenn Sie die Daten von {node} behalten:" "Si conserva los datos de {node}:";
     confirm_replacement()
         "I have read the warning, and confirm the replacement"
@@ -228,8 +257,8 @@ crate::words::words! {
          arrêtez l’application, puis lancez dans PowerShell sur {node} : {command}"
         "{name} ist installiert. Für den Umzug der Daten auf eine replizierte Platte und den \
          Start: Anwendung beenden, dann in PowerShell auf {node}: {command}"
-        "{name} está instalado. Para pasar sus datos a un disco replicado e iniciarlo, detenga \
-         la aplicación y ejecute en PowerShell en {node}: {command}";
+        "{name} está instalado. Para pasar sus datos a un disco replicado e iniciarlo, detenga la \
+         aplicación y ejecute en PowerShell en {node}: {command}";
     not_started(name, node, error, command)
         "{name} is installed, but was not started on {node} ({error}). Finish with: {command}"
         "{name} est installé, mais n’a pas démarré sur {node} ({error}). Terminez par : {command}"
@@ -240,29 +269,36 @@ crate::words::words! {
         "{name} is not protected yet" "{name} n’est pas encore protégé"
         "{name} ist noch nicht geschützt" "{name} aún no está protegido";
     goes_on_alone()
-        "The servers go on by themselves, also if you close this page."
-        "Les serveurs continuent seuls, même si vous fermez cette page."
-        "Die Server machen von selbst weiter, auch wenn Sie diese Seite schließen."
-        "Los servidores siguen solos, aunque cierre esta página.";
-    details() "Details and actions" "Détails et actions" "Details, Aktionen" "Detalles y acciones";
+        "The set-up continues even if you close this page."
+        "La configuration se poursuit même si vous fermez cette page."
+        "Die Einrichtung läuft weiter, auch wenn Sie diese Seite schließen."
+        "La configuración continúa aunque cierre esta página.";
+    details()
+        "Details and actions" "Détails et actions" "Details und Aktionen" "Detalles y acciones";
     is_protected(name)
         "{name} is protected" "{name} est protégé" "{name} ist geschützt" "{name} está protegido";
     now_try()
-        "Now try it, while nobody depends on it: pull the plug of a server."
-        "Essayez maintenant, tant que personne n’en dépend : débranchez un serveur."
-        "Probieren Sie es aus, solange niemand darauf angewiesen ist: schalten Sie einen Server ab."
-        "Pruébelo ahora que nadie depende de ello: desenchufe un servidor.";
-    last_things() "Last things" "Pour finir" "Zum Schluss" "Para terminar";
+        "Test a failover before you go into production: pull the plug on a server."
+        "Testez un basculement avant la mise en production : débranchez un serveur."
+        "Testen Sie vor dem Produktivbetrieb ein Failover: Ziehen Sie bei einem Server den \
+         Stecker."
+        "Pruebe una conmutación por error antes de pasar a producción: desenchufe un servidor.";
+    last_things() "Next steps" "Étapes suivantes" "Nächste Schritte" "Próximos pasos";
     point_users(address)
-        "Point your users to {address} instead of a server’s own address."
-        "Dirigez vos utilisateurs vers {address} plutôt que vers l’adresse d’un serveur."
-        "Lassen Sie Ihre Benutzer {address} statt der Adresse eines Servers verwenden."
-        "Dirija a sus usuarios a {address} en vez de a la dirección de un servidor.";
+        "Point your users to the virtual IP address {address} instead of a server’s own address."
+        "Dirigez vos utilisateurs vers l’adresse IP virtuelle {address} plutôt que vers l’adresse \
+         d’un serveur."
+        "Lassen Sie Ihre Benutzer die virtuelle IP-Adresse {address} statt der Adresse eines \
+         Servers verwenden."
+        "Dirija a sus usuarios a la dirección IP virtual {address} en lugar de a la de un \
+         servidor.";
     set_up_alarms()
-        "Tell somebody when a server fails" "Prévenir quelqu’un quand un serveur tombe"
-        "Jemanden benachrichtigen, wenn ein Server ausfällt" "Avisar cuando falle un servidor";
+        "Set up alarms for server failures" "Configurer des alertes en cas de panne"
+        "Alarme für Serverausfälle einrichten" "Configurar alarmas para fallos de servidor";
     trust_console()
-        "Make this browser trust the console" "Faire reconnaître la console par ce navigateur"
-        "Diesen Browser der Konsole vertrauen lassen" "Hacer que el navegador confíe en la consola";
-    try_takeover() "Try a takeover…" "Essayer une reprise…" "Übernahme testen…" "Probar un relevo…";
+        "Trust the console in this browser" "Approuver la console dans ce navigateur"
+        "Der Konsole in diesem Browser vertrauen" "Confiar en la consola en este navegador";
+    try_takeover()
+        "Test a switchover…" "Tester un basculement manuel…"
+        "Switchover testen…" "Probar una conmutación manual…";
 }

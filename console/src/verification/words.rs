@@ -19,11 +19,11 @@ pub(super) fn kind(l: Language, kind: DifferenceKind) -> String {
 words! {
     verify() "Verify the copies" "Vérifier les copies" "Kopien prüfen" "Verificar las copias";
     review()
-        "Review the differences" "Examiner les différences" "Unterschiede ansehen"
-        "Revisar las diferencias";
+        "Review the differences" "Examiner les différences"
+        "Unterschiede ansehen" "Revisar las diferencias";
     title(name)
-        "Verification of {name}" "Vérification de {name}" "Prüfung von {name}"
-        "Verificación de {name}";
+        "Verification of {name}" "Vérification de {name}"
+        "Prüfung von {name}" "Verificación de {name}";
     explanation()
         "A verification reads the data on both servers and compares them. The application keeps \
          running and stays protected."
@@ -34,12 +34,12 @@ words! {
         "Una verificación lee los datos de ambos servidores y los compara. La aplicación sigue \
          funcionando y permanece protegida.";
     no_primary()
-        "The copies can be compared only while the application runs."
+        "The copies can be compared only while the application is running."
         "Les copies ne peuvent être comparées que si l’application fonctionne."
         "Die Kopien lassen sich nur vergleichen, während die Anwendung läuft."
-        "Las copias solo se pueden comparar mientras la aplicación funciona.";
+        "Las copias únicamente se pueden comparar con la aplicación en ejecución.";
     failed(error)
-        "The request has failed: {error}" "La requête a échoué : {error}"
+        "The request failed: {error}" "La requête a échoué : {error}"
         "Die Anfrage ist fehlgeschlagen: {error}" "La petición ha fallado: {error}";
     running()
         "The copies are being compared." "Les copies sont en cours de comparaison."
@@ -50,9 +50,9 @@ words! {
         "Die Kopien werden im Hintergrund verglichen."
         "Las copias se están comparando en segundo plano.";
     paused()
-        "The verification goes on when the secondary is in sync."
+        "The verification will resume when the secondary is in sync."
         "La vérification reprendra quand le serveur secondaire sera synchronisé."
-        "Die Prüfung geht weiter, sobald der sekundäre Server synchron ist."
+        "Die Prüfung wird fortgesetzt, sobald der Sekundärserver synchron ist."
         "La verificación continuará cuando el servidor secundario esté sincronizado.";
     repairing()
         "The secondary’s copy is being repaired."
@@ -60,23 +60,23 @@ words! {
         "Die Kopie des sekundären Servers wird repariert."
         "Se está reparando la copia del servidor secundario.";
     never()
-        "The copies have never been compared to the end."
-        "Les copies n’ont jamais été comparées jusqu’au bout."
-        "Die Kopien wurden noch nie vollständig verglichen."
-        "Las copias nunca se han comparado hasta el final.";
+        "No full verification has been completed yet."
+        "Aucune vérification complète n’a encore été effectuée."
+        "Es wurde noch keine vollständige Prüfung abgeschlossen."
+        "Todavía no se ha realizado ninguna verificación completa.";
     equal()
-        "The copies were equal at the last verification:"
+        "The copies were identical at the last verification:"
         "Les copies étaient identiques à la dernière vérification :"
-        "Bei der letzten Prüfung waren die Kopien gleich:"
-        "Las copias eran iguales en la última verificación:";
+        "Bei der letzten Prüfung waren die Kopien identisch:"
+        "Las copias eran idénticas en la última verificación:";
     differences(count)
-        "Differences: {count}." "Différences : {count}." "Unterschiede: {count}."
-        "Diferencias: {count}.";
+        "Differences: {count}." "Différences : {count}."
+        "Unterschiede: {count}." "Diferencias: {count}.";
     cut_short()
-        "The verification has ended at this limit, so there may be more."
-        "La vérification s’est arrêtée à cette limite ; il peut y en avoir d’autres."
-        "Die Prüfung endete an dieser Grenze; es kann weitere geben."
-        "La verificación terminó en este límite, así que puede haber más.";
+        "The verification stopped at this number of differences, so there may be more."
+        "La vérification s’est arrêtée à ce nombre de différences ; il peut y en avoir d’autres."
+        "Die Prüfung wurde bei dieser Zahl von Unterschieden abgebrochen; es kann weitere geben."
+        "La verificación se detuvo al llegar a este número de diferencias; puede haber más.";
     links(count)
         "Names whose hard links were not compared, because there are too many: {count}."
         "Noms dont les liens physiques, trop nombreux, n’ont pas été comparés : {count}."
@@ -93,32 +93,32 @@ words! {
          primario. Si la del secundario es la correcta, conmute primero.";
     start() "Verify now" "Vérifier maintenant" "Jetzt prüfen" "Verificar ahora";
     stop()
-        "Stop the verification" "Arrêter la vérification" "Prüfung beenden"
-        "Detener la verificación";
+        "Stop the verification" "Arrêter la vérification"
+        "Prüfung beenden" "Detener la verificación";
     repair()
         "Repair the secondary’s copy" "Réparer la copie du secondaire"
         "Kopie des sekundären Servers reparieren" "Reparar la copia del secundario";
     content()
-        "The content differs." "Le contenu diffère." "Der Inhalt weicht ab."
-        "El contenido difiere.";
+        "The content differs." "Le contenu diffère."
+        "Der Inhalt weicht ab." "El contenido difiere.";
     attributes()
         "Owner, permissions or attributes differ."
         "Le propriétaire, les droits ou les attributs diffèrent."
         "Eigentümer, Rechte oder Attribute weichen ab."
         "El propietario, los permisos o los atributos difieren.";
     hard_links()
-        "The hard links differ." "Les liens physiques diffèrent." "Die Hardlinks weichen ab."
-        "Los enlaces físicos difieren.";
+        "The hard links differ." "Les liens physiques diffèrent."
+        "Die Hardlinks weichen ab." "Los enlaces físicos difieren.";
     only_on_primary()
-        "Only the primary has it." "Présent seulement sur le primaire."
-        "Nur auf dem primären Server vorhanden." "Solo existe en el primario.";
+        "Exists only on the primary." "Présent seulement sur le primaire."
+        "Nur auf dem Primärserver vorhanden." "Existe únicamente en el primario.";
     only_on_secondary()
-        "Only the secondary has it." "Présent seulement sur le secondaire."
-        "Nur auf dem sekundären Server vorhanden." "Solo existe en el secundario.";
+        "Exists only on the secondary." "Présent seulement sur le secondaire."
+        "Nur auf dem Sekundärserver vorhanden." "Existe únicamente en el secundario.";
     unreadable_on_primary()
-        "The primary cannot read it." "Illisible sur le primaire."
-        "Auf dem primären Server nicht lesbar." "Ilegible en el primario.";
+        "Unreadable on the primary." "Illisible sur le primaire."
+        "Auf dem Primärserver nicht lesbar." "Ilegible en el primario.";
     unreadable_on_secondary()
-        "The secondary cannot read it." "Illisible sur le secondaire."
-        "Auf dem sekundären Server nicht lesbar." "Ilegible en el secundario.";
+        "Unreadable on the secondary." "Illisible sur le secondaire."
+        "Auf dem Sekundärserver nicht lesbar." "Ilegible en el secundario.";
 }

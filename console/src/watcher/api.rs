@@ -1,5 +1,5 @@
-//! The picture for other nodes and for programs. Both routes answer from memory, and can wait for
-//! a change.
+//! The API routes that serve the cluster status to other nodes and to programs. Both routes reply
+//! from memory, and support long polling: they can wait for a change before they reply.
 
 use std::{
     sync::Arc,
@@ -29,71 +29,76 @@ use crate::{
 };
 
 pub(super) const WATCH_PATH: &str = "/api/v1/watch";
-/// Longest wait for a change; requests between nodes end after 15 s.
+/// The longest wait for a change. It must stay below the 15 s timeout of requests between nodes.
 pub(super) const HOLD_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Deserialize, JsonSchema)]
 struct ChangeQuery {
-    /// Waits while the answer would have this revision or edition.
+    /// Wait until the revision or edition differs from this value.
     after: Option<u64>,
-    /// Waits this long at most; default and limit 10,000.
+    /// The maximum time to wait. The default and upper limit is 10,000.
     wait_ms: Option<u64>,
 }
 
 /// The state of one node.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct WatchReply {
-    /// Changes with the state.
+    /// A counter that changes whenever the node's state changes.
     pub(super) edition: u64,
     pub(super) snapshot: NodeSnapshot,
     pub(super) about: NodeDescription,
     /// Age of the snapshot.
     pub(super) age_ms: u64,
-    /// Time from the question to this answer.
+    /// The time between the request and this reply.
     pub(super) held_ms: u64,
     /// The node's wall clock, in milliseconds since 1970.
     pub(super) wall_ms: u64,
 }
 
-/// The cluster as the answering node knows it.
+/// The cluster as the replying node knows it.
 #[derive(Debug, Serialize, JsonSchema)]
 struct ClusterReply {
-    /// Changes with anything but ages and renewed leases.
+    /// A counter that changes whenever the status changes. It does not change when reports merely
+    /// grow older or a lease is renewed.
     revision: u64,
-    /// The node that answers.
+    /// The name of the replying node.
     own: String,
-    /// The worst of all modules; null if there is none.
+    /// The worst protection of all modules, or null if there is no module.
     protection: Option<Protection>,
-    /// Worst first, with sentences in the language of `Accept-Language`.
+    /// The modules, worst first, with sentences in the language of `Accept-Language`.
     modules: Vec<ModuleVerdict>,
     nodes: Vec<ClusterNode>,
 }
 
-/// What a node said last; the fields of one that never answered are null.
+/// The last report of a node. If the node has never replied, the fields of the report are null.
 #[derive(Debug, Serialize, JsonSchema)]
 struct ClusterNode {
     name: String,
-    /// Why it does not answer now; null if it does.
+    /// Why the node is not responding, or null if it is responding.
     silence: Option<String>,
     /// Age of the snapshot.
     age_ms: Option<u64>,
-    /// How far its wall clock is ahead of the answering node's.
+    /// How far the node's wall clock is ahead of the replying node's clock.
     clock_offset_ms: Option<i64>,
     about: Option<NodeDescription>,
-    /// Without the counters of packet filters.
+    /// The node's state, without the counters of packet filters.
     snapshot: Option<NodeSnapshot>,
 }
 
 pub(crate) fn routes(table: &mut RouteTable) {
-    let operation = ApiOperation::get(WATCH_PATH, "The state of this node, once it has changed.");
+    let operation = ApiOperation::get(
+        WATCH_PATH,
+        "Waits until the state of this node changes, then returns the state.",
+    );
     table.api(operation.query::<ChangeQuery>().answers::<WatchReply>(), get(watch));
-    let summary = "The verdict of every module, and what every node says, with its age.";
+    let summary = "The verdict of every module, and the last report of every node with its age.";
     let operation = ApiOperation::get("/api/v1/cluster", summary).open_to(AccountRole::Monitor);
     table.api(operation.query::<ChangeQuery>().answers::<ClusterReply>(), get(cluster));
 }
 
 impl ChangeQuery {
-    /// The picture, once its `number` is another than the asker's, or the time is up.
+    /// Waits for a change or for the timeout, and then returns the cluster status. `number`
+    /// extracts a counter from the status. There is a change if that counter differs from `after`.
     async fn cluster_status(
         &self,
         console: &Console,
@@ -101,9 +106,9 @@ impl ChangeQuery {
     ) -> Arc<ClusterStatus> {
         let limit = self.wait_ms.map_or(HOLD_MAX, Duration::from_millis).min(HOLD_MAX);
         let mut status_updates = console.status_updates.subscribe();
-        let event =
+        let changed =
             status_updates.wait_for(|now| self.after.is_none() || number(now) != self.after);
-        drop(tokio::time::timeout(limit, event).await);
+        drop(tokio::time::timeout(limit, changed).await);
         console.cluster_status()
     }
 }
@@ -116,7 +121,7 @@ async fn watch(
     let cluster_status = query.cluster_status(&console, |now| Some(now.node(name)?.edition)).await;
     let own = cluster_status.node(name);
     let Some((own, answer)) = own.zip(own.and_then(NodeOverview::current)) else {
-        let why = own.and_then(|own| own.silence.as_deref()).unwrap_or("its daemon is starting");
+        let why = own.and_then(|own| own.silence.as_deref()).unwrap_or("the daemon is starting");
         return Err(RefusedRequest::new(StatusCode::SERVICE_UNAVAILABLE, why.to_owned()));
     };
     Ok(Json(WatchReply {

@@ -1,5 +1,8 @@
-//! Follows another node. One question is always open there, which it answers when its state
-//! changes, or after a while as a sign of life. A release without that route is asked now and then.
+//! Follows the state of another node by long polling.
+//!
+//! One request is always pending on that node. The node replies when its state changes. If nothing
+//! changes during the *hold time*, the node replies anyway, to show that it is alive. A node with
+//! an old release does not support long polling, and is polled periodically instead.
 
 use std::{
     sync::Arc,
@@ -28,42 +31,48 @@ use crate::{
     context::Console,
 };
 
-/// Each question costs a TLS handshake: the more nodes there are, the longer it is held.
+/// The hold time grows with the number of nodes, because each request costs a TLS handshake.
 const HOLD_PER_NODE: Duration = Duration::from_secs(1);
 const CALM_HOLD: Duration = Duration::from_secs(6);
-/// Time for an answer that is due. It covers a first address of the node that does not answer.
+/// How long to wait for a reply that is due. The limit leaves time to try another address if the
+/// node's first address is unreachable.
 const WAIT_LIMIT: Duration = Duration::from_secs(4);
-/// Least time between two questions.
+/// The minimum time between two requests.
 const GAP: Duration = Duration::from_millis(50);
-/// Pauses after failures: the first, doubled up to the time for which a question is held.
+/// The first pause after a failure. It doubles with each further failure, up to the hold time.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
-/// A node of an earlier release may have been updated after this time.
-const RELEASE_BELIEVED: Duration = Duration::from_secs(30);
+/// If a node runs an earlier release, its release is checked again after this time, because the
+/// node may have been updated.
+const RELEASE_RECHECK_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Error)]
-enum Unanswered {
-    #[error("this node runs with `--admin-port off`, and asks no other")]
+pub(super) enum Unanswered {
+    #[error(transparent)]
+    AgentGone(#[from] havre_runtime::node::agent::AgentGone),
+    #[error("the daemon is hanging: see `{}`", havre_runtime::system::host::SHOW_TRACE)]
+    Hanging,
+    #[error("this node runs with `--admin-port off`, so it does not query other nodes")]
     NoPort,
     #[error(transparent)]
     Remote(#[from] RemoteError),
-    #[error("its answer is {} s overdue", WAIT_LIMIT.as_secs())]
+    #[error("the reply is {} s overdue", WAIT_LIMIT.as_secs())]
     Late,
-    #[error("its release does not know the question")]
+    #[error("the node's release does not support this request")]
     NoRoute,
     #[error("{0}")]
     Refused(String),
-    #[error("its answer cannot be read ({0}): are both of the same release?")]
+    #[error("the reply cannot be parsed ({0}): do both nodes run the same release?")]
     Unreadable(#[from] serde_json::Error),
-    #[error("it answers under another name: is cluster.xml the same on both?")]
+    #[error("the node replies under a different name: is cluster.xml the same on both nodes?")]
     OtherName,
 }
 
-/// How the node is asked next.
+/// Determines how the next request to the node is made.
 enum Contact {
     Unknown,
-    /// It told this edition of its state.
+    /// The node supports long polling, and last reported this edition of its state.
     Watched(u64),
-    /// It was found at that moment to be of an earlier release.
+    /// At this instant, the node was found to run an earlier release.
     Polled(Instant, NodeDescription),
 }
 
@@ -74,12 +83,12 @@ struct Peer<'a> {
     contact: Contact,
 }
 
-pub(super) async fn follow(console: Arc<Console>, name: String, event: EventSender) -> Option<()> {
-    let tell = |heard: Result<NodeAnswer, Unanswered>| {
-        event.send(ClusterStatusEvent::Node(name.clone(), heard.map_err(|why| why.to_string())))
+pub(super) async fn follow(console: Arc<Console>, name: String, sender: EventSender) -> Option<()> {
+    let report = |heard: Result<NodeAnswer, Unanswered>| {
+        sender.send(ClusterStatusEvent::Node(name.clone(), heard))
     };
     let Some(neighbours) = console.api.neighbours.as_deref() else {
-        return tell(Err(Unanswered::NoPort)).await.ok();
+        return report(Err(Unanswered::NoPort)).await.ok();
     };
     let hold = HOLD_MAX.min(HOLD_PER_NODE * console.nodes().len() as u32);
     let mut peer = Peer { neighbours, name: &name, hold, contact: Contact::Unknown };
@@ -89,7 +98,8 @@ pub(super) async fn follow(console: Arc<Console>, name: String, event: EventSend
         let held = if console.cluster_status().is_calm() { hold.max(CALM_HOLD) } else { hold };
         peer.hold = held;
         let overdue = async {
-            // Heartbeats that end or tell of a change make the answer due at once.
+            // If the node's heartbeats stop or show a change, do not wait out the hold time. The
+            // reply is then due immediately.
             let _ = timeout(held, heartbeats_differ(&console, &name, &before)).await;
             sleep(WAIT_LIMIT).await;
         };
@@ -101,7 +111,7 @@ pub(super) async fn follow(console: Arc<Console>, name: String, event: EventSend
         if heard.is_err() {
             peer.contact = Contact::Unknown;
         }
-        tell(heard).await.ok()?;
+        report(heard).await.ok()?;
         sleep(GAP).await;
         pause = match peer.contact {
             Contact::Watched(_) => Duration::ZERO,
@@ -114,7 +124,7 @@ pub(super) async fn follow(console: Arc<Console>, name: String, event: EventSend
 
 type Heartbeats = Vec<Option<(State, Phase)>>;
 
-/// What this node hears of a peer, for each module that they share.
+/// Returns the state in the peer's heartbeats, for each module that the two nodes share.
 fn heartbeats(cluster_status: &ClusterStatus, own: &str, peer: &str) -> Heartbeats {
     let own = cluster_status.node(own).and_then(NodeOverview::current);
     let modules = own.into_iter().flat_map(|own| &own.snapshot.node.modules);
@@ -130,7 +140,7 @@ async fn heartbeats_differ(console: &Console, peer: &str, before: &Heartbeats) {
 impl Peer<'_> {
     async fn ask(&mut self) -> Result<NodeAnswer, Unanswered> {
         let answer = match &self.contact {
-            Contact::Polled(found, about) if found.elapsed() < RELEASE_BELIEVED => {
+            Contact::Polled(found, about) if found.elapsed() < RELEASE_RECHECK_PERIOD => {
                 self.poll(about.clone()).await?
             }
             _ => match self.watch().await {
@@ -155,15 +165,16 @@ impl Peer<'_> {
         let asked = Instant::now();
         let reply: WatchReply = self.get(&path).await?;
         self.contact = Contact::Watched(reply.edition);
-        // Counted from the question, so that an answer that was delayed never passes for new.
+        // Count from the time of the request, so that a delayed reply never looks fresh.
         let sent = asked + Duration::from_millis(reply.held_ms).min(asked.elapsed());
         Ok(NodeAnswer {
             snapshot: Arc::new(reply.snapshot),
             about: reply.about,
             confirmed: sent.checked_sub(Duration::from_millis(reply.age_ms)).unwrap_or(asked),
             taken_ms: now_ms().saturating_sub(reply.age_ms),
-            // Too small by the time that the answer travelled. Half the round trip would be worse:
-            // the way there includes the handshakes.
+            // This offset is too small, because it ignores how long the reply took to arrive.
+            // Adding half the round trip would be worse, because the outbound trip includes the
+            // handshakes.
             clock_offset_ms: Some(reply.wall_ms.wrapping_sub(now_ms()) as i64),
         })
     }
@@ -172,7 +183,7 @@ impl Peer<'_> {
         let confirmed = Instant::now();
         let mut snapshot: NodeSnapshot = self.get("/api/v1/status").await?;
         if snapshot.node.modules.iter().any(|module| !module.commands.is_empty()) {
-            // It has been updated.
+            // Only newer releases report `commands`, so the node has been updated.
             self.contact = Contact::Unknown;
         }
         let states = snapshot.node.modules.iter().map(|module| module.state);
@@ -181,7 +192,8 @@ impl Peer<'_> {
         Ok(NodeAnswer { snapshot, about, confirmed, taken_ms: now_ms(), clock_offset_ms: None })
     }
 
-    /// Not by way of the own daemon's socket: its thread may be the one that hangs.
+    /// Sends a request directly to the node. It bypasses the local daemon's socket, because the
+    /// thread that serves that socket may be hanging.
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Unanswered> {
         let answer = self.neighbours.ask(self.name, Method::GET, path, None, Bytes::new()).await?;
         match answer.status {
@@ -194,12 +206,13 @@ impl Peer<'_> {
     }
 }
 
-/// Release 0.1.0 asks the witness only for the right to run, and otherwise calls it silent.
+/// Corrects the witness state that release 0.1.0 reports. That release contacts the witness only to
+/// obtain a lease, so a node that is not primary always reports the witness as not responding.
 fn witness_of_first_release(
-    said: Option<bool>,
+    reported: Option<bool>,
     mut states: impl Iterator<Item = State>,
 ) -> Option<bool> {
-    said.filter(|answers| {
+    reported.filter(|answers| {
         *answers || states.any(|state| matches!(state, State::Prim | State::Alone))
     })
 }
@@ -210,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_secondary_of_the_first_release_knows_nothing_of_the_witness() {
-        let believed = |said, state| witness_of_first_release(Some(said), [state].into_iter());
+        let believed =
+            |reported, state| witness_of_first_release(Some(reported), [state].into_iter());
         assert_eq!(believed(false, State::Second), None);
         assert_eq!(believed(false, State::Prim), Some(false));
         assert_eq!(believed(true, State::Second), Some(true));

@@ -1,4 +1,5 @@
-//! Draws the picture from news, and decides whether it is a new revision. No I/O, no clock.
+//! Builds the cluster status from events, and decides whether the result is a new revision. This
+//! file performs no I/O and reads no clock.
 
 use std::{
     cmp::Reverse,
@@ -15,12 +16,13 @@ use havre_runtime::packages::InstalledModule;
 
 use crate::cluster_status::{ClusterStatus, ModuleOverview, NodeAnswer, NodeOverview};
 
-/// The connections of a busy farm change all the time: pages follow them this often.
+/// The connection counts of a busy farm change constantly, so they cause a new revision at most
+/// this often.
 const COUNT_PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) enum ClusterStatusEvent {
-    /// What the node of this name says, or why it is silent.
-    Node(String, Result<NodeAnswer, String>),
+    /// The report of the named node, or the reason why it is not responding.
+    Node(String, Result<NodeAnswer, super::peer::Unanswered>),
     /// The active configurations of this node.
     Installed(Vec<Arc<InstalledModule>>),
 }
@@ -28,14 +30,15 @@ pub(super) enum ClusterStatusEvent {
 pub(super) struct ClusterStatusDraft {
     cluster_status: ClusterStatus,
     installed: Vec<Arc<InstalledModule>>,
-    /// When the revision last grew, and the counts of connections at that time.
+    /// When the revision last increased, and the connection counts at that time.
     counted: Option<(Instant, Vec<u32>)>,
 }
 
 impl ClusterStatusDraft {
-    /// Numbers begin at the wall clock, so that none of an earlier run of the daemon is repeated.
+    /// Creates the initial status. Its counters (the revision and the editions) start at the
+    /// wall-clock time, so that they never repeat numbers from before a daemon restart.
     pub(super) fn new(names: &[String], now_ms: u64) -> Self {
-        let silence = Some("it has not answered yet".to_owned());
+        let silence = Some("the node has not responded yet".to_owned());
         let node = |name: &String| NodeOverview {
             name: name.clone(),
             answer: None,
@@ -49,13 +52,13 @@ impl ClusterStatusDraft {
 
     pub(super) fn draw(
         &mut self,
-        event: impl Iterator<Item = ClusterStatusEvent>,
+        events: impl Iterator<Item = ClusterStatusEvent>,
         now: Instant,
         now_ms: u64,
     ) -> ClusterStatus {
         let mut changed = false;
-        for one in event {
-            changed |= self.take(one);
+        for event in events {
+            changed |= self.take(event);
         }
         let modules = self.judge(now, now_ms);
         let before = self.cluster_status.modules.iter().map(|module| &module.verdict);
@@ -70,7 +73,7 @@ impl ClusterStatusDraft {
         self.cluster_status.clone()
     }
 
-    /// Returns whether anything differs.
+    /// Applies an event, and returns whether it changed anything.
     fn take(&mut self, event: ClusterStatusEvent) -> bool {
         match event {
             ClusterStatusEvent::Installed(modules) => {
@@ -78,14 +81,14 @@ impl ClusterStatusDraft {
                 let before = std::mem::replace(&mut self.installed, modules);
                 !before.iter().map(key).eq(self.installed.iter().map(key))
             }
-            ClusterStatusEvent::Node(name, heard) => {
+            ClusterStatusEvent::Node(name, reply) => {
                 let node = self.cluster_status.nodes.iter_mut().find(|node| node.name == name);
                 let node = node.expect("only nodes of the cluster are followed");
-                let essence = |of: &NodeAnswer| (lasting(&of.snapshot.node), of.about.clone());
-                let changed = node.current().map(essence) != heard.as_ref().ok().map(essence);
-                match heard {
+                let essence = |of: &NodeAnswer| (stable_part(&of.snapshot.node), of.about.clone());
+                let changed = node.current().map(essence) != reply.as_ref().ok().map(essence);
+                match reply {
                     Ok(answer) => (node.answer, node.silence) = (Some(answer), None),
-                    Err(why) => node.silence = Some(why),
+                    Err(why) => node.silence = Some(why.to_string()),
                 }
                 node.edition += u64::from(changed);
                 changed
@@ -102,7 +105,8 @@ impl ClusterStatusDraft {
                 age: now.saturating_duration_since(answer.confirmed),
             });
         let statements: Vec<_> = statements.collect();
-        // Also by the last word of silent nodes: a module must not vanish because they are gone.
+        // Include the last reports of unresponsive nodes, so that a module does not vanish when its
+        // nodes are down.
         let mut members: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for node in nodes {
             for module in node.answer.iter().flat_map(|answer| &answer.snapshot.node.modules) {
@@ -137,8 +141,8 @@ impl ClusterStatusDraft {
     }
 }
 
-/// A status without what changes while nothing happens.
-fn lasting(status: &NodeStatus) -> NodeStatus {
+/// Returns the status without its volatile fields. These fields change even while nothing happens.
+fn stable_part(status: &NodeStatus) -> NodeStatus {
     let mut status = status.clone();
     for module in &mut status.modules {
         module.lease_until = None;

@@ -1,13 +1,19 @@
-//! One checker: sends probes when they are due, and reports the state of its resource.
+//! A checker monitors one thing, such as a process or a port. It sends probes when they are due,
+//! and reports the result as the state of its resource, which the failover rules read.
 //!
 //! ```text
-//!   Off ---- its class runs ----> On: ask, wait for the answer, pause, ask again
-//!    ^                             |        standing watches report in between
-//!    +--- its class ends ----------+
+//!   Off --- its class starts ---> On: probe, wait for the result, pause, probe again
+//!    ^                             |        watches report changes in between
+//!    +--- its class stops ---------+
 //! ```
-//! A watch reports the death of a process at once; the periodic probe is the safety net. An answer
-//! that arrives after the class has ended is dropped. Left to others: what a probe does (the
-//! runtime), and what follows from a state ([`rules`](crate::rules)).
+//! A checker's *class* says in which states of the module the checker runs. A result that arrives
+//! after the class has stopped is dropped.
+//!
+//! A *watch* asks the operating system to report a change, such as the death of a process,
+//! immediately. The periodic probe is the fallback if the watch misses a change.
+//!
+//! The runtime performs the probes, and [`rules`](crate::rules) decides which action follows from a
+//! state.
 
 use std::time::Duration;
 
@@ -21,69 +27,76 @@ use crate::{
     time::Instant,
 };
 
-/// Pause between two probes for a process that has not appeared yet.
+/// The interval between probes while the checker waits for a newly started process to appear.
 const APPEARING_PERIOD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CheckerSettings {
     pub id: CheckerId,
     pub resource: ResourceName,
-    /// Its name in the log, such as `pingcheck`.
+    /// The checker's name in the log, such as `pingcheck`.
     #[serde(deserialize_with = "crate::image::word")]
     pub by: crate::image::StaticText,
     pub class: CheckerClass,
     pub probe: Probe,
-    /// Whether the operating system also reports changes by itself, between two probes.
+    /// Whether the operating system also reports changes between two probes.
     pub watches: bool,
-    /// Whether a start script launches what it looks at, which may then appear a moment late: until
-    /// it was up once, failures do not count for one period.
+    /// Whether a start script launches the monitored process or service. Such a process may appear
+    /// a little late, so failures are ignored during the first `interval`. This grace period ends
+    /// as soon as the resource has been up.
     pub starts_with_application: bool,
-    /// Period of the probes; of a program, the pause after it has ended.
+    /// The interval between probes. For a checker program, it is the pause after the program exits.
     pub interval: Duration,
-    /// Time limit of one probe; `None`: none. A program must end or set its resource within it.
+    /// The timeout of one probe, or `None` for no timeout. A checker program must exit or set its
+    /// resource within this time.
     pub limit: Option<Duration>,
-    /// Pause before the first probe.
+    /// The delay before the first probe.
     pub delay: Duration,
-    /// Healthy number of processes: at least the first, and less than the second.
+    /// The healthy range for the number of processes, as (inclusive minimum, exclusive maximum).
     pub range: (u32, u32),
-    /// What it does by itself, without a rule.
+    /// The action that the checker triggers directly, without a failover rule.
     pub direct: Option<DirectAction>,
-    /// Attribute `shared`: waiting depends on the other node's state of this resource, too.
+    /// The `shared` attribute. If it is set, a failure puts the module in WAIT only if the same
+    /// resource is up on the peer.
     pub shared: bool,
 }
 
-/// What a checker does by itself, without a rule.
+/// An action that a checker triggers directly, without a failover rule.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum DirectAction {
-    /// `<errd>`: this action; `restart_services` limits it to some services.
+    /// The action of an `<errd>` entry. The string is `restart_services`, which limits the action
+    /// to some services.
     Act(ProcessAction, Option<String>),
-    /// `<module>`: a stopstart when the other module's application was started again.
+    /// A `<module>` checker triggers a stopstart when the monitored module's application has
+    /// restarted.
     OnRestart,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum CheckerOutput {
-    /// For the runtime.
+    /// An effect for the runtime to perform.
     Effect(Effect),
-    /// Its resource is in this state; the text says what was seen.
+    /// The state of the checker's resource, with a description of what the probe observed.
     Report(ResourceState, String),
-    /// Do what [`CheckerSettings::direct`] says; the text says what was found.
+    /// Triggers the action in [`CheckerSettings::direct`]. The string describes the failure.
     Detected(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 struct RunningChecker {
-    /// When the next probe is due.
+    /// The time at which the next probe is due.
     next: Instant,
-    asked: Option<OpId>,
-    /// When a program that neither ended nor set its resource counts as hanging.
+    pending_probe: Option<OpId>,
+    /// The deadline of a checker program. If the program has neither exited nor set its resource by
+    /// then, it counts as hung.
     hangs_at: Option<Instant>,
-    /// Until then a missing process counts as late, not as dead.
+    /// Until this time, a missing process counts as still starting and not as dead.
     late_until: Instant,
     seen_up: bool,
-    /// The program has set its resource with `havre set -r`: its exit status does not count.
-    told: bool,
-    /// How often the other module's application was started; 0: not known yet.
+    /// Whether the checker program has set its resource with `havre set -r`. If so, its exit status
+    /// is ignored.
+    resource_set: bool,
+    /// How many times the monitored module's application has been started, or 0 if not known yet.
     starts: u64,
 }
 
@@ -116,7 +129,7 @@ impl Checker {
         let (module, checker) = (self.module, self.settings.id);
         if !on {
             self.running = None;
-            if self.asks() {
+            if self.sends_probes() {
                 out.push(CheckerOutput::Effect(Effect::Unwatch { module, checker }));
             }
             return;
@@ -124,11 +137,11 @@ impl Checker {
         let first = now + self.settings.delay;
         self.running = Some(RunningChecker {
             next: first,
-            asked: None,
+            pending_probe: None,
             hangs_at: None,
             late_until: first + self.settings.interval,
             seen_up: false,
-            told: false,
+            resource_set: false,
             starts: 0,
         });
         if self.settings.watches {
@@ -137,20 +150,21 @@ impl Checker {
         }
     }
 
-    /// Whether it sends probes. A module on this node needs none: the daemon reports its state.
-    fn asks(&self) -> bool {
+    /// Returns whether this checker sends probes. No probes are needed to monitor another module on
+    /// this node, because the daemon reports that module's state.
+    fn sends_probes(&self) -> bool {
         !matches!(&self.settings.probe, Probe::Module { addr, .. } if addr.is_empty())
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let running = self.running.as_ref().filter(|_| self.asks())?;
-        match running.asked {
-            Some(_) => running.hangs_at.filter(|_| !running.told),
+        let running = self.running.as_ref().filter(|_| self.sends_probes())?;
+        match running.pending_probe {
+            Some(_) => running.hangs_at.filter(|_| !running.resource_set),
             None => Some(running.next),
         }
     }
 
-    /// Sends a probe if one is due, and gives up a program that hangs.
+    /// Sends a probe if one is due, or kills the checker program if it has hung.
     pub fn ask(
         &mut self,
         now: Instant,
@@ -161,15 +175,16 @@ impl Checker {
             return;
         }
         let Some(running) = self.running.as_mut() else { return };
-        if running.asked.is_some() {
+        if running.pending_probe.is_some() {
             return self.hung(now, out);
         }
         let op = take_op();
-        running.asked = Some(op);
+        running.pending_probe = Some(op);
         running.next = now + self.settings.interval;
-        running.told = false;
-        // A program may run for ever if it sets its resource by itself. Only the checker knows
-        // whether it does, so it measures the time, and the runtime gets no limit.
+        running.resource_set = false;
+        // A checker program may run for ever if it sets its resource itself. Only the checker knows
+        // whether the program has done so. The checker therefore enforces the timeout and passes no
+        // limit to the runtime.
         let is_program = matches!(self.settings.probe, Probe::Program { .. });
         let limit = self.settings.limit.filter(|_| !is_program);
         running.hangs_at = self.settings.limit.filter(|_| is_program).map(|limit| now + limit);
@@ -182,10 +197,11 @@ impl Checker {
         }));
     }
 
-    /// Kills a program that neither ended nor set its resource in time, and counts it as a failure.
+    /// Kills a checker program that has neither exited nor set its resource in time, and reports a
+    /// failure.
     fn hung(&mut self, now: Instant, out: &mut Out<CheckerOutput>) {
         let Some(running) = self.running.as_mut() else { return };
-        running.asked = None;
+        running.pending_probe = None;
         running.next = now + self.settings.interval;
         let (module, checker) = (self.module, self.settings.id);
         out.push(CheckerOutput::Effect(Effect::Unwatch { module, checker }));
@@ -194,15 +210,16 @@ impl Checker {
         self.found(now, &Finding::Down(text), out);
     }
 
-    /// Makes the next probe due now; one that is under way ends first.
+    /// Makes the next probe due immediately. If a probe is in progress, the next probe starts when
+    /// that one has finished.
     pub fn hurry(&mut self, now: Instant) {
         if let Some(running) = self.running.as_mut() {
             running.next = running.next.min(now);
         }
     }
 
-    /// A repair program has ended: probes at once, and gives the process one period to appear, as
-    /// after a start script.
+    /// Handles the exit of a repair program. The checker probes immediately and gives the process
+    /// one interval to appear, as it does after a start script.
     pub fn repaired(&mut self, now: Instant) {
         self.hurry(now);
         if let Some(running) = self.running.as_mut() {
@@ -211,14 +228,15 @@ impl Checker {
         }
     }
 
-    /// The resource was set from outside: if a program runs, its exit status does not count.
-    pub fn told(&mut self) {
+    /// Records that the resource was set with `havre set`. If a checker program is running, its
+    /// exit status will be ignored.
+    pub fn note_resource_set(&mut self) {
         if let Some(running) = self.running.as_mut() {
-            running.told = true;
+            running.resource_set = true;
         }
     }
 
-    /// Takes the answer to a probe. Returns false if the probe was not this checker's.
+    /// Handles the result of a probe. Returns `false` if this checker did not send the probe.
     pub fn answered(
         &mut self,
         now: Instant,
@@ -227,13 +245,13 @@ impl Checker {
         out: &mut Out<CheckerOutput>,
     ) -> bool {
         let Some(running) = self.running.as_mut() else { return false };
-        if running.asked.take_if(|asked| *asked == op).is_none() {
+        if running.pending_probe.take_if(|pending_probe| *pending_probe == op).is_none() {
             return false;
         }
-        // The pause before the next run counts from the end of the program, however long it ran.
+        // The pause before the next run starts when the program exits, however long it ran.
         if matches!(self.settings.probe, Probe::Program { .. }) {
             running.next = now + self.settings.interval;
-            if running.told {
+            if running.resource_set {
                 return true;
             }
         }
@@ -241,7 +259,7 @@ impl Checker {
         true
     }
 
-    /// Takes what a probe or a watch found, and reports the state that follows.
+    /// Handles the finding of a probe or a watch, and reports the resulting state of the resource.
     pub fn found(&mut self, now: Instant, finding: &Finding, out: &mut Out<CheckerOutput>) {
         let by = self.settings.by;
         let Some(running) = self.running.as_mut() else { return };
@@ -250,19 +268,21 @@ impl Checker {
             Finding::Down(text) => (false, text.clone()),
             Finding::Count(count) => {
                 let (least, below) = self.settings.range;
-                let right = *count >= least && *count < below;
-                (right, format!("{count} running"))
+                let in_range = *count >= least && *count < below;
+                (in_range, format!("{count} running"))
             }
             Finding::Module { ready, starts } => {
                 let restarted = running.starts != 0 && *starts != 0 && *starts != running.starts;
                 running.starts = *starts;
                 if restarted && self.settings.direct == Some(DirectAction::OnRestart) {
-                    out.push(CheckerOutput::Detected("it was started again".to_owned()));
+                    out.push(CheckerOutput::Detected(
+                        "the monitored module has restarted".to_owned(),
+                    ));
                 }
                 (*ready, if *ready { String::new() } else { "not Ready".to_owned() })
             }
             Finding::Unable(text) => {
-                let detail = format!("{by} cannot ask: {text}");
+                let detail = format!("{by} cannot run its probe: {text}");
                 return self.report(ResourceState::Unknown, detail, out);
             }
         };
@@ -270,7 +290,7 @@ impl Checker {
             running.seen_up = true;
             return self.report(ResourceState::Up, detail, out);
         }
-        // A process that its start script has just launched may not exist yet, or not answer yet.
+        // A process that the start script has just launched may not exist or respond yet.
         if matches!(finding, Finding::Count(_) | Finding::Down(_))
             && self.settings.starts_with_application
             && !running.seen_up
@@ -291,7 +311,7 @@ impl Checker {
     }
 }
 
-/// The classes of checkers that run at present.
+/// The checker classes that are currently running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct RunningClasses {
     pub pre: bool,
@@ -303,10 +323,11 @@ pub struct RunningClasses {
 
 impl RunningClasses {
     pub const NONE: Self = Self { pre: false, prim: false, second: false, both: false, sec: false };
-    /// Those of a module that is started and has no role yet.
+    /// The classes that run in a module that has started but has no role yet.
     pub const PRE: Self = Self { pre: true, ..Self::NONE };
 
-    /// Whether a class runs; false for a class of the user's own, which is switched by hand.
+    /// Returns whether `class` is running. Returns `false` for a user-defined class, because such a
+    /// class is switched on and off manually.
     pub fn run(self, class: &CheckerClass) -> bool {
         match class {
             CheckerClass::Pre => self.pre,
@@ -319,7 +340,7 @@ impl RunningClasses {
     }
 }
 
-/// The earliest deadline of these checkers.
+/// Returns the earliest deadline of these checkers.
 pub(super) fn earliest_of(checkers: &[Checker]) -> Option<Instant> {
     checkers.iter().fold(None, |soonest, checker| earliest(soonest, checker.deadline()))
 }

@@ -1,5 +1,5 @@
-//! What the checks do with news of the module and its peer, and with orders of administrators and
-//! scripts.
+//! Handles all inputs of the checks except probe results. These inputs are events from the module
+//! or the peer node, and commands from administrators or scripts.
 
 use super::{Checks, ChecksOutput, repair::Detection};
 use crate::{
@@ -17,24 +17,25 @@ use crate::{
     time::Instant,
 };
 
-/// An order of an administrator or a script that concerns the checks.
+/// A command for the checks, from an administrator or a script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChecksCommand {
     Set {
         resource: ResourceName,
         state: ResourceState,
-        /// Who sets it, for the history.
+        /// The name of the user or script that sets the resource, shown in the resource's history.
         by: String,
-        /// Whether the change is kept in the history.
+        /// Whether to record the change in the resource's history.
         history: bool,
     },
     Switch(MaintenanceSwitch, bool),
-    /// Switch a class of checkers on or off until the module stops.
+    /// Enables or disables a class of checkers until the module stops.
     Class(String, bool),
     Loop(RestartLimitCommand),
 }
 
-/// The state that `havre set` gives a resource, who sets it, and whether the history records it.
+/// The arguments of `havre set`: the new state of the resource, the name of the caller, and whether
+/// to record the change in the history.
 struct ResourceUpdate<'a> {
     state: ResourceState,
     by: &'a str,
@@ -57,8 +58,9 @@ impl Checks {
             (true, false) => ModuleActivity::Waiting,
             (true, true) => ModuleActivity::Running,
         };
-        // Classes switched by hand stay so until the module stops, also if it stops with the whole
-        // machine. A new daemon that finds the application running keeps them.
+        // An administrator can switch a class of checkers on or off. That setting lasts until the
+        // module stops or the machine shuts down. It survives a restart of the daemon if the
+        // application is still running.
         let begins = self.posture == ModuleActivity::Waiting && self.inherited;
         self.inherited &= !classes.pre;
         if (!classes.pre || begins) && !self.record.classes.is_empty() {
@@ -69,7 +71,7 @@ impl Checks {
         self.switch_checkers(now, out);
     }
 
-    /// Starts and stops checkers as classes and switches require.
+    /// Starts and stops checkers to match the running classes and the maintenance switches.
     pub(super) fn switch_checkers(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
         for index in 0..self.checkers.len() {
             let settings = self.checkers[index].settings();
@@ -94,9 +96,9 @@ impl Checks {
             self.resources.set_active(now, place, on, by);
             self.handlers.retain(|_, handled| on || *handled != index);
             self.tries.remove(&index);
-            let mut said = Out::new();
-            self.checkers[index].switch(now, on, &mut said);
-            self.said(now, index, said, out);
+            let mut outputs = Out::new();
+            self.checkers[index].switch(now, on, &mut outputs);
+            self.apply_checker_output(now, index, outputs, out);
         }
         self.ask(now, out);
     }
@@ -113,7 +115,7 @@ impl Checks {
     }
 
     pub(super) fn peer_resources(&mut self, now: Instant, states: &[ResourceState]) {
-        // A peer with another configuration exports other resources: ignore its states.
+        // A peer with a different configuration exports different resources, so ignore its states.
         if states.len() != self.exported.len() {
             return;
         }
@@ -122,7 +124,8 @@ impl Checks {
             if !changed || *state != ResourceState::Down {
                 continue;
             }
-            // The other node lost a shared target: find out at once whether this node reaches it.
+            // The peer can no longer reach the target of a shared checker. Probe immediately to
+            // find out whether this node still can.
             for (checker, own) in self.checkers.iter_mut().zip(&self.places) {
                 if *own == place && checker.settings().shared {
                     checker.hurry(now);
@@ -144,14 +147,14 @@ impl Checks {
                 continue;
             };
             if name == module && addr.is_empty() {
-                let mut said = Out::new();
-                self.checkers[index].found(now, &Finding::Module { ready, starts }, &mut said);
-                self.said(now, index, said, out);
+                let mut outputs = Out::new();
+                self.checkers[index].found(now, &Finding::Module { ready, starts }, &mut outputs);
+                self.apply_checker_output(now, index, outputs, out);
             }
         }
     }
 
-    /// Names of the modules on this node that a checker looks at.
+    /// Returns the names of the modules on this node that a checker monitors.
     pub fn neighbours(&self) -> impl Iterator<Item = &str> {
         self.checkers.iter().filter_map(|checker| match &checker.settings().probe {
             Probe::Module { name, addr, .. } if addr.is_empty() => Some(name.as_str()),
@@ -217,13 +220,16 @@ impl Checks {
         ResourceUpdate { state, by, history }: ResourceUpdate<'_>,
         out: &mut Out<ChecksOutput>,
     ) -> Answer {
-        // Havre sets these by itself, and would overwrite what a script says.
+        // Havre sets its built-in resources itself and would overwrite a value from a script.
         if resource.is_own() {
-            let text = format!("{resource} is set by Havre itself: set a resource of class custom");
+            let text = format!(
+                "{resource} is a built-in resource that only Havre sets: use a resource of class \
+                 custom"
+            );
             return Answer::refused(RefusalCode::InvalidRequest, text);
         }
         let Some(place) = self.resources.place(resource, now) else {
-            let text = format!("no room for {resource}: too many resources of this module");
+            let text = format!("no room for {resource}: this module has too many resources");
             return Answer::refused(RefusalCode::InvalidRequest, text);
         };
         let before = self.resources.state(place);
@@ -233,7 +239,7 @@ impl Checks {
         }
         for (checker, own) in self.checkers.iter_mut().zip(&self.places) {
             if *own == place {
-                checker.told();
+                checker.note_resource_set();
             }
         }
         Answer::Accepted
@@ -268,7 +274,7 @@ impl Checks {
         Answer::Accepted
     }
 
-    /// Shows the switches as resources of class `usersetting`.
+    /// Publishes the maintenance switches as resources of class `usersetting`.
     pub(super) fn show_switches(&mut self, now: Instant) {
         let switches = self.record.switches;
         let shown = [

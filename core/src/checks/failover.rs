@@ -1,9 +1,12 @@
-//! The failover machine: carries out an action of the rules once it has stayed the same for
-//! `handle_time`, and lets a waiting module go on once no wait rule has fired for as long.
+//! The failover machine adds a delay, `handle_time`, between the failover rules and their actions.
+//! It carries out an action only after the rules have requested that action continuously for this
+//! delay. Likewise, a module leaves WAIT only after no wait rule has fired for this delay.
 //!
-//! A module that has just been started is held in WAIT until every checker that a wait rule looks
-//! at has reported, and goes on at once if no such rule fires. The rules are evaluated at every
-//! change, not only once per period: `handle_time` counts from the change itself.
+//! The wait rules depend on checkers. A module that has just started is held in WAIT until all of
+//! these checkers have reported. If no wait rule fires then, the module continues immediately.
+//!
+//! The rules are evaluated on every change, not only once per period, so `handle_time` counts from
+//! the moment of the change.
 
 use std::time::Duration;
 
@@ -15,36 +18,37 @@ use crate::{
     time::Instant,
 };
 
-/// Shown as the rule that ended WAIT when no `wakeup` rule of the configuration did.
+/// The rule name that is shown when a module leaves WAIT without a configured `wakeup` rule.
 pub const WAKEUP_RULE: &str = "Implicit_wakeup";
 
-/// Shortest pause before an action that the module did not carry out is requested again.
+/// If the module did not carry out an action, at least this much time passes before the action is
+/// requested again.
 const REPEAT_MIN: Duration = Duration::from_secs(1);
 
-/// What the module does at present, as far as rules are concerned.
+/// The module's current activity, as far as it matters to the rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ModuleActivity {
-    /// Its checkers do not run.
+    /// The module's checkers are not running.
     Off,
-    /// It is started, in WAIT.
+    /// The module has started and is in WAIT.
     Waiting,
-    /// It has a role.
+    /// The module has a role, such as primary or secondary.
     Running,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FailoverOutput {
-    /// Stay in WAIT for this reason; `None`: no rule keeps the module in WAIT.
+    /// The module must stay in WAIT for this reason. With `None`, no rule keeps the module in WAIT.
     Hold(Option<WaitReason>),
     Act(RuleOutcome),
-    /// The module may leave WAIT; the rule of this name says so.
+    /// The module may leave WAIT. The string is the name of the rule that allows it.
     Wakeup(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 enum HoldReason {
     Free,
-    /// A checker that a wait rule looks at has not reported yet.
+    /// A wait rule depends on a checker that has not reported yet.
     Pending,
     /// A wait rule fired.
     Rule(RuleOutcome),
@@ -53,7 +57,7 @@ enum HoldReason {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 struct PendingAction {
     verdict: RuleOutcome,
-    /// When it will have stayed the same for `handle_time`.
+    /// The time at which the action becomes due, provided that the rules keep requesting it.
     at: Instant,
 }
 
@@ -67,7 +71,7 @@ pub struct FailoverMachine {
 }
 
 impl FailoverMachine {
-    /// `handle_time` is rounded up to whole periods.
+    /// Creates the machine. `handle_time` is rounded up to a multiple of `period`.
     pub fn new(bound: BoundRules, period: Duration, handle_time: Duration) -> Self {
         let period_ns = period.as_nanos().max(1);
         let periods = handle_time.as_nanos().div_ceil(period_ns);
@@ -85,7 +89,7 @@ impl FailoverMachine {
         self.candidate.as_ref().map(|candidate| candidate.at)
     }
 
-    /// Takes the present result of the rules, and says what follows from it.
+    /// Takes the latest evaluation of the rules and returns the resulting outputs.
     pub fn look(
         &mut self,
         now: Instant,
@@ -125,12 +129,13 @@ impl FailoverMachine {
         };
         self.candidate = None;
         let same = std::mem::discriminant(&hold) == std::mem::discriminant(&self.hold);
-        let told = same && before == ModuleActivity::Waiting;
+        let already_reported = same && before == ModuleActivity::Waiting;
         self.hold = hold;
-        if told { Vec::new() } else { vec![FailoverOutput::Hold(self.reason())] }
+        if already_reported { Vec::new() } else { vec![FailoverOutput::Hold(self.reason())] }
     }
 
-    /// The wait rule that held the module is silent: goes on when it has been for `handle_time`.
+    /// Handles a waiting module whose wait rule has stopped firing. The module is released once the
+    /// rule has not fired for `handle_time`.
     fn wake(
         &mut self,
         now: Instant,
@@ -149,7 +154,7 @@ impl FailoverMachine {
         let by_rule = found.verdict.as_ref().filter(|v| v.action == RuleAction::Wakeup);
         let rule = by_rule.map_or(WAKEUP_RULE, |verdict| &verdict.rule).to_owned();
         let verdict = RuleOutcome { action: RuleAction::Wakeup, rule, resources: held.resources };
-        if self.ripe(now, verdict.clone()) {
+        if self.is_due(now, verdict.clone()) {
             self.hold = HoldReason::Free;
             self.candidate = None;
             says.extend([FailoverOutput::Wakeup(verdict.rule), FailoverOutput::Hold(None)]);
@@ -163,10 +168,10 @@ impl FailoverMachine {
             self.candidate = None;
             return Vec::new();
         };
-        if !self.ripe(now, verdict.clone()) {
+        if !self.is_due(now, verdict.clone()) {
             return Vec::new();
         }
-        // If the module cannot carry it out now, it is requested again after the same time.
+        // If the module cannot carry out the action now, request it again after `handle_time`.
         let at = now + self.handle_time.max(REPEAT_MIN);
         self.candidate = Some(PendingAction { verdict: verdict.clone(), at });
         if verdict.action == RuleAction::Wait {
@@ -175,8 +180,9 @@ impl FailoverMachine {
         vec![FailoverOutput::Act(verdict.clone())]
     }
 
-    /// Whether this action has stayed the same for `handle_time`.
-    fn ripe(&mut self, now: Instant, verdict: RuleOutcome) -> bool {
+    /// Records `verdict` as the pending action, and returns whether the rules have requested that
+    /// action continuously for `handle_time`.
+    fn is_due(&mut self, now: Instant, verdict: RuleOutcome) -> bool {
         let at = match &self.candidate {
             Some(candidate) if candidate.verdict.action == verdict.action => candidate.at,
             _ => now + self.handle_time,
@@ -195,7 +201,7 @@ impl FailoverMachine {
         }
     }
 
-    /// The rule that decides at present.
+    /// Returns the rule that is about to act or that holds the module in WAIT, if any.
     pub fn status(&self) -> Option<RuleStatus> {
         let shown = |verdict: &RuleOutcome, at| RuleStatus {
             rule: verdict.rule.clone(),
@@ -246,19 +252,27 @@ mod tests {
         let restart = says(RuleAction::Restart);
         assert_eq!(machine.look(at(0), &restart, ModuleActivity::Running), []);
         assert_eq!(machine.deadline(), Some(at(15)));
-        assert_eq!(machine.look(at(10), &nothing(), ModuleActivity::Running), [], "it recovers");
+        assert_eq!(
+            machine.look(at(10), &nothing(), ModuleActivity::Running),
+            [],
+            "the resource recovers"
+        );
         assert_eq!(machine.deadline(), None);
         assert_eq!(machine.look(at(12), &restart, ModuleActivity::Running), []);
         assert_eq!(machine.look(at(26), &restart, ModuleActivity::Running), []);
-        let said = machine.look(at(27), &restart, ModuleActivity::Running);
+        let outputs = machine.look(at(27), &restart, ModuleActivity::Running);
         assert!(
-            matches!(said.as_slice(), [FailoverOutput::Act(v)] if v.action == RuleAction::Restart)
+            matches!(&outputs[..], [FailoverOutput::Act(v)] if v.action == RuleAction::Restart)
         );
-        assert_eq!(machine.deadline(), Some(at(42)), "said again if nothing changes");
+        assert_eq!(
+            machine.deadline(),
+            Some(at(42)),
+            "the action is requested again if nothing changes"
+        );
     }
 
     #[test]
-    fn a_started_module_is_held_until_everybody_has_reported() {
+    fn a_started_module_is_held_until_every_checker_has_reported() {
         let mut machine = machine();
         let held = machine.look(at(0), &pending(), ModuleActivity::Waiting);
         assert_eq!(held, [FailoverOutput::Hold(Some(WaitReason::Transition))]);
@@ -267,12 +281,13 @@ mod tests {
             machine.look(at(2), &nothing(), ModuleActivity::Waiting),
             [FailoverOutput::Hold(None)]
         );
-        // Checkers that start again later do not hold a module that waits for another reason.
+        // The module may go on waiting for another reason. If its checkers restart during that
+        // time, the failover machine does not hold the module again.
         assert_eq!(machine.look(at(3), &pending(), ModuleActivity::Waiting), []);
     }
 
     #[test]
-    fn a_module_that_a_rule_made_wait_goes_on_when_the_rule_has_been_silent_for_long_enough() {
+    fn a_waiting_module_continues_once_its_rule_has_not_fired_for_handle_time() {
         let mut machine = machine();
         let wait = says(RuleAction::Wait);
         machine.look(at(0), &wait, ModuleActivity::Running);
@@ -294,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_rule_that_fires_before_there_is_a_role_needs_no_time() {
+    fn a_wait_rule_holds_a_module_without_a_role_immediately() {
         let mut machine = machine();
         let held = machine.look(at(0), &says(RuleAction::Wait), ModuleActivity::Waiting);
         assert!(matches!(held[..], [FailoverOutput::Hold(Some(WaitReason::Rule { .. }))]));

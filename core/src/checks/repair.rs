@@ -1,6 +1,10 @@
-//! Repairs what checkers and rules detect. The loop guard counts each detection, the count becomes
-//! durable, and only then is the module called. A `<proc>` may name a program that repairs instead;
-//! the module is called when that fails.
+//! Repairs the failures that checkers and rules detect.
+//!
+//! The restart limit counts each detected failure. The module is asked to act only after the new
+//! count has been saved on disk.
+//!
+//! A `<proc>` element may name a repair program. In that case the program runs first, and the
+//! module is asked to act only if the program fails.
 
 use std::time::Duration;
 
@@ -19,32 +23,33 @@ use crate::{
     time::Instant,
 };
 
-/// Time limit of a repair program (`<proc action>`); one that takes longer has failed. While it
-/// runs, no further repair of the same process begins.
+/// The timeout of a repair program (`<proc action>`). A program that takes longer counts as failed.
+/// While the program runs, no other repair of the same process starts.
 const HANDLER_LIMIT: Duration = Duration::from_mins(10);
-/// Repairs in quick succession after which the program counts as failed, although it always ended
-/// with 0.
+/// After this many repairs in quick succession, a repair program counts as failed even though it
+/// always exited with status 0.
 const HANDLER_TRIES: u32 = 3;
 
-/// Successful repairs by a program in quick succession.
+/// Counts the successful runs of a repair program in quick succession.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub(super) struct RepeatedRepairs {
     count: u32,
     last: Instant,
 }
 
-/// Repairs that the module would refuse in its present state. They are neither tried nor counted:
-/// otherwise the loop guard would stop a module that nobody tried to repair.
+/// The repairs that the module would refuse in its current state. These repairs are neither
+/// attempted nor counted. If they were counted, the restart limit could stop the module before any
+/// repair had been tried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct RefusedRepairs {
-    /// The application cannot be stopped and started in place.
+    /// The application cannot be restarted in place.
     pub restart: bool,
-    /// There is no secondary that could take over the role.
+    /// There is no secondary to take over in a switchover.
     pub swap: bool,
 }
 
 impl RefusedRepairs {
-    /// Whether the module would refuse this action.
+    /// Returns whether the module would refuse this action.
     pub fn has(self, action: RuleAction) -> bool {
         match action {
             RuleAction::Restart => self.restart,
@@ -54,7 +59,7 @@ impl RefusedRepairs {
     }
 }
 
-/// A failure that was detected, and the action that shall repair it.
+/// A detected failure, with the action that should repair it.
 pub(super) struct Detection {
     pub(super) action: RuleAction,
     pub(super) detector: String,
@@ -64,8 +69,11 @@ pub(super) struct Detection {
 }
 
 impl Checks {
-    /// Counts a detection, then calls for its action, or for a stop if `maxloop` is exceeded. A
-    /// detection is dropped while an earlier call waits for its write.
+    /// Counts a detected failure and then asks the module for the repair action. If the count
+    /// exceeds `maxloop`, asks for a stop instead.
+    ///
+    /// The failure is ignored while the request for an earlier failure is still waiting for its
+    /// count to be saved.
     pub(super) fn detected(&mut self, now: Instant, found: Detection, out: &mut Out<ChecksOutput>) {
         let under_way = self.writes.iter().any(|(_, call)| call.is_some());
         if under_way || self.refused.has(found.action) {
@@ -113,7 +121,7 @@ impl Checks {
         out.push(ChecksOutput::Call(call));
     }
 
-    /// A repair program has ended.
+    /// Handles the exit of a repair program.
     pub(super) fn handled(
         &mut self,
         now: Instant,
@@ -139,9 +147,11 @@ impl Checks {
         self.handler_failed(now, index, &how, out);
     }
 
-    /// Whether the last [`HANDLER_TRIES`] repairs by a program each helped for two periods at most.
+    /// Returns whether the last [`HANDLER_TRIES`] runs of the repair program were all in vain. A
+    /// run is in vain if the process fails again within two polling intervals.
     fn repaired_in_vain(&mut self, now: Instant, index: usize) -> bool {
-        // The first of the two periods is the time that a restarted process has to appear.
+        // The first of the two intervals is the grace period in which a restarted process may
+        // appear.
         let soon = self.checkers[index].settings().interval * 2;
         let again = |tries: &&mut RepeatedRepairs| now.since(tries.last) <= soon;
         let count = self.tries.get_mut(&index).filter(again).map_or(0, |tries| tries.count);
@@ -169,7 +179,7 @@ impl Checks {
         self.detected(now, detection, out);
     }
 
-    /// Does what a checker's [`DirectAction`] says.
+    /// Carries out a checker's [`DirectAction`].
     pub(super) fn act(
         &mut self,
         now: Instant,
@@ -188,7 +198,12 @@ impl Checks {
                 self.notify(EventKind::Detected(text), out);
                 if let ProcessAction::Handler(program) = action {
                     if self.repaired_in_vain(now, index) {
-                        return self.handler_failed(now, index, "did not help", out);
+                        return self.handler_failed(
+                            now,
+                            index,
+                            "did not help after repeated attempts",
+                            out,
+                        );
                     }
                     return self.run_handler(index, program, out);
                 }
@@ -218,7 +233,8 @@ impl Checks {
         out.push(ChecksOutput::Effect(Effect::Probe { op, module, checker, what, limit }));
     }
 
-    /// Who set the resources that made a rule fire: checkers, or whoever used `havre set`.
+    /// Given the resources that made a rule fire, returns who set them: the names of checkers or of
+    /// callers of `havre set`.
     pub(super) fn finders(&self, resources: &[String]) -> String {
         let mut found: Vec<&str> = Vec::new();
         for text in resources {
@@ -229,7 +245,7 @@ impl Checks {
                 found.push(by);
             }
         }
-        // A rule may fire on `cluster()` alone, which is no resource.
+        // A rule may fire on `cluster()` alone, in which case no resource is involved.
         if found.is_empty() { "failover".to_owned() } else { found.join(", ") }
     }
 }

@@ -1,15 +1,18 @@
-//! The loop guard: an application that fails again and again is stopped instead of being repaired
-//! for ever.
+//! The restart limit (`maxloop`) stops an application that keeps failing, so that it is not
+//! repaired for ever. It counts the detected failures within a time window (`loop_interval`).
 //!
 //! ```text
-//!            detection, count <= maxloop: go on          count > maxloop: stop
+//!            detection, count <= maxloop: repair         count > maxloop: stop
 //!   Counting ---------------------------------> Counting ----------------------> Stopped
 //!      ^  window over, or an administrator acted             maxloop_retry: back-off |
 //!      +-----------------------------------------------------------------------------+
 //! ```
-//! The count is durable before a repair begins, so that a power cut in the middle of a repair does
-//! not reset it. The window does not age while the power is off. An automatic start begins a
-//! window, too: if it passes without a detection, the next pause is as short as the first.
+//! The count is made durable before a repair begins, so a power cut during a repair does not reset
+//! it. Time during which the power is off does not count towards the window.
+//!
+//! With `maxloop_retry`, a stopped module is started automatically after a back-off delay that
+//! doubles each time. An automatic start also opens a window. If that window passes without a
+//! detection, the delay returns to its initial value.
 
 use std::time::Duration;
 
@@ -19,25 +22,27 @@ use crate::{
     time::Instant,
 };
 
-/// Longest pause before an automatic start.
+/// The maximum delay before an automatic start.
 const RETRY_PAUSE_MAX: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LoopSettings {
-    /// `maxloop`: detections in one window that are repaired; one more stops the module.
+    /// `maxloop`: the number of failures that are repaired in one window. One more failure stops
+    /// the module.
     pub max: u32,
-    /// `loop_interval`: length of the window; zero switches the guard off.
+    /// `loop_interval`: the length of the window. Zero disables the restart limit.
     pub interval: Duration,
-    /// `maxloop_retry`: first pause before an automatic start; `None`: the module stays stopped.
+    /// `maxloop_retry`: the initial delay before an automatic start. With `None`, the module stays
+    /// stopped.
     pub retry: Option<Duration>,
 }
 
-/// What follows from a detection.
+/// The restart limit's decision about a detected failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartLimitOutcome {
-    /// Repair.
+    /// Repair the failure.
     Go,
-    /// Stop: it was repaired often enough.
+    /// Stop the module, because the limit has been exceeded.
     Exhausted,
 }
 
@@ -45,7 +50,7 @@ pub enum RestartLimitOutcome {
 pub struct RestartLimit {
     settings: LoopSettings,
     count: u32,
-    /// Age of the window at `since`.
+    /// How long the window had been open at the time `since`.
     age: Duration,
     since: Instant,
     retries: u32,
@@ -54,8 +59,8 @@ pub struct RestartLimit {
 }
 
 impl RestartLimit {
-    /// Continues from the record. After a stop by `maxloop`, the pause before the automatic start
-    /// begins again now.
+    /// Restores the state from the record saved on disk. If the restart limit had stopped the
+    /// module, the delay before the automatic start begins again at `now`.
     pub fn new(settings: LoopSettings, record: &ChecksRecord, now: Instant) -> Self {
         let mut restart_limit = Self {
             settings,
@@ -72,7 +77,7 @@ impl RestartLimit {
         restart_limit
     }
 
-    /// Whether detections are counted at all.
+    /// Returns whether the restart limit is enabled.
     pub fn counts(&self) -> bool {
         !self.settings.interval.is_zero()
     }
@@ -109,36 +114,37 @@ impl RestartLimit {
         RestartLimitOutcome::Exhausted
     }
 
-    /// Pause before the next automatic start: doubled each time.
+    /// Returns the delay before the next automatic start. The delay doubles with each automatic
+    /// start.
     fn pause(&self) -> Option<Duration> {
         let first = self.settings.retry?;
         let factor = 1u32.checked_shl(self.retries.min(20)).unwrap_or(u32::MAX);
         Some(first.saturating_mul(factor).min(RETRY_PAUSE_MAX))
     }
 
-    /// Counts a detection that a script repairs by itself (`incloop`): never stops the module.
+    /// Counts a failure that a script repairs itself (`incloop`). This never stops the module.
     pub fn increment(&mut self, now: Instant) {
         let (stopped, retry_at) = (self.stopped, self.retry_at);
         self.detected(now);
         (self.stopped, self.retry_at) = (stopped, retry_at);
     }
 
-    /// An administrator acted: counts from zero again. Returns whether that changes anything.
+    /// Resets the count after a command from an administrator. Returns whether anything changed.
     pub fn reset(&mut self) -> bool {
         let changed = self.count > 0 || self.stopped || self.retries > 0;
         (self.count, self.retries, self.stopped, self.retry_at) = (0, 0, false, None);
         changed
     }
 
-    /// The module left STOP, whoever started it: cancels the automatic start. Returns whether the
-    /// module had been stopped by `maxloop`.
+    /// Cancels the automatic start, because the module has left STOP for whatever reason. Returns
+    /// whether `maxloop` had stopped the module.
     pub fn started(&mut self) -> bool {
         self.retry_at = None;
         std::mem::take(&mut self.stopped)
     }
 
-    /// Whether an automatic start is due. If so, the guard counts from zero again, and its next
-    /// pause is longer.
+    /// Returns whether an automatic start is due. If so, the count is reset and the next delay is
+    /// doubled.
     pub fn retry(&mut self, now: Instant) -> bool {
         let due = self.retry_at.is_some_and(|at| now >= at);
         if due {
@@ -153,7 +159,7 @@ impl RestartLimit {
         self.retry_at
     }
 
-    /// Writes the guard's state into the record.
+    /// Copies the state of the restart limit into the record.
     pub fn save(&self, now: Instant, record: &mut ChecksRecord) {
         record.count = self.count;
         let open = self.count > 0 || self.retries > 0;
@@ -207,11 +213,11 @@ mod tests {
             ]
         );
         assert!(restart_limit.status(at(4)).reached);
-        assert_eq!(restart_limit.deadline(), None, "it stays stopped");
+        assert_eq!(restart_limit.deadline(), None, "the module stays stopped");
     }
 
     #[test]
-    fn the_window_begins_with_the_first_detection_and_ends_the_count() {
+    fn the_window_begins_with_the_first_detection_and_its_end_resets_the_count() {
         let mut restart_limit = fresh(None);
         for minute in [0, 1, 2] {
             restart_limit.detected(at(minute));
@@ -267,7 +273,8 @@ mod tests {
         }
     }
 
-    /// Detects failures until the guard stops the module. Returns when it will start it again.
+    /// Reports failures until the restart limit stops the module. Returns the time of the automatic
+    /// start.
     fn exhausted(restart_limit: &mut RestartLimit, now: Instant) -> Option<Instant> {
         while restart_limit.detected(now) == RestartLimitOutcome::Go {}
         restart_limit.deadline()
@@ -289,25 +296,25 @@ mod tests {
     }
 
     #[test]
-    fn a_module_that_is_started_after_a_stop_by_maxloop_is_patient_again_when_the_window_is_over() {
+    fn a_module_started_after_a_stop_by_maxloop_is_repaired_again_when_the_window_is_over() {
         let mut restart_limit = fresh(Some(HOUR));
         exhausted(&mut restart_limit, at(0));
         let mut record = ChecksRecord::default();
         restart_limit.save(at(0), &mut record);
         let mut restart_limit = RestartLimit::new(settings(Some(HOUR)), &record, at(0));
         assert!(restart_limit.started());
-        assert!(!restart_limit.started(), "it was said already");
+        assert!(!restart_limit.started(), "only the first call reports the stop");
         assert_eq!(restart_limit.deadline(), None);
         assert_eq!(
             restart_limit.clone().detected(at(1)),
             RestartLimitOutcome::Exhausted,
-            "the count goes on"
+            "the count is kept"
         );
         assert_eq!(restart_limit.detected(at(60 * 24)), RestartLimitOutcome::Go);
     }
 
     #[test]
-    fn a_window_of_zero_switches_the_guard_off() {
+    fn a_window_of_zero_disables_the_restart_limit() {
         let none = LoopSettings { max: 0, interval: Duration::ZERO, retry: None };
         let mut restart_limit = RestartLimit::new(none, &ChecksRecord::default(), Instant::ZERO);
         assert!(
@@ -316,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn counting_for_a_handler_does_not_stop_by_itself() {
+    fn incloop_counts_but_never_stops_the_module() {
         let mut restart_limit = fresh(Some(HOUR));
         for minute in 0..4 {
             restart_limit.increment(at(minute));

@@ -1,7 +1,7 @@
-//! From a module's configuration to checkers and rules.
+//! Builds the checkers and failover rules of a module from its configuration.
 //!
-//! What each kind of checker asks, and by which rule it acts, is in its file below
-//! [`config::checker`](crate::config::checker). Processes and services of `<errd>` act without a
+//! Each kind of checker has a file under [`config::checker`](crate::config::checker) that defines
+//! its probe and its rule. The process and service checkers of `<errd>` act directly, without a
 //! rule.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -27,26 +27,26 @@ use crate::{
     },
 };
 
-/// Most resources whose state travels in heartbeats.
+/// The maximum number of resources whose states are sent in heartbeats.
 pub const EXPORTED_MAX: usize = 64;
-/// Time limit of one search for processes, and of one question about a service.
+/// The timeout of one search for processes, and of one query for the state of a service.
 const PROC_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct ChecksSettings {
     pub checkers: Vec<CheckerSettings>,
-    /// The rules, generated ones first.
+    /// The failover rules. Generated rules come first.
     pub rules: Vec<FailoverRule>,
-    /// Resources whose state travels in heartbeats, in order.
+    /// The resources whose states are sent in heartbeats, in the order in which they are sent.
     pub exported: Vec<ResourceName>,
     pub period: Duration,
     pub handle_time: Duration,
     pub restart_limit: LoopSettings,
-    /// `automatic_reboot`: reboot the machine instead of a stopstart.
+    /// `automatic_reboot`: whether to reboot the machine instead of performing a stopstart.
     pub reboot: bool,
     pub on_start_failure: StartFailure,
-    /// Whether the switch `boot`, not the configuration, decides if the module starts with the
-    /// daemon.
+    /// Whether the `boot` switch decides if the module starts with the daemon. If `false`, the
+    /// configuration decides.
     pub boot_by_switch: bool,
 }
 
@@ -57,7 +57,8 @@ pub(super) struct RepairSettings {
     pub(super) reboot: bool,
     pub(super) on_start_failure: StartFailure,
     pub(super) boot_by_switch: bool,
-    /// Whether it is a failure that another host answers for one of the module's addresses.
+    /// Whether the module's virtual IP addresses must be on this node only. If so, a response from
+    /// another host on one of them counts as a failure.
     pub(super) exclusive: bool,
 }
 
@@ -69,25 +70,25 @@ impl ChecksSettings {
             interval: service.loop_interval,
             retry: service.maxloop_retry,
         };
-        let guarding = RepairSettings {
+        let repair_settings = RepairSettings {
             restart_limit,
             reboot: service.automatic_reboot,
             on_start_failure: service.on_start_failure,
             boot_by_switch: service.boot == BootPolicy::Ignore,
-            // Every node of a farm has its addresses.
+            // In a farm, every node holds the virtual IP addresses.
             exclusive: service.mode != ServiceMode::Farm,
         };
-        Self::of(name, &config.checks, guarding)
+        Self::of(name, &config.checks, repair_settings)
     }
 
-    pub(super) fn of(name: &str, checks: &ChecksConfig, guarding: RepairSettings) -> Self {
+    pub(super) fn of(name: &str, checks: &ChecksConfig, repair_settings: RepairSettings) -> Self {
         let mut checkers: Vec<CheckerSettings> = Vec::new();
         for proc in checks.errd.iter().flat_map(|errd| errd.procs.iter().map(move |p| (errd, p))) {
-            checkers.push(watched(next_id(&checkers), proc));
+            checkers.push(errd_checker(next_id(&checkers), proc));
         }
         for checker in &checks.checkers {
-            let place = (name, guarding.exclusive);
-            checkers.push(checked(next_id(&checkers), place, checker));
+            let place = (name, repair_settings.exclusive);
+            checkers.push(check_checker(next_id(&checkers), place, checker));
         }
         let rules = rules(&checks.failover, &checks.checkers);
         let exported = exported(&rules, &checkers);
@@ -97,14 +98,15 @@ impl ChecksSettings {
             exported,
             period: checks.failover.period,
             handle_time: checks.failover.handle_time,
-            restart_limit: guarding.restart_limit,
-            reboot: guarding.reboot,
-            on_start_failure: guarding.on_start_failure,
-            boot_by_switch: guarding.boot_by_switch,
+            restart_limit: repair_settings.restart_limit,
+            reboot: repair_settings.reboot,
+            on_start_failure: repair_settings.on_start_failure,
+            boot_by_switch: repair_settings.boot_by_switch,
         }
     }
 
-    /// Whether there is a wait rule, for whose checkers a started module must wait.
+    /// Returns whether there is a wait rule. If so, a newly started module must wait for the first
+    /// reports of the checkers in that rule.
     pub fn holds(&self) -> bool {
         self.rules.iter().any(|rule| rule.then == RuleEffect::Act(RuleAction::Wait))
     }
@@ -114,7 +116,7 @@ fn next_id(checkers: &[CheckerSettings]) -> CheckerId {
     CheckerId(u16::try_from(checkers.len()).expect("the configuration bounds the checkers"))
 }
 
-fn watched(id: CheckerId, (errd, proc): (&ErrdConfig, &ProcConfig)) -> CheckerSettings {
+fn errd_checker(id: CheckerId, (errd, proc): (&ErrdConfig, &ProcConfig)) -> CheckerSettings {
     let name = proc.name.clone();
     let probe = if proc.service {
         Probe::Service { name }
@@ -141,14 +143,14 @@ fn watched(id: CheckerId, (errd, proc): (&ErrdConfig, &ProcConfig)) -> CheckerSe
     }
 }
 
-fn checked(
+fn check_checker(
     id: CheckerId,
     (module, exclusive): (&str, bool),
     checker: &CheckerConfig,
 ) -> CheckerSettings {
     let (spec, resource) = (checker.kind.spec(), checker.resource());
     let probe = checker.kind.probe(&ProbeContext { module, resource: &resource, exclusive });
-    // Only probes of other modules report that an application was restarted.
+    // Only a probe of another module can report that an application has restarted.
     let direct = matches!(probe, Probe::Module { .. }).then_some(DirectAction::OnRestart);
     CheckerSettings {
         id,
@@ -167,13 +169,14 @@ fn checked(
     }
 }
 
-/// Default rules, then one per checker, then those written by hand. Of several rules with one
-/// label, the last counts.
+/// Returns the default rules, then one rule per checker, then the rules from the configuration. A
+/// rule from the configuration replaces any earlier rule with the same label.
 fn rules(failover: &FailoverConfig, checkers: &[CheckerConfig]) -> Vec<FailoverRule> {
     let mut rules = Vec::new();
     if failover.extends {
-        // In reverse order of the kinds: of several wait rules the first is shown as the reason,
-        // and a module that is down explains more than a network card.
+        // Go through the checker kinds in reverse order, because the first wait rule that fires is
+        // shown as the reason for waiting. It is more useful to learn that another module is down
+        // than that a network interface is down.
         for spec in CHECKERS.iter().rev() {
             let CheckerRule::Together(label) = spec.rule else { continue };
             let Some(action) = spec.action.in_rule() else { continue };
@@ -198,8 +201,10 @@ fn rules(failover: &FailoverConfig, checkers: &[CheckerConfig]) -> Vec<FailoverR
     rules
 }
 
-/// The condition of a checker's rule: its resource is down. A shared one that makes the module wait
-/// must also be up on the other node: if both nodes have lost it, waiting helps nobody.
+/// Returns the condition of a checker's rule, which is that the checker's resource is down.
+///
+/// If the checker has the `shared` attribute and the action `wait`, the resource must also be up on
+/// the peer. Waiting does not help when both nodes have lost the resource.
 fn fires(checker: &CheckerConfig) -> RuleCondition {
     let compare = |side, state| {
         let (class, pick) =
@@ -219,7 +224,8 @@ fn fires(checker: &CheckerConfig) -> RuleCondition {
     }
 }
 
-/// The resources that rules read as `remote.class.id`: each node sends its states of them.
+/// Returns the resources that rules read as `remote.class.id`. Each node sends its states of these
+/// resources to its peer.
 fn exported(rules: &[FailoverRule], checkers: &[CheckerSettings]) -> Vec<ResourceName> {
     let mut names = BTreeSet::new();
     for rule in rules {

@@ -1,4 +1,4 @@
-//! Tests of the checks machine.
+//! Tests of the [`Checks`] state machine.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ fn at(second: u64) -> Instant {
 }
 
 #[track_caller]
-fn tell(checks: &mut Checks, second: u64, input: ChecksInput) -> Vec<ChecksOutput> {
+fn feed(checks: &mut Checks, second: u64, input: ChecksInput) -> Vec<ChecksOutput> {
     let mut out = Out::new();
     checks.handle(at(second), input, &mut out);
     out.drain().collect()
@@ -112,20 +112,20 @@ fn write_of(actions: &[ChecksOutput]) -> Option<(OpId, u32)> {
     })
 }
 
-fn counted(number: u32) -> ChecksInput {
+fn process_count(number: u32) -> ChecksInput {
     ChecksInput::Checked(CheckerId(0), Finding::Count(number))
 }
 
 #[test]
 fn a_death_is_repaired_only_when_its_count_is_durable() {
     let mut checks = fresh(ProcessAction::Restart);
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, counted(1));
-    let found = tell(&mut checks, 2, counted(0));
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, process_count(1));
+    let found = feed(&mut checks, 2, process_count(0));
     assert_eq!(calls(&found), Vec::<&ModuleCall>::new());
     let (op, count) = write_of(&found).expect("the count is written first");
     assert_eq!(count, 1);
-    let done = tell(&mut checks, 3, ChecksInput::Completed(op, Outcome::Done));
+    let done = feed(&mut checks, 3, ChecksInput::Completed(op, Outcome::Done));
     let [call] = calls(&done)[..] else { panic!("one call: {done:?}") };
     assert_eq!(call.verb, ModuleAction::Restart);
     let Actor::Detected(cause) = &call.by else { panic!("by a detection: {call:?}") };
@@ -136,57 +136,61 @@ fn a_death_is_repaired_only_when_its_count_is_durable() {
 #[test]
 fn a_full_disk_does_not_keep_an_application_from_being_repaired() {
     let mut checks = fresh(ProcessAction::StopStart);
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, counted(1));
-    let (op, _) = write_of(&tell(&mut checks, 2, counted(0))).expect("a write");
-    let failed = tell(&mut checks, 3, ChecksInput::Completed(op, Outcome::Failed("full".into())));
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, process_count(1));
+    let (op, _) = write_of(&feed(&mut checks, 2, process_count(0))).expect("a write");
+    let failed = feed(&mut checks, 3, ChecksInput::Completed(op, Outcome::Failed("full".into())));
     assert_eq!(calls(&failed).len(), 1);
 }
 
 #[test]
-fn the_fourth_detection_stops_and_an_administrator_begins_the_count_anew() {
+fn the_fourth_detection_stops_the_module_and_an_administrator_resets_the_count() {
     let mut checks = fresh(ProcessAction::Restart);
     let mut verbs = Vec::new();
     for round in 0..4u64 {
-        tell(&mut checks, round * 10, primary());
-        tell(&mut checks, round * 10 + 1, counted(1));
-        let (op, _) = write_of(&tell(&mut checks, round * 10 + 2, counted(0))).expect("a write");
-        let done = tell(&mut checks, round * 10 + 3, ChecksInput::Completed(op, Outcome::Done));
+        feed(&mut checks, round * 10, primary());
+        feed(&mut checks, round * 10 + 1, process_count(1));
+        let (op, _) =
+            write_of(&feed(&mut checks, round * 10 + 2, process_count(0))).expect("a write");
+        let done = feed(&mut checks, round * 10 + 3, ChecksInput::Completed(op, Outcome::Done));
         verbs.extend(calls(&done).iter().map(|call| call.verb));
-        tell(&mut checks, round * 10 + 4, waiting());
+        feed(&mut checks, round * 10 + 4, waiting());
     }
     assert_eq!(
         verbs,
         [ModuleAction::Restart, ModuleAction::Restart, ModuleAction::Restart, ModuleAction::Stop]
     );
     assert!(checks.status(at(60)).restart_limit.reached);
-    tell(&mut checks, 61, ChecksInput::Administered);
+    feed(&mut checks, 61, ChecksInput::Administered);
     assert_eq!(checks.status(at(61)).restart_limit.count, 0);
 }
 
 #[test]
-fn a_module_that_was_stopped_by_maxloop_and_starts_at_boot_is_not_stopped_by_it_any_more() {
+fn a_start_at_boot_clears_the_record_of_a_stop_by_maxloop() {
     let record = ChecksRecord { count: 4, stopped: true, ..ChecksRecord::default() };
     let mut checks = Checks::new(M, settings(ProcessAction::Restart, false), record, at(0));
-    assert!(write_of(&tell(&mut checks, 1, waiting())).is_some());
+    assert!(write_of(&feed(&mut checks, 1, waiting())).is_some());
     assert_eq!((checks.record().count, checks.record().stopped), (4, false));
 }
 
 #[test]
 fn a_process_that_is_late_to_appear_is_not_dead() {
     let mut checks = fresh(ProcessAction::Restart);
-    tell(&mut checks, 0, primary());
-    assert_eq!(write_of(&tell(&mut checks, 0, counted(0))), None);
-    assert_eq!(write_of(&tell(&mut checks, 5, counted(0))), None);
-    assert!(write_of(&tell(&mut checks, 31, counted(0))).is_some(), "it never came");
+    feed(&mut checks, 0, primary());
+    assert_eq!(write_of(&feed(&mut checks, 0, process_count(0))), None);
+    assert_eq!(write_of(&feed(&mut checks, 5, process_count(0))), None);
+    assert!(
+        write_of(&feed(&mut checks, 31, process_count(0))).is_some(),
+        "the process never appeared"
+    );
 }
 
 #[test]
-fn a_program_that_repairs_has_a_limit() {
+fn a_repair_program_has_a_timeout() {
     let mut checks = fresh(ProcessAction::Handler("mend".into()));
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, counted(1));
-    let begun = tell(&mut checks, 2, counted(0));
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, process_count(1));
+    let begun = feed(&mut checks, 2, process_count(0));
     let limit = begun.iter().find_map(|action| match action {
         ChecksOutput::Effect(Effect::Probe { what: Probe::Repair { .. }, limit, .. }) => *limit,
         _ => None,
@@ -194,7 +198,7 @@ fn a_program_that_repairs_has_a_limit() {
     assert_eq!(limit, Some(Duration::from_mins(10)));
 }
 
-/// The order that starts a repair program, if there is one.
+/// Returns the operation that starts a repair program, if there is one.
 fn repair(actions: &[ChecksOutput]) -> Option<OpId> {
     actions.iter().find_map(|action| match action {
         ChecksOutput::Effect(Effect::Probe { op, what: Probe::Repair { .. }, .. }) => Some(*op),
@@ -203,84 +207,90 @@ fn repair(actions: &[ChecksOutput]) -> Option<OpId> {
 }
 
 #[test]
-fn what_a_repair_started_has_a_period_to_appear() {
+fn a_process_started_by_a_repair_has_one_interval_to_appear() {
     let mut checks = fresh(ProcessAction::Handler("mend".into()));
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, counted(1));
-    let op = repair(&tell(&mut checks, 2, counted(0))).expect("it is repaired at once");
-    tell(&mut checks, 3, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, process_count(1));
+    let op = repair(&feed(&mut checks, 2, process_count(0)))
+        .expect("the repair program starts immediately");
+    feed(&mut checks, 3, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
     for second in 4..33 {
-        assert_eq!(repair(&tell(&mut checks, second, counted(0))), None, "second {second}");
+        assert_eq!(repair(&feed(&mut checks, second, process_count(0))), None, "second {second}");
     }
-    assert!(repair(&tell(&mut checks, 34, counted(0))).is_some(), "it never came");
+    assert!(
+        repair(&feed(&mut checks, 34, process_count(0))).is_some(),
+        "the process never appeared"
+    );
 }
 
 #[test]
 fn a_repair_that_does_not_help_or_not_for_long_is_followed_by_a_stopstart() {
     for lives in [false, true] {
         let mut checks = fresh(ProcessAction::Handler("mend".into()));
-        tell(&mut checks, 0, primary());
-        tell(&mut checks, 1, counted(1));
+        feed(&mut checks, 0, primary());
+        feed(&mut checks, 1, process_count(1));
         let mut now = 2;
         for _ in 0..3 {
-            let op = repair(&tell(&mut checks, now, counted(0))).expect("it is tried");
-            tell(&mut checks, now, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
+            let op = repair(&feed(&mut checks, now, process_count(0)))
+                .expect("the repair program starts");
+            feed(&mut checks, now, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
             if lives {
-                tell(&mut checks, now + 1, counted(1));
+                feed(&mut checks, now + 1, process_count(1));
             }
             now += if lives { 2 } else { 31 };
         }
-        let found = tell(&mut checks, now, counted(0));
-        assert_eq!(repair(&found), None, "it was tried often enough");
-        let (op, _) = write_of(&found).expect("the loop guard counts it");
-        let done = tell(&mut checks, now, ChecksInput::Completed(op, Outcome::Done));
+        let found = feed(&mut checks, now, process_count(0));
+        assert_eq!(repair(&found), None, "the repair program has used all its attempts");
+        let (op, _) = write_of(&found).expect("the restart limit counts the failure");
+        let done = feed(&mut checks, now, ChecksInput::Completed(op, Outcome::Done));
         assert_eq!(calls(&done)[0].verb, ModuleAction::StopStart);
     }
 }
 
 #[test]
-fn a_repair_that_helped_for_long_is_made_again_and_again() {
+fn a_repair_that_lasts_can_be_repeated_without_limit() {
     let mut checks = fresh(ProcessAction::Handler("mend".into()));
-    tell(&mut checks, 0, primary());
+    feed(&mut checks, 0, primary());
     for day in 0..9u64 {
         let now = day * 86_400 + 1;
-        tell(&mut checks, now, counted(1));
-        let op = repair(&tell(&mut checks, now + 1, counted(0))).expect("it is repaired");
-        tell(&mut checks, now + 2, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
+        feed(&mut checks, now, process_count(1));
+        let op = repair(&feed(&mut checks, now + 1, process_count(0)))
+            .expect("the repair program starts");
+        feed(&mut checks, now + 2, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
     }
 }
 
 #[test]
 fn a_started_module_is_held_until_its_checkers_have_reported() {
     let mut checks = fresh(ProcessAction::Restart);
-    let begun = tell(&mut checks, 0, waiting());
+    let begun = feed(&mut checks, 0, waiting());
     assert!(begun.contains(&ChecksOutput::Hold(Some(WaitReason::Transition))));
-    let asked = begun.iter().find_map(|action| match action {
+    let ping_op = begun.iter().find_map(|action| match action {
         ChecksOutput::Effect(Effect::Probe { op, what: Probe::Ping { .. }, .. }) => Some(*op),
         _ => None,
     });
-    let op = asked.expect("the gateway is pinged at once");
-    let up = tell(&mut checks, 1, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
+    let op = ping_op.expect("the gateway is pinged immediately");
+    let up = feed(&mut checks, 1, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
     assert!(up.contains(&ChecksOutput::Hold(None)), "{up:?}");
 }
 
 #[test]
-fn a_shared_target_that_nobody_reaches_makes_nobody_wait() {
+fn no_node_waits_for_a_shared_target_that_both_nodes_have_lost() {
     let settings = settings(ProcessAction::Nothing, true);
     let mut checks = Checks::new(M, settings, ChecksRecord::default(), Instant::ZERO);
     assert_eq!(checks.exported(), [ResourceState::Init]);
-    tell(&mut checks, 0, ChecksInput::PeerHeard(true));
-    tell(&mut checks, 0, ChecksInput::PeerResources(vec![ResourceState::Down]));
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, ChecksInput::Checked(CheckerId(1), Finding::Down("silent".into())));
-    assert_eq!(checks.status(at(1)).rule, None, "the other node does not reach it either");
-    tell(&mut checks, 2, ChecksInput::PeerResources(vec![ResourceState::Up]));
-    let rule = checks.status(at(2)).rule.expect("the other node could do better");
+    feed(&mut checks, 0, ChecksInput::PeerHeard(true));
+    feed(&mut checks, 0, ChecksInput::PeerResources(vec![ResourceState::Down]));
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, ChecksInput::Checked(CheckerId(1), Finding::Down("silent".into())));
+    assert_eq!(checks.status(at(1)).rule, None, "the peer cannot reach the target either");
+    feed(&mut checks, 2, ChecksInput::PeerResources(vec![ResourceState::Up]));
+    let rule = checks.status(at(2)).rule.expect("the peer can reach the target");
     assert_eq!((rule.rule.as_str(), rule.at), ("p_gw", Some(at(17))));
 }
 
 #[test]
-fn a_shared_network_card_makes_a_node_wait_only_while_the_other_one_has_a_link() {
+fn a_shared_interface_makes_a_node_wait_only_while_its_peer_has_a_link() {
     let nic = |ident: &str, shared| CheckerConfig {
         ident: ident.into(),
         kind: CheckerKind::Interface(InterfaceChecker { local_addr: [192, 0, 2, 1].into() }),
@@ -290,56 +300,56 @@ fn a_shared_network_card_makes_a_node_wait_only_while_the_other_one_has_a_link()
         checkers: vec![nic("lan", true), nic("own", false)],
         ..ChecksConfig::default()
     };
-    let guarding = settings::RepairSettings {
+    let repair_settings = settings::RepairSettings {
         restart_limit: settings(ProcessAction::Nothing, false).restart_limit,
         reboot: false,
         on_start_failure: StartFailure::Ignore,
         boot_by_switch: true,
         exclusive: true,
     };
-    let settings = ChecksSettings::of("db", &config, guarding);
+    let settings = ChecksSettings::of("db", &config, repair_settings);
     let mut checks = Checks::new(M, settings, ChecksRecord::default(), at(0));
     let down = |id| ChecksInput::Checked(CheckerId(id), Finding::Down("no link".into()));
     let fires = |checks: &Checks| checks.status(at(1)).rule.is_some();
-    tell(&mut checks, 0, ChecksInput::PeerHeard(true));
-    tell(&mut checks, 0, ChecksInput::PeerResources(vec![ResourceState::Down]));
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, down(0));
-    assert!(!fires(&checks), "the other node has none either");
-    tell(&mut checks, 1, ChecksInput::PeerResources(vec![ResourceState::Up]));
+    feed(&mut checks, 0, ChecksInput::PeerHeard(true));
+    feed(&mut checks, 0, ChecksInput::PeerResources(vec![ResourceState::Down]));
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, down(0));
+    assert!(!fires(&checks), "the peer has no link either");
+    feed(&mut checks, 1, ChecksInput::PeerResources(vec![ResourceState::Up]));
     assert!(fires(&checks));
-    tell(&mut checks, 1, ChecksInput::PeerResources(vec![ResourceState::Down]));
+    feed(&mut checks, 1, ChecksInput::PeerResources(vec![ResourceState::Down]));
     assert!(!fires(&checks));
-    tell(&mut checks, 1, down(1));
-    assert!(fires(&checks), "the other card is not shared");
+    feed(&mut checks, 1, down(1));
+    assert!(fires(&checks), "the second interface is not shared");
 }
 
 #[test]
-fn switches_end_checkers_and_are_durable() {
+fn switches_stop_checkers_and_are_durable() {
     let mut checks = fresh(ProcessAction::Restart);
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, counted(1));
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, process_count(1));
     let off =
         ChecksInput::Asked(RequestId(1), ChecksCommand::Switch(MaintenanceSwitch::Errd, false));
-    let off = tell(&mut checks, 2, off);
+    let off = feed(&mut checks, 2, off);
     let module = M;
     let unwatch = ChecksOutput::Effect(Effect::Unwatch { module, checker: CheckerId(0) });
     assert!(off.contains(&unwatch), "{off:?}");
     assert!(write_of(&off).is_some());
-    assert_eq!(write_of(&tell(&mut checks, 3, counted(0))), None, "nobody is watching");
+    assert_eq!(write_of(&feed(&mut checks, 3, process_count(0))), None, "the checker is off");
     let again =
         Checks::new(M, settings(ProcessAction::Restart, false), checks.record().clone(), at(4));
     assert!(!again.status(at(4)).switches.errd);
 }
 
-/// A primary on which the class `prim` was disabled by order.
+/// Returns the checks of a primary after a command has disabled the checkers of class `prim`.
 fn with_a_class_disabled() -> Checks {
     let mut checks = fresh(ProcessAction::Restart);
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, counted(1));
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, process_count(1));
     let off = ChecksCommand::Class("prim".into(), false);
-    assert!(write_of(&tell(&mut checks, 2, ChecksInput::Asked(RequestId(1), off))).is_some());
-    assert_eq!(write_of(&tell(&mut checks, 3, counted(0))), None, "nobody is watching");
+    assert!(write_of(&feed(&mut checks, 2, ChecksInput::Asked(RequestId(1), off))).is_some());
+    assert_eq!(write_of(&feed(&mut checks, 3, process_count(0))), None, "the checker is off");
     checks
 }
 
@@ -349,11 +359,11 @@ fn a_custom_class_is_reported_until_it_is_enabled() {
     let watched = settings.checkers.iter_mut().find(|checker| checker.by == "errd");
     watched.expect("a process is watched").class = CheckerClass::User("primary".into());
     let mut checks = Checks::new(M, settings, ChecksRecord::default(), at(0));
-    tell(&mut checks, 0, primary());
+    feed(&mut checks, 0, primary());
     let idle = checks.status(at(0)).never_enabled;
     assert!(matches!(&idle[..], [one] if one.resource == "proc.app" && one.class == "primary"));
     let on = ChecksCommand::Class("primary".into(), true);
-    tell(&mut checks, 1, ChecksInput::Asked(RequestId(1), on));
+    feed(&mut checks, 1, ChecksInput::Asked(RequestId(1), on));
     assert_eq!(checks.status(at(1)).never_enabled, []);
 }
 
@@ -361,31 +371,31 @@ fn a_custom_class_is_reported_until_it_is_enabled() {
 fn a_class_stays_disabled_when_a_running_module_is_configured() {
     let mut checks = with_a_class_disabled();
     checks.configure(at(4), settings(ProcessAction::StopStart, false), &mut Out::new());
-    tell(&mut checks, 4, primary());
-    tell(&mut checks, 5, counted(1));
-    assert_eq!(write_of(&tell(&mut checks, 6, counted(0))), None);
+    feed(&mut checks, 4, primary());
+    feed(&mut checks, 5, process_count(1));
+    assert_eq!(write_of(&feed(&mut checks, 6, process_count(0))), None);
 }
 
 #[test]
-fn a_class_stays_disabled_until_the_application_stops_whoever_stops_it() {
+fn a_class_stays_disabled_until_the_application_stops_for_any_reason() {
     let record = with_a_class_disabled().record().clone();
     let again = || Checks::new(M, settings(ProcessAction::Restart, false), record.clone(), at(4));
     let finds_a_death = |checks: &mut Checks| {
-        tell(checks, 5, primary());
-        tell(checks, 6, counted(1));
-        write_of(&tell(checks, 7, counted(0))).is_some()
+        feed(checks, 5, primary());
+        feed(checks, 6, process_count(1));
+        write_of(&feed(checks, 7, process_count(0))).is_some()
     };
     let mut resumed = again();
     assert!(!finds_a_death(&mut resumed), "only the daemon was restarted");
-    tell(&mut resumed, 8, ChecksInput::Posture { classes: RunningClasses::NONE, running: false });
+    feed(&mut resumed, 8, ChecksInput::Posture { classes: RunningClasses::NONE, running: false });
     assert!(finds_a_death(&mut resumed));
     let mut after_a_power_cut = again();
-    tell(&mut after_a_power_cut, 4, waiting());
+    feed(&mut after_a_power_cut, 4, waiting());
     assert!(finds_a_death(&mut after_a_power_cut));
 }
 
 #[test]
-fn resources_of_havre_are_not_set_from_outside() {
+fn built_in_resources_cannot_be_set_by_a_command() {
     let mut checks = fresh(ProcessAction::Restart);
     for (name, accepted) in [("custom.page", true), ("proc.app", false), ("rfs.uptodate", false)] {
         let command = ChecksCommand::Set {
@@ -394,8 +404,8 @@ fn resources_of_havre_are_not_set_from_outside() {
             by: "root".into(),
             history: true,
         };
-        let said = tell(&mut checks, 1, ChecksInput::Asked(RequestId(1), command));
-        let answer = said.iter().any(|action| {
+        let outputs = feed(&mut checks, 1, ChecksInput::Asked(RequestId(1), command));
+        let answer = outputs.iter().any(|action| {
             matches!(action, ChecksOutput::Effect(Effect::Answer { answer, .. })
                 if *answer == crate::effect::Answer::Accepted)
         });
@@ -403,7 +413,8 @@ fn resources_of_havre_are_not_set_from_outside() {
     }
 }
 
-/// Checks with one `<custom>` program that runs in every state; `limit` is in seconds.
+/// Returns checks with one `<custom>` program that runs in every state. `limit` is the program's
+/// timeout in seconds.
 fn with_program(limit: u64) -> Checks {
     let custom = CheckerConfig {
         ident: "page".into(),
@@ -413,14 +424,14 @@ fn with_program(limit: u64) -> Checks {
     };
     let mut settings = settings(ProcessAction::Restart, false);
     let checks = ChecksConfig { checkers: vec![custom], ..ChecksConfig::default() };
-    let guarding = settings::RepairSettings {
+    let repair_settings = settings::RepairSettings {
         restart_limit: settings.restart_limit,
         reboot: false,
         on_start_failure: settings.on_start_failure,
         boot_by_switch: true,
         exclusive: true,
     };
-    settings = ChecksSettings::of("db", &checks, guarding);
+    settings = ChecksSettings::of("db", &checks, repair_settings);
     Checks::new(M, settings, ChecksRecord::default(), at(0))
 }
 
@@ -433,7 +444,7 @@ fn a_port_that_opens_a_moment_after_the_start_script_is_no_failure() {
         kind: CheckerKind::Tcp(TcpChecker { addr: "127.0.0.1".into(), port: 80 }),
         ..ping(false)
     };
-    let guarding = settings::RepairSettings {
+    let repair_settings = settings::RepairSettings {
         restart_limit: settings(ProcessAction::Restart, false).restart_limit,
         reboot: false,
         on_start_failure: StartFailure::Ignore,
@@ -441,18 +452,18 @@ fn a_port_that_opens_a_moment_after_the_start_script_is_no_failure() {
         exclusive: true,
     };
     let config = ChecksConfig { checkers: vec![tcp], ..ChecksConfig::default() };
-    let settings = ChecksSettings::of("db", &config, guarding);
+    let settings = ChecksSettings::of("db", &config, repair_settings);
     let mut checks = Checks::new(M, settings, ChecksRecord::default(), at(0));
     let state = |checks: &Checks| checks.status(at(0)).resources[0].state;
     let refused = || ChecksInput::Checked(CheckerId(0), Finding::Down("refused".into()));
-    tell(&mut checks, 0, primary());
-    tell(&mut checks, 1, refused());
-    assert_eq!(state(&checks), ResourceState::Init, "it may still open");
-    tell(&mut checks, 11, refused());
-    assert_eq!(state(&checks), ResourceState::Down, "a period is long enough");
-    tell(&mut checks, 12, ChecksInput::Checked(CheckerId(0), Finding::Up));
-    tell(&mut checks, 13, refused());
-    assert_eq!(state(&checks), ResourceState::Down, "what was up is not waited for");
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, refused());
+    assert_eq!(state(&checks), ResourceState::Init, "the port may still open");
+    feed(&mut checks, 11, refused());
+    assert_eq!(state(&checks), ResourceState::Down, "the grace period is over");
+    feed(&mut checks, 12, ChecksInput::Checked(CheckerId(0), Finding::Up));
+    feed(&mut checks, 13, refused());
+    assert_eq!(state(&checks), ResourceState::Down, "a port that has been up gets no grace period");
 }
 
 fn time_passes(checks: &mut Checks, second: u64) -> Vec<ChecksOutput> {
@@ -462,31 +473,31 @@ fn time_passes(checks: &mut Checks, second: u64) -> Vec<ChecksOutput> {
 }
 
 #[test]
-fn a_program_that_hangs_is_killed_and_one_that_speaks_may_loop() {
+fn a_program_that_hangs_is_killed_but_one_that_sets_its_resource_may_keep_running() {
     let killed = |actions: &[ChecksOutput]| {
         actions.iter().any(|action| matches!(action, ChecksOutput::Effect(Effect::Unwatch { .. })))
     };
     let state = |checks: &Checks| checks.status(at(0)).resources[0].state;
     let mut silent = with_program(60);
-    tell(&mut silent, 0, waiting());
+    feed(&mut silent, 0, waiting());
     assert!(!killed(&time_passes(&mut silent, 59)));
     assert!(killed(&time_passes(&mut silent, 60)));
     assert_eq!(state(&silent), ResourceState::Down);
 
     let mut looping = with_program(60);
-    tell(&mut looping, 0, waiting());
+    feed(&mut looping, 0, waiting());
     let up = ChecksCommand::Set {
         resource: "custom.page".parse().expect("a name"),
         state: ResourceState::Up,
         by: "page".into(),
         history: true,
     };
-    tell(&mut looping, 50, ChecksInput::Asked(RequestId(1), up));
+    feed(&mut looping, 50, ChecksInput::Asked(RequestId(1), up));
     assert!(!killed(&time_passes(&mut looping, 3_600)));
     assert_eq!(state(&looping), ResourceState::Up);
 
     let mut unlimited = with_program(0);
-    tell(&mut unlimited, 0, waiting());
+    feed(&mut unlimited, 0, waiting());
     assert!(!killed(&time_passes(&mut unlimited, 3_600)));
 }
 
@@ -521,7 +532,9 @@ fn any_input() -> impl Strategy<Value = ChecksInput> {
         1 => any::<bool>().prop_map(|on| {
             ChecksInput::Asked(RequestId(1), ChecksCommand::Switch(MaintenanceSwitch::Checker, on))
         }),
-        1 => Just(ChecksInput::Asked(RequestId(2), ChecksCommand::Loop(RestartLimitCommand::Check))),
+        1 => Just(
+            ChecksInput::Asked(RequestId(2), ChecksCommand::Loop(RestartLimitCommand::Check))
+        ),
     ]
 }
 

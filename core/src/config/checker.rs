@@ -1,8 +1,11 @@
-//! The kinds of checkers. Each has one file, which says everything about it, and one row in the
-//! table below, which configuration, rules, simulator, laboratory and reference read.
+//! The kinds of checker. A checker monitors one thing, such as a port or a host, and reports the
+//! result as the state of a resource that failover rules can read.
 //!
-//! A new kind is a new file, its `mod` line and its row. If no [`Probe`] asks the question that it
-//! needs, add one there and its answer to the runtime of each operating system.
+//! Each kind is fully defined in one file and has one row in the table below. The configuration
+//! parser, the rules, the simulator, the laboratory and the reference manual all read that table.
+//!
+//! To add a kind, add its file, its `mod` line and its row. If no existing [`Probe`] performs the
+//! test that the kind needs, add a probe and implement it in the runtime of each operating system.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,30 +34,32 @@ pub use splitbrain::SplitbrainChecker;
 pub(super) use splitbrain::splitbrain_hosts;
 pub use tcp::TcpChecker;
 
-/// Generates the list of kinds, and the functions that call the file of a checker's kind.
+/// Generates the list of checker kinds. Also generates the functions that dispatch to each kind's
+/// implementation.
 macro_rules! checkers {
     ($($(#[$about:meta])* $Kind:ident($Settings:ident),)*) => {
-        /// The kind of a checker, with the settings that only this kind has.
+        /// The kind of a checker, with the settings that are specific to that kind.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         pub enum CheckerKind {
             $($(#[$about])* $Kind($Settings),)*
         }
 
-        /// Every kind, in the order of the reference.
+        /// All checker kinds, in the order of the reference manual.
         pub static CHECKERS: &[&CheckerSpec] = &[$($Settings::SPEC),*];
 
-        /// Their elements, for `<check>`.
+        /// The XML elements of all checker kinds, which are the children of `<check>`.
         pub(super) static ELEMENTS: &[&ElementSpec] = &[$(&$Settings::SPEC.element),*];
 
         impl CheckerKind {
-            /// What is true of every checker of this kind.
+            /// Returns the properties that all checkers of this kind share.
             pub const fn spec(&self) -> &'static CheckerSpec {
                 match self {
                     $(Self::$Kind(_) => $Settings::SPEC,)*
                 }
             }
 
-            /// Reads an element of `<check>`; `None`: it lacks something, which has been reported.
+            /// Reads a child element of `<check>`. Returns `None` if a required part is missing, in
+            /// which case an error has already been reported.
             pub(super) fn read(
                 view: ElementReader<'_>,
                 report: &mut DiagnosticReport<'_>,
@@ -65,145 +70,164 @@ macro_rules! checkers {
                 None
             }
 
-            /// The `ident` of a checker for which the file gives none; `None`: it must give one.
+            /// Returns the default `ident`, or `None` if the file must specify one.
             pub(super) fn ident(&self) -> Option<String> {
                 match self {
                     $(Self::$Kind(checker) => checker.ident(),)*
                 }
             }
 
-            pub(crate) fn probe(&self, asker: &ProbeContext<'_>) -> Probe {
+            pub(crate) fn probe(&self, context: &ProbeContext<'_>) -> Probe {
                 match self {
-                    $(Self::$Kind(checker) => checker.probe(asker),)*
+                    $(Self::$Kind(checker) => checker.probe(context),)*
                 }
             }
         }
     };
 }
 
-// The order is part of a configuration's signature, which two nodes compare: add at the end.
+// Add new kinds at the end. The order affects the configuration's signature, which the nodes
+// compare.
 checkers! {
-    /// A port accepts connections.
+    /// Checks that a TCP port accepts connections.
     Tcp(TcpChecker),
-    /// A host answers an echo request.
+    /// Checks that a host replies to an ICMP echo request.
     Ping(PingChecker),
-    /// A network card has a link.
+    /// Checks that a network interface has a link.
     Interface(InterfaceChecker),
-    /// An address is set on this node, and on no other host.
+    /// Checks that an IP address is set on this node and on no other host.
     Address(AddressChecker),
-    /// A program of the module says that something works.
+    /// Runs a checker program that the module provides.
     Custom(CustomChecker),
-    /// Another module is Ready.
+    /// Checks that another module is Ready.
     Module(ModuleChecker),
-    /// One of several hosts answers an echo request.
+    /// Checks that at least one of several hosts replies to an ICMP echo request.
     Splitbrain(SplitbrainChecker),
 }
 
-/// What each kind implements in its file.
+/// The trait that each checker kind implements in its file.
 trait CheckerDefinition: Sized {
     const SPEC: &'static CheckerSpec;
 
-    /// Reads its element; `None`: it lacks something, which has been reported.
+    /// Reads the checker's element. Returns `None` if a required part is missing, in which case an
+    /// error has already been reported.
     fn read(view: ElementReader<'_>, report: &mut DiagnosticReport<'_>) -> Option<Self>;
 
-    fn probe(&self, asker: &ProbeContext<'_>) -> Probe;
+    fn probe(&self, context: &ProbeContext<'_>) -> Probe;
 
-    /// The `ident` of a checker for which the file gives none; `None`: it must give one.
+    /// Returns the default `ident`, or `None` if the file must specify one.
     fn ident(&self) -> Option<String> {
         None
     }
 }
 
-/// What is true of every checker of one kind.
+/// The properties that all checkers of one kind share.
 #[derive(Debug)]
 pub struct CheckerSpec {
-    /// Its element in `<check>`.
+    /// The kind's element inside `<check>`.
     pub element: ElementSpec,
-    /// Its name in the log.
+    /// The kind's name in the log.
     pub by: &'static str,
-    /// What follows when its resource is down, unless the attribute `action` says otherwise.
+    /// The default action when the resource is down. The `action` attribute overrides it.
     pub action: CheckAction,
     /// The generated rule that carries out the action.
     pub rule: CheckerRule,
-    /// Whether the operating system reports a change at once, between two probes.
+    /// Whether the operating system reports changes immediately, between two probes.
     pub watches: bool,
-    /// Whether it may look at the application: failures then do not count during the first period
-    /// after a start.
+    /// Whether the checker's target may be the application itself, which needs time to start. If
+    /// so, failures are ignored during the first interval after a start.
     pub of_application: bool,
-    /// How scenario files describe it; `None`: they cannot have it.
+    /// The kind's description for scenario files, or `None` if scenarios cannot use this kind.
     pub scenario: Option<ScenarioSpec>,
 }
 
 impl CheckerSpec {
-    /// The class of its resources, which is the name of its element.
+    /// Returns the resource class of this kind, which is the name of its element.
     pub const fn class(&self) -> &'static str {
         self.element.name
     }
 }
 
-/// The generated rule that leads from a resource that is down to an action.
+/// The failover rule that is generated to trigger the action when a checker's resource is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckerRule {
-    /// One for each checker, labelled with this letter and the checker's `ident`: `t_web`.
+    /// One rule per checker. Its label consists of this letter and the checker's `ident`, as in
+    /// `t_web`.
     Each(char),
-    /// A default rule of this name for all checkers of the kind, unless `<failover extends="no">`.
+    /// One default rule with this label for all checkers of the kind. `<failover extends="no">`
+    /// removes the rule.
     Together(&'static str),
-    /// No rule: the checker only shows a state.
+    /// No rule is generated. The checker only reports a state.
     Nothing,
 }
 
-/// A kind of checker in scenario files.
+/// Describes how scenario files (the test scripts of the simulator and the laboratory) use a
+/// checker kind.
 #[derive(Debug)]
 pub struct ScenarioSpec {
-    /// Its name in scenario files.
+    /// The kind's name in scenario files.
     pub kind: &'static str,
-    /// When it runs if the scenario does not say.
+    /// The checker's default class, which says in which states of the module it runs. A scenario
+    /// may override it.
     pub when: CheckerClass,
-    /// Makes its settings for the simulator from its `ident`.
+    /// Builds the checker's settings for the simulator from its `ident`.
     pub example: fn(&str) -> CheckerKind,
-    /// What it looks at in the laboratory, which makes that fail on command.
+    /// The target that the checker monitors in the laboratory. The laboratory can make that target
+    /// fail on command.
     pub target: LaboratoryTarget,
 }
 
-/// What a checker looks at on the machines of the laboratory.
+/// The target that a checker monitors on the laboratory's machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LaboratoryTarget {
-    /// A port: the application's, or one outside of the cluster if the checker always runs.
+    /// The application's port, or a port outside the cluster if the checker runs in every state.
     Port,
-    /// A host outside of the cluster.
+    /// A host outside the cluster.
     Host,
-    /// The network card of the network with the checker's name.
+    /// The node's interface on one network. The network has the same name as the checker.
     Nic,
-    /// The module's virtual address.
+    /// The module's virtual IP address.
     VirtualAddress,
-    /// A program of the module.
+    /// A checker program that the module provides.
     Program,
-    /// Another module on the same node, with the checker's name.
+    /// Another module on this node. That module has the same name as the checker.
     Module,
 }
 
-/// What a probe needs to know about the module besides the checker's own settings.
+/// The facts about the module that a probe needs in addition to the checker's settings.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProbeContext<'m> {
     pub(crate) module: &'m str,
     pub(crate) resource: &'m str,
-    /// Whether it is a failure that another host answers for one of the module's addresses.
+    /// Whether the module's virtual IP addresses must be on this node only. If so, a response from
+    /// another host on one of them counts as a failure.
     pub(crate) exclusive: bool,
 }
 
-/// Address of what checkers look at in scenarios; no simulated host has it.
+/// The target address of checkers in simulated scenarios. No simulated host has this address.
 const SIMULATED_HOST: &str = "10.0.0.254";
 
-// Attributes that several kinds have.
+// Attributes that several kinds share.
 const ACTIONS: ValueKind = ValueKind::Choice(&CheckAction::WORDS);
 const WHEN: ValueKind = ValueKind::Choice(&["pre", "prim", "second", "both"]);
-const INTERVAL: A = A::default("interval", seconds(1, 86_400), "10", "Period of the check.");
-const TIMEOUT: A = A::default("timeout", seconds(1, 3_600), "5", "Limit of the check.");
+const INTERVAL: A = A::default("interval", seconds(1, 86_400), "10", "Time between two checks.");
+const TIMEOUT: A = A::default(
+    "timeout",
+    seconds(1, 3_600),
+    "5",
+    "A check fails if it gets no reply within this time.",
+);
 const SHARED: A = A::default(
     "shared",
     ValueKind::OnOff,
     "off",
-    "A target that is down from every node does not stop an application that runs; in a mirror, \
-     with `when=\"pre\"` and `action=\"wait\"` only (Havre's own attribute).",
+    "With `on`, this node waits only if the other node can still reach the target. A running \
+     application is then not stopped when the target is down for both nodes. Allowed only in a \
+     mirror, with `when=\"pre\"` and `action=\"wait\"` (Havre's own attribute).",
 );
-const IDENT: A = A::required("ident", ValueKind::Name, "Name of its resource.");
+const IDENT: A = A::required(
+    "ident",
+    ValueKind::Name,
+    "Name of the checker. Rules and the status refer to its resource as `ELEMENT.IDENT`, for \
+     example `tcp.web`.",
+);

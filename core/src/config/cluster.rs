@@ -1,4 +1,4 @@
-//! `cluster.xml`: who the nodes are and over which networks they talk.
+//! The contents of `cluster.xml`: the nodes of the cluster and the networks that connect them.
 
 use std::time::Duration;
 
@@ -10,51 +10,54 @@ mod parse;
 
 pub use parse::{LANS_MAX, NODES_MAX, parse};
 
-/// The whole of `cluster.xml`.
+/// The parsed contents of `cluster.xml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterConfig {
-    /// UDP port of the nodes' datagrams. Default 4800.
+    /// The UDP port on which the nodes exchange datagrams. The default is 4800.
     pub port: u16,
-    /// Names of the nodes in the order of their first appearance; the position is the [`NodeId`].
+    /// The node names in order of first appearance. A node's index is its [`NodeId`].
     pub nodes: Vec<String>,
-    /// The networks; the position is the [`LinkId`].
+    /// The networks. A network's index is its [`LinkId`].
     pub lans: Vec<Lan>,
-    /// The third-party arbiter, if there is one (Havre's own element `<witness addr port>`).
+    /// The witness, a third machine that arbitrates between the nodes, if there is one. It comes
+    /// from Havre's own element `<witness addr port>`.
     pub witness: Option<WitnessAddress>,
 }
 
 /// One network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lan {
-    /// Logical name used by modules.
+    /// The logical name by which modules refer to this network.
     pub name: String,
-    /// Whether distributed commands use this network. Default off.
+    /// Whether this network carries the commands that are addressed to several nodes. The default
+    /// is off.
     pub command: bool,
     pub nodes: Vec<LanNode>,
 }
 
-/// One node on one network.
+/// The addresses of one node on one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LanNode {
     pub node: NodeId,
-    /// Address at which the others reach it: IPv4, IPv6 (brackets removed), or a name.
+    /// The address at which other nodes reach this node: IPv4, IPv6 (without brackets) or a host
+    /// name.
     pub addr: String,
-    /// Address to bind locally where the node is behind NAT.
+    /// The local address to bind if the node is behind NAT.
     pub local_addr: Option<String>,
 }
 
-/// Where the witness listens.
+/// The address on which the witness listens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessAddress {
-    /// IPv4, IPv6, or a name.
+    /// An IPv4 address, an IPv6 address or a host name.
     pub addr: String,
-    /// UDP port. Default 4799.
+    /// The UDP port. The default is 4799.
     pub port: u16,
 }
 
-/// UDP port of the nodes' datagrams unless `<lans port>` says otherwise.
+/// The default UDP port of the nodes. `<lans port>` overrides it.
 pub const CLUSTER_PORT_DEFAULT: u16 = 4800;
-/// UDP port of the witness unless `<witness port>` says otherwise.
+/// The default UDP port of the witness. `<witness port>` overrides it.
 pub const WITNESS_PORT_DEFAULT: u16 = 4799;
 
 impl ClusterConfig {
@@ -68,7 +71,8 @@ impl ClusterConfig {
         (0..count).map(NodeId)
     }
 
-    /// The name of a node; `witness` for the witness, `?` for a number that is not a member.
+    /// Returns the name of a node. Returns `witness` for the witness, and `?` for an ID that is not
+    /// a member of the cluster.
     pub fn name_of(&self, node: NodeId) -> &str {
         if node == NodeId::WITNESS {
             return "witness";
@@ -76,18 +80,18 @@ impl ClusterConfig {
         self.nodes.get(usize::from(node.0)).map_or("?", String::as_str)
     }
 
-    /// The network of that name.
+    /// Returns the ID of the network with this name.
     pub fn lan_named(&self, name: &str) -> Option<LinkId> {
         let index = self.lans.iter().position(|l| l.name == name)?;
         u16::try_from(index).ok().map(LinkId)
     }
 }
 
-/// Pulse and time-out of one network, in a module's or the cluster's view.
+/// The heartbeat interval and timeout of one network, as set for a module or for the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkTiming {
-    /// Period between heartbeats.
+    /// The interval between heartbeats.
     pub pulse: Duration,
-    /// Silence after which the network counts as lost.
+    /// If no heartbeat arrives for this long, the network counts as lost.
     pub timeout: Duration,
 }

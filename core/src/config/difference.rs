@@ -1,9 +1,10 @@
-//! What two configurations of a module say differently, and whether the new one can take effect
-//! while the module runs.
+//! Compares two configurations of a module, and decides whether the new one can take effect while
+//! the module runs.
 //!
-//! [`changes`] compares the files, element by element, for readers. [`needs_stop`] decides, on
-//! the types: both nodes must agree about everything in [`fixed`], the rest may change under a
-//! running application and differ between the nodes for a moment.
+//! [`changes`] compares the files element by element, to show the differences to the user.
+//! [`needs_stop`] makes the decision, based on the parsed types. Both nodes must always agree on
+//! the settings that [`fixed`] returns. All other settings may change while the application runs,
+//! and may briefly differ between the nodes.
 
 use std::{collections::BTreeMap, fmt, path::Path};
 
@@ -22,25 +23,27 @@ use crate::{
     rules::FailoverRule,
 };
 
-/// Attributes that tell elements of one name apart, best first.
+/// The attributes that distinguish elements of the same name, in order of preference.
 const KEYS: [&str; 6] = ["ident", "name", "dir", "addr", "path", "regexpath"];
-/// Longest value shown.
+/// A value is shown with at most this many characters.
 const SHOWN_CHARS_MAX: usize = 60;
 
-/// One thing that differs.
+/// One difference between two configurations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigurationChange {
-    /// Where: the elements from the outside in, then the attribute; or a file of the module.
+    /// Where the difference is. This is either a path of elements followed by an attribute, or the
+    /// name of one of the module's files.
     pub place: String,
-    /// The value before; `None`: it was not there.
+    /// The old value. It is unset if the item was added.
     pub from: Option<String>,
-    /// The value after; `None`: it is gone. Both `None`: a file whose content differs.
+    /// The new value. It is unset if the item was removed. If both `from` and `to` are unset, the
+    /// content of a file has changed.
     pub to: Option<String>,
-    /// Whether the table lets it change while the module runs.
+    /// Whether the schema allows this change while the module runs.
     pub live: bool,
 }
 
-/// One element in the active configuration and in the new one.
+/// The same element in the active configuration and in the new configuration.
 struct ElementVersions<'a> {
     old: &'a XmlElement,
     new: &'a XmlElement,
@@ -61,7 +64,7 @@ impl fmt::Display for ConfigurationChange {
     }
 }
 
-/// The differences between two texts of `userconfig.xml`, with their macros expanded.
+/// Returns the differences between two texts of `userconfig.xml`, after expanding their macros.
 pub fn changes(
     old: &str,
     new: &str,
@@ -138,12 +141,12 @@ fn compare(
     }
 }
 
-/// The elements of one name, each under a key that tells it from the others, such as `<ping
+/// Returns the children of `parent` that match `spec`. Each child has a unique key, such as `<ping
 /// ident="gw">`.
-fn keyed<'e>(around: &'e XmlElement, spec: &ElementSpec) -> BTreeMap<String, &'e XmlElement> {
+fn keyed<'e>(parent: &'e XmlElement, spec: &ElementSpec) -> BTreeMap<String, &'e XmlElement> {
     let mut found = BTreeMap::new();
     let mut numbers: BTreeMap<String, u32> = BTreeMap::new();
-    for element in around.children_named(spec.name) {
+    for element in parent.children_named(spec.name) {
         let key = KEYS.iter().find_map(|key| Some((key, element.attribute(key)?)));
         let name = match key {
             Some((key, attribute)) => format!("<{} {key}=\"{}\">", spec.name, attribute.value),
@@ -157,12 +160,13 @@ fn keyed<'e>(around: &'e XmlElement, spec: &ElementSpec) -> BTreeMap<String, &'e
     found
 }
 
-/// The value in effect, written or by default, in one spelling: `700` ms and `700ms` are equal.
+/// Returns the value in effect: the one written in the file, or else the default. Times are
+/// normalised, so that `700` and `700ms` compare equal for an attribute in milliseconds.
 fn effective(element: &XmlElement, spec: &AttributeSpec) -> Option<String> {
     let written = element.attribute(spec.name).map(|a| a.value.trim());
     let value = match (written, spec.presence) {
         (Some(value), _) => value,
-        // An element that is not there at all has no defaults either.
+        // Defaults do not apply to an element that is absent.
         (None, AttributePresence::Default(value)) if !element.name.is_empty() => value,
         (None, _) => return None,
     };
@@ -175,11 +179,12 @@ fn effective(element: &XmlElement, spec: &AttributeSpec) -> Option<String> {
     Some(if shown.len() < value.len() { format!("{shown}...") } else { shown })
 }
 
-/// The part of a configuration that both nodes must agree about, and that cannot change while the
+/// Returns the settings that must be the same on both nodes. These settings cannot change while the
 /// module runs.
 ///
-/// Every other setting gets a constant value, so that two results compare equal if only those
-/// differ. Under a lease the time-outs stay: the length of the nodes' promises derives from them.
+/// Every other setting is replaced with a constant, so it makes no difference when two results are
+/// compared. With `quorum="lease"` the heartbeat timeouts are kept, because they determine how long
+/// a node promises not to take over.
 pub fn fixed(config: &ModuleConfig) -> ModuleConfig {
     let mut fixed = config.clone();
     fixed.service = super::module::ServiceConfig {
@@ -196,8 +201,8 @@ pub fn fixed(config: &ModuleConfig) -> ModuleConfig {
     fixed.disk_timeout = module::DISK_TIMEOUT;
     fixed.user = None::<UserConfig>;
     fixed.checks.errd = None;
-    // Heartbeats carry the states of shared resources by position: both nodes need the same list.
-    let remote = config.checks.failover.rules.iter().any(looks_over);
+    // Heartbeats identify shared resources by index, so both nodes need the same list of them.
+    let remote = config.checks.failover.rules.iter().any(reads_remote_resource);
     fixed.checks.checkers.retain(|checker| remote || checker.shared);
     if let QuorumPolicy::Ping(hosts) = &mut fixed.quorum {
         hosts.clear();
@@ -205,8 +210,8 @@ pub fn fixed(config: &ModuleConfig) -> ModuleConfig {
     fixed
 }
 
-/// Whether a rule looks at a resource of the other node.
-fn looks_over(rule: &FailoverRule) -> bool {
+/// Returns whether a rule reads a resource of the peer node.
+fn reads_remote_resource(rule: &FailoverRule) -> bool {
     let mut found = false;
     rule.when.references(&mut |reference| found |= reference.side == ResourceSide::Remote);
     found
@@ -214,7 +219,8 @@ fn looks_over(rule: &FailoverRule) -> bool {
 
 fn fixed_heart(config: &ModuleConfig) -> HeartConfig {
     let mut heart = config.heart.clone();
-    // The data path stays on the network on which it was opened.
+    // Keep the network that carries replication, because running replication cannot move to another
+    // network.
     let flow = heart.heartbeats.iter().position(|h| h.ident == "flow").unwrap_or(0);
     let slowest = heart.heartbeats.iter().map(|h| h.timing.timeout).max();
     heart.heartbeats = heart.heartbeats.get(flow).cloned().into_iter().collect();
@@ -231,7 +237,7 @@ fn fixed_heart(config: &ModuleConfig) -> HeartConfig {
     heart
 }
 
-/// Whether the new configuration can take effect only while the module is stopped.
+/// Returns whether the module must be stopped for the new configuration to take effect.
 pub fn needs_stop(old: &ModuleConfig, new: &ModuleConfig) -> bool {
     fixed(old) != fixed(new)
 }

@@ -1,5 +1,5 @@
-//! Changes single values in the text of a `userconfig.xml`. Comments, macros, quotes and layout
-//! stay as their author wrote them. Left to others: whether the new value is right.
+//! Changes single attribute values in the text of a `userconfig.xml`. Comments, macros, quotes and
+//! layout stay as the author wrote them. This module does not validate the new value.
 
 use std::{ops::Range, path::Path};
 
@@ -9,15 +9,16 @@ use crate::config::{
     xml::{self, XmlElement},
 };
 
-/// An element as it stands in a text, its macros not expanded.
+/// An element as it is written in the text, with its macros not expanded.
 #[derive(Debug, Clone)]
 pub struct WrittenElement {
     pub spec: &'static ElementSpec,
-    /// Without its children.
+    /// The element without its children.
     element: XmlElement,
 }
 
-/// The elements that the schema knows, in the order of the text; `None` if it is not well-formed.
+/// Returns the elements of `text` in document order, leaving out any that are not in the schema.
+/// Returns `None` if the text is not well-formed.
 pub fn elements(text: &str) -> Option<Vec<WrittenElement>> {
     let mut report = DiagnosticReport::new(Path::new(""));
     let mut found = Vec::new();
@@ -42,7 +43,7 @@ fn collect(
     }
 }
 
-/// The byte at which a place of a diagnostic begins.
+/// Converts a line and column, as used in diagnostics, into a byte offset in `text`.
 pub fn offset_of(text: &str, at: TextPosition) -> Option<usize> {
     let body = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = body.split_inclusive('\n').take(at.line.checked_sub(1)? as usize);
@@ -50,7 +51,7 @@ pub fn offset_of(text: &str, at: TextPosition) -> Option<usize> {
     Some(start + text[start..].char_indices().nth(at.column.checked_sub(1)? as usize)?.0)
 }
 
-/// What stands between the quotes of the attribute that begins at `start`.
+/// Returns the byte range between the quotes of the attribute that begins at `start`.
 fn quoted(text: &str, start: usize) -> Option<Range<usize>> {
     let open = start + text[start..].find(['"', '\''])?;
     let length = text[open + 1..].find(&text[open..=open])?;
@@ -62,12 +63,13 @@ impl WrittenElement {
         self.element.attribute(attribute).map(|found| found.value.as_str())
     }
 
-    /// Where diagnostics about that attribute point.
+    /// Returns the position that diagnostics report for this attribute.
     pub fn position(&self, attribute: &str) -> Option<TextPosition> {
         self.element.attribute(attribute).map(|found| found.at)
     }
 
-    /// The text from which this element was read, with the attribute set, or removed for `None`.
+    /// Returns a copy of `text` with this element's attribute set to `value`. If `value` is `None`,
+    /// the attribute is removed. `text` must be the text that the element was read from.
     pub fn with(&self, text: &str, attribute: &str, value: Option<&str>) -> Option<String> {
         let value = value.map(|value| quick_xml::escape::escape(value).into_owned());
         let (place, new) = match (self.position(attribute), value) {
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_not_well_formed_has_no_places_to_rely_on() {
+    fn a_text_that_is_not_well_formed_cannot_be_edited() {
         assert!(elements("<safe><service mode=\"mirror></safe>").is_none());
     }
 }

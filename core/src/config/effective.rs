@@ -1,16 +1,20 @@
-//! The settings in effect: a `userconfig.xml` with its macros expanded and its defaults filled in.
+//! Computes the settings in effect: a `userconfig.xml` with its macros expanded and its defaults
+//! filled in.
 //!
-//! `havre config show` prints the result. The file must have passed the parser before.
+//! `havre config show` prints the result. The parser must already have accepted the file.
 
 use std::{collections::BTreeMap, path::Path};
 
 use serde::Serialize;
 
-use crate::config::{
-    error::DiagnosticReport,
-    macros,
-    schema::{AttributePresence, AttributeSpec, ElementSpec, SAFE, SettingSupport, ValueKind},
-    xml::{self, XmlElement},
+use crate::{
+    checks_record::SwitchPositions,
+    config::{
+        error::DiagnosticReport,
+        macros,
+        schema::{AttributePresence, AttributeSpec, ElementSpec, SAFE, SettingSupport, ValueKind},
+        xml::{self, XmlElement},
+    },
 };
 
 /// One element of the file, with every attribute that has an effect.
@@ -28,7 +32,7 @@ pub struct EffectiveElement {
 pub struct EffectiveSetting {
     pub name: &'static str,
     pub value: String,
-    /// The unit of a time that is written without one.
+    /// The unit that applies if the value is a time written as a plain number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unit: Option<&'static str>,
     pub source: SettingSource,
@@ -41,18 +45,40 @@ pub enum SettingSource {
     File,
     /// The value is the default.
     Default,
-    /// The default depends on other settings, and the value describes it in words.
+    /// The default depends on other settings. The value is then a description of that default in
+    /// words.
     Derived,
-    /// The value is hidden, because the variables of scripts often hold passwords.
+    /// The value is hidden, because variables and arguments of programs often hold passwords.
     Hidden,
+    /// A command such as `havre failover off` has overridden the value.
+    Command,
 }
 
-/// The `<service>` of a module's file. `environment` has the variables that macros may use.
+/// Returns the effective `<service>` element of a `userconfig.xml`. `environment` holds the
+/// variables that macros may use.
 pub fn service(text: &str, environment: &BTreeMap<String, String>) -> Option<EffectiveElement> {
     let expanded = macros::expanded(text, &macros::names(text, environment));
     let tops = xml::read(&expanded, &mut DiagnosticReport::new(Path::new("")));
     let safe = tops.iter().find(|top| top.name == SAFE.name)?;
     Some(effective(safe.children_named("service").next()?, SAFE.child("service")?))
+}
+
+impl EffectiveElement {
+    /// Applies the switches that `havre failover` and `havre boot` have set to a `<service>`.
+    pub fn apply_switches(&mut self, switches: &SwitchPositions) {
+        for setting in &mut self.settings {
+            let switch = match setting.name {
+                "failover" => switches.failover,
+                // Any other value of `boot` takes precedence over the switch.
+                "boot" if setting.value == "ignore" => switches.boot,
+                _ => None,
+            };
+            if let Some(is_on) = switch {
+                setting.value = if is_on { "on" } else { "off" }.to_owned();
+                setting.source = SettingSource::Command;
+            }
+        }
+    }
 }
 
 fn effective(element: &XmlElement, spec: &'static ElementSpec) -> EffectiveElement {
@@ -77,16 +103,22 @@ fn effective(element: &XmlElement, spec: &'static ElementSpec) -> EffectiveEleme
 
 fn setting(element: &XmlElement, spec: &AttributeSpec) -> Option<EffectiveSetting> {
     let (value, source) = match (element.attribute(spec.name), spec.presence) {
-        (Some(_), _) if element.name == "var" && spec.name == "value" => {
+        (Some(_), _)
+            if matches!((element.name.as_str(), spec.name), ("var", "value") | (_, "arg")) =>
+        {
             ("***", SettingSource::Hidden)
         }
         (Some(written), _) => (written.value.trim(), SettingSource::File),
+        (None, AttributePresence::Optional("") | AttributePresence::Required) => return None,
         (None, AttributePresence::Default(value)) => (value, SettingSource::Default),
         (None, AttributePresence::Optional(words)) => (words, SettingSource::Derived),
-        (None, AttributePresence::Required) => return None,
     };
     let unit = match spec.kind {
-        ValueKind::Time(unit, ..) if value.parse::<f64>().is_ok() => Some(unit.suffix()),
+        ValueKind::Time(unit, ..) | ValueKind::WordOr(_, &ValueKind::Time(unit, ..))
+            if value.parse::<f64>().is_ok() =>
+        {
+            Some(unit.suffix())
+        }
         _ => None,
     };
     Some(EffectiveSetting { name: spec.name, value: value.to_owned(), unit, source })
@@ -110,5 +142,10 @@ mod tests {
         assert_eq!(of_heart("pulse"), ("250", Some("ms"), SettingSource::File));
         assert_eq!(of_heart("timeout"), ("30000", Some("ms"), SettingSource::Default));
         assert!(!format!("{user:?}").contains("secret"));
+
+        let mut switched = service.clone();
+        switched.apply_switches(&SwitchPositions { failover: Some(false), ..Default::default() });
+        let changed = switched.settings.iter().filter(|it| it.source == SettingSource::Command);
+        assert_eq!(Vec::from_iter(changed.map(|it| (it.name, &*it.value))), [("failover", "off")]);
     }
 }

@@ -1,8 +1,8 @@
-//! Findings in a configuration file, in words by which a technician can repair it.
+//! Diagnostics for configuration files, worded so that an administrator can fix the file.
 //!
-//! Every finding is a [`Diagnostic`]: where, how bad, what, and what to do. A [`DiagnosticReport`]
-//! collects them while a file is read, so that all findings of a file reach the reader at once.
-//! Left to others: who prints them (`havre config check`, the console).
+//! A [`Diagnostic`] gives the position, the severity, the problem and the remedy. A
+//! [`DiagnosticReport`] collects the diagnostics while a file is parsed, so that the user sees all
+//! of them together. `havre config check` and the console display them.
 
 use std::{
     fmt,
@@ -11,12 +11,14 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// Findings of one file beyond this number are dropped: the file is not what it claims to be.
+/// The maximum number of diagnostics for one file. Further ones are dropped, because a file with
+/// that many problems is probably not a configuration file at all.
 pub const DIAGNOSTICS_MAX: usize = 200;
-/// Longest message and longest remedy, in characters: a reader wants the place, not a megabyte.
-const TOLD_CHARS_MAX: usize = 400;
+/// The maximum length of a message or a remedy, in characters. The limit keeps a huge quoted value
+/// from flooding the output.
+const MESSAGE_CHARS_MAX: usize = 400;
 
-/// A place in a text, both counted from 1; columns count characters, not bytes.
+/// A position in a text. Line and column both start at 1, and columns count characters, not bytes.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -25,7 +27,7 @@ pub struct TextPosition {
     pub column: u32,
 }
 
-/// How bad a finding is.
+/// The severity of a diagnostic.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -34,9 +36,9 @@ pub enum Severity {
     /// The file cannot be used.
     #[default]
     Error,
-    /// The file can be used; what it says is probably not what was meant.
+    /// The file can be used, but it probably does not do what its author intended.
     Warning,
-    /// The file can be used; something in it has no effect, or something useful is absent.
+    /// The file can be used, but a setting has no effect or a useful setting is missing.
     Notice,
 }
 
@@ -50,41 +52,41 @@ impl fmt::Display for Severity {
     }
 }
 
-/// One finding. Shown as `file:line:column: error: message (remedy)`.
+/// One problem found in a file. It is displayed as `file:line:column: error: message (remedy)`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Diagnostic {
-    /// The file, as it was named to the parser.
+    /// The file name that was passed to the parser.
     pub file: PathBuf,
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub line: u32,
-    /// Character in that line, from 1.
+    /// The character position in the line, starting at 1.
     pub column: u32,
     pub severity: Severity,
     pub message: String,
-    /// What to do about it; may be empty.
+    /// How to fix the problem. It may be empty.
     pub remedy: String,
     #[serde(default)]
     pub kind: DiagnosticKind,
-    /// The word that was probably meant in place of a misspelt one.
+    /// The word that was probably intended, if the problem is a misspelling.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suggestion: Option<String>,
 }
 
-/// The findings that other code treats specially.
+/// The kinds of diagnostic that other code treats specially.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiagnosticKind {
     /// An element or attribute that this release does not know.
     UnknownName,
-    /// A value that the author of a template left to be filled in.
+    /// A placeholder in a template that has not been filled in.
     Blank,
-    /// A limit that only Linux has.
+    /// A limit that applies only on Linux.
     LinuxLimit,
     #[default]
     Other,
 }
 
-/// What to do about a finding. A plain text converts into it.
+/// Advice on how to fix a problem. A plain string converts into a `Remedy`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Remedy {
     pub text: String,
@@ -94,7 +96,8 @@ pub struct Remedy {
 }
 
 impl Remedy {
-    /// Suggests `word`. The text shows it between `before` and `after`, such as quotes.
+    /// Creates a remedy that suggests `word`. The text shows `word` between `before` and `after`,
+    /// which may be quotes, for example.
     pub fn did_you_mean(before: &str, word: &str, after: &str) -> Self {
         let text = format!("did you mean {before}{word}{after}?");
         Self { suggestion: Some(word.to_owned()), ..text.into() }
@@ -118,7 +121,7 @@ impl From<&str> for Remedy {
 }
 
 impl Diagnostic {
-    /// Whether it names a value that the author of a template left to be filled in.
+    /// Returns whether this diagnostic reports a template placeholder that has not been filled in.
     pub fn is_blank(&self) -> bool {
         self.kind == DiagnosticKind::Blank
     }
@@ -132,8 +135,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Everything found in a file that cannot be used: its errors, and its warnings and notices too,
-/// in the order of the file.
+/// The result for a file that cannot be used: all its errors, warnings and notices, in file order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigErrors(pub Vec<Diagnostic>);
 
@@ -149,15 +151,15 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
-/// A value read from a file, and what its author should know although the file can be used.
+/// A value parsed from a usable file, with the warnings and notices for the file's author.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parsed<T> {
     pub value: T,
-    /// Warnings and notices in the order of the file.
+    /// The warnings and notices, in file order.
     pub notices: Vec<Diagnostic>,
 }
 
-/// Collects the findings of one file.
+/// Collects the diagnostics of one file.
 #[derive(Debug)]
 pub(crate) struct DiagnosticReport<'a> {
     file: &'a Path,
@@ -199,7 +201,8 @@ impl<'a> DiagnosticReport<'a> {
     }
 
     fn add(&mut self, at: TextPosition, severity: Severity, message: String, remedy: Remedy) {
-        // An error is never dropped in favour of notices: the verdict must not change.
+        // Always record the first error, even if the report is full of notices. Otherwise an
+        // invalid file would be accepted.
         let full = self.found.len() >= DIAGNOSTICS_MAX;
         if full && (severity != Severity::Error || self.has_errors()) {
             return;
@@ -221,24 +224,27 @@ impl<'a> DiagnosticReport<'a> {
         }
     }
 
-    /// Whether the report is full: looking for more findings is wasted time.
+    /// Returns whether the report is full, in which case there is no point in looking for more
+    /// problems.
     pub(crate) fn is_full(&self) -> bool {
         self.found.len() >= DIAGNOSTICS_MAX && self.has_errors()
     }
 
-    /// Counts a regular expression of the file, since each takes time to compile. Returns how many
-    /// there are so far.
+    /// Counts one regular expression of the file and returns the total so far. The number is
+    /// limited because each expression takes time to compile.
     pub(crate) const fn count_expression(&mut self) -> usize {
         self.expressions += 1;
         self.expressions
     }
 
-    /// Notes that tags did not match: an element that seems absent may be elsewhere in the tree.
+    /// Records that some tags did not match. An element that seems to be missing may then be
+    /// elsewhere in the tree.
     pub(crate) const fn note_damage(&mut self) {
         self.damaged = true;
     }
 
-    /// Whether all tags matched, so that an element that seems absent really is.
+    /// Returns whether all tags matched. If so, an element that is missing from the tree is really
+    /// missing from the file.
     pub(crate) const fn is_intact(&self) -> bool {
         !self.damaged
     }
@@ -247,11 +253,16 @@ impl<'a> DiagnosticReport<'a> {
         self.found.iter().any(|d| d.severity == Severity::Error)
     }
 
-    /// Ends the reading: the value if there is one and no error, else everything found.
+    /// Finishes the parse. Returns the value if there is one and no error was reported. Otherwise
+    /// returns all diagnostics.
     pub(crate) fn finish<T>(mut self, value: Option<T>) -> Result<Parsed<T>, ConfigErrors> {
         if value.is_none() && !self.has_errors() {
             let at = TextPosition { line: 1, column: 1 };
-            self.error(at, "the file describes nothing", "compare it with the reference");
+            self.error(
+                at,
+                "the file contains no configuration",
+                "compare the file with the configuration reference",
+            );
         }
         let usable = !self.has_errors();
         let found = self.into_diagnostics();
@@ -261,16 +272,16 @@ impl<'a> DiagnosticReport<'a> {
         }
     }
 
-    /// Everything found so far, in the order of the file.
+    /// Returns all diagnostics collected so far, in file order.
     pub(crate) fn into_diagnostics(mut self) -> Vec<Diagnostic> {
         self.found.sort_by_key(|d| (d.line, d.column, d.severity));
         self.found
     }
 }
 
-/// Cuts a text that has more than [`TOLD_CHARS_MAX`] characters.
+/// Truncates a text that has more than [`MESSAGE_CHARS_MAX`] characters.
 fn clipped(mut text: String) -> String {
-    if let Some((end, _)) = text.char_indices().nth(TOLD_CHARS_MAX) {
+    if let Some((end, _)) = text.char_indices().nth(MESSAGE_CHARS_MAX) {
         text.truncate(end);
         text += "...";
     }

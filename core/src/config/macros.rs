@@ -1,5 +1,5 @@
-//! `%name%` in values: replaced by a `<macro>` of the file, or else by a variable of the
-//! environment the caller passes in. Macros win.
+//! Expands `%name%` in configuration values. The name refers to a `<macro>` of the file. If there
+//! is no such macro, it refers to an environment variable. The caller supplies the environment.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,28 @@ use crate::config::{
     xml::{self, XmlElement},
 };
 
-/// Longest value after replacement; keeps macros of macros from growing without bound.
+/// The maximum length of a value after expansion. The limit keeps nested macros from growing
+/// without bound.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
-/// Most bytes that all values of a file may have together after replacement; an expanded copy of
-/// the file stops replacing at this size.
+/// The maximum total size of all values of a file after expansion. [`expanded`] stops replacing
+/// names when its copy of the file reaches this size.
 const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
 /// The names that `%name%` may use, with their values.
 pub(crate) struct MacroValues {
     known: BTreeMap<String, String>,
-    /// Bytes left of [`EXPANDED_BYTES_MAX`].
+    /// The number of bytes of [`EXPANDED_BYTES_MAX`] that are still available.
     left: usize,
 }
 
-/// A part of a text: itself, or the name between two percent signs.
+/// A part of a text: either literal text, or a name between two percent signs.
 enum TextPart<'a> {
     Text(&'a str),
     Name(&'a str),
 }
 
-/// Cuts a text at its `%name%`s. A percent sign that begins no name is text.
+/// Splits a text into literal parts and `%name%` references. A percent sign that does not start a
+/// reference is literal text.
 fn parts(text: &str) -> Vec<TextPart<'_>> {
     let mut found = Vec::new();
     let (mut rest, mut scanned) = (text, 0);
@@ -51,7 +53,8 @@ fn parts(text: &str) -> Vec<TextPart<'_>> {
 }
 
 impl MacroValues {
-    /// Reads the `<macro>`s among `elements`, in order: a macro may use earlier ones.
+    /// Reads the `<macro>` definitions in `elements` in order, so that a macro can use earlier
+    /// macros.
     pub(crate) fn collect<'e>(
         elements: impl Iterator<Item = &'e XmlElement>,
         environment: &BTreeMap<String, String>,
@@ -67,7 +70,7 @@ impl MacroValues {
             }
             if let Some(first) = places.insert(name.to_owned(), element.at) {
                 let message = format!("macro {name} is defined twice");
-                let remedy = format!("remove one: the first is on line {}", first.line);
+                let remedy = format!("remove one definition: the first is on line {}", first.line);
                 report.error(element.at, message, remedy);
             }
             let value = names.expand(&value.value, value.at, report);
@@ -76,7 +79,8 @@ impl MacroValues {
         names
     }
 
-    /// The text with every `%name%` replaced; unknown names are reported and stay.
+    /// Returns the text with every `%name%` expanded. Unknown names are reported and left
+    /// unchanged.
     pub(crate) fn expand(
         &mut self,
         text: &str,
@@ -116,8 +120,9 @@ impl MacroValues {
             }
         }
         let Some(left) = self.left.checked_sub(whole.len()) else {
-            let message =
-                format!("the file has more than {EXPANDED_BYTES_MAX} bytes with its macros");
+            let message = format!(
+                "the file has more than {EXPANDED_BYTES_MAX} bytes after its macros are expanded"
+            );
             report.error(at, message, "shorten the macros, or use them less often");
             return String::new();
         };
@@ -125,7 +130,7 @@ impl MacroValues {
         whole
     }
 
-    /// Replaces every `%name%` in the values of `element` and of the elements inside it.
+    /// Expands every `%name%` in the values of `element` and of its descendants.
     pub(crate) fn expand_tree(
         &mut self,
         element: &mut XmlElement,
@@ -145,9 +150,10 @@ impl MacroValues {
     }
 }
 
-/// What `%name%` means in this file: its macros over the given environment.
+/// Returns the value of each name that `%name%` may use in this file. The file's macros override
+/// the variables in `environment`.
 ///
-/// Never fails: errors of the file are the parser's to report.
+/// This function never fails, because the parser reports the file's errors.
 pub fn names(text: &str, environment: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut report = DiagnosticReport::new(std::path::Path::new(""));
     let tops = xml::read(text, &mut report);
@@ -156,10 +162,12 @@ pub fn names(text: &str, environment: &BTreeMap<String, String>) -> BTreeMap<Str
     MacroValues::collect(macros, environment, &mut report).known
 }
 
-/// A copy of a file with every known `%name%` replaced, for scripts to read.
+/// Returns a copy of a file with every known `%name%` expanded, for scripts to read.
 ///
-/// Characters that XML reserves are escaped in the replaced values. Unknown names stay, and all of
-/// them once the copy has 4 MiB: the parser refuses a file that needs more.
+/// In the inserted values, XML's special characters are escaped. Unknown names are left unchanged.
+///
+/// Expansion stops when the copy reaches 4 MiB. This does not happen for a valid file, because the
+/// parser rejects a file that expands to more than that.
 pub fn expanded(text: &str, names: &BTreeMap<String, String>) -> String {
     let mut whole = String::with_capacity(text.len());
     for part in parts(text) {

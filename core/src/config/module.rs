@@ -1,5 +1,6 @@
-//! `userconfig.xml`: the types that describe one module. Left to others: reading the file (`parse`
-//! and one file for each element).
+//! The types that hold the configuration of one module (a protected application), as read from its
+//! `userconfig.xml`. The parser's entry point is in `parse.rs`, and each XML element is read by a
+//! file of its own.
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -35,152 +36,169 @@ pub(crate) use parse::tree;
 pub use parse::{parse, parse_beside};
 pub use vip::{InterfaceConfig, InterfaceKind, VirtualAddrConfig, VirtualMac};
 
-/// The whole of `userconfig.xml`, macros expanded, defaults filled in.
+/// The parsed contents of `userconfig.xml`, with macros expanded and defaults filled in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModuleConfig {
     pub service: ServiceConfig,
-    /// The nodes of the module, in order: those on its networks. Two for a mirror.
+    /// The module's nodes, sorted by ID. They are the nodes on the module's networks. A mirror has
+    /// two.
     pub members: Vec<NodeId>,
-    /// `<heart>` of a mirror; without heartbeats in the other modes.
+    /// The `<heart>` element of a mirror. In the other modes it contains no heartbeats.
     pub heart: HeartConfig,
-    /// `<farm>`; present exactly if the mode is [`ServiceMode::Farm`].
+    /// The `<farm>` element. It is present if and only if the mode is [`ServiceMode::Farm`].
     pub farm: Option<FarmConfig>,
-    /// `<vip>`, interface by interface; one with real and virtual addresses counts as several.
+    /// The interfaces in `<vip>`. An `<interface>` that contains both `<real_interface>` and
+    /// `<virtual_interface>` produces several entries.
     pub interfaces: Vec<InterfaceConfig>,
-    /// Whether connections to the virtual address are reset before it is removed. Default on.
+    /// Whether connections to a virtual IP address are reset before the address is removed. The
+    /// default is on.
     pub tcp_reset: bool,
-    /// `<rfs>`; only in a mirror.
+    /// The `<rfs>` element (file replication). Only a mirror can have it.
     pub rfs: Option<RfsConfig>,
-    /// `<user>`; without it no script runs.
+    /// The `<user>` element. Without it, no script runs.
     pub user: Option<UserConfig>,
-    /// Who decides when all heartbeats are lost.
+    /// The policy that decides which node may run the application when all heartbeats are lost.
     pub quorum: QuorumPolicy,
     pub checks: ChecksConfig,
-    /// Silence of this node's own disk after which a primary fails over. Default 30 s
-    /// (`disktimeout` of `<rfs>`). It stays the last field: see `signature.rs`.
+    /// If the primary's own disk does not respond for this long, the primary fails over
+    /// (`disktimeout` of `<rfs>`). The default is 30 s.
+    ///
+    /// This field must stay the last one; see `signature.rs`.
     pub disk_timeout: Duration,
 }
 
-/// Default of [`ModuleConfig::disk_timeout`]: three times as long as Windows lets a snapshot hold
-/// writes, and the default time-out of a SCSI command on Linux.
+/// The default of [`ModuleConfig::disk_timeout`]. It equals the default timeout of a SCSI command
+/// on Linux. It also leaves room for a snapshot on Windows, which may block writes for a third of
+/// this time.
 pub const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `<service>`.
+/// The attributes of `<service>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceConfig {
     pub mode: ServiceMode,
     pub boot: BootPolicy,
-    /// Delay of a start with the daemon. Default 0.
+    /// The delay before the module starts with the daemon. The default is 0.
     pub boot_delay: Duration,
-    /// Whether a secondary takes over by itself. Default on.
+    /// Whether a secondary takes over automatically. The default is on.
     pub failover: bool,
-    /// Who is primary after a failed node came back. Default: whoever runs.
+    /// Which node is primary after a failed node has rejoined. By default, the current primary
+    /// stays primary.
     pub default_primary: DefaultPrimary,
-    /// Detections in one window that are repaired; one more stops the module. Default 3.
+    /// The number of failures that are repaired in one window. One more failure stops the module.
+    /// The default is 3.
     pub maxloop: u32,
-    /// Window of `maxloop`; 0 disables it. Default 24 h.
+    /// The window in which `maxloop` counts failures. Zero disables the limit. The default is 24 h.
     pub loop_interval: Duration,
-    /// Reboot the machine instead of a stopstart. Default off.
+    /// Whether to reboot the machine instead of performing a stopstart. The default is off.
     pub automatic_reboot: bool,
-    /// Pause before the first automatic start after a stop by `maxloop`; doubled each time. `None`,
-    /// the default: the module stays stopped.
+    /// If `maxloop` has stopped the module, it is started again automatically after this delay. The
+    /// delay doubles each time. With `None`, the default, the module stays stopped.
     pub maxloop_retry: Option<Duration>,
-    /// What follows when a start script fails. Default: nothing.
+    /// The action when a start script fails. By default, the failure is ignored.
     pub on_start_failure: StartFailure,
 }
 
-/// `boot=`.
+/// The `boot` attribute: whether the module starts when the daemon starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BootPolicy {
     /// Start when the daemon starts.
     On,
-    /// Do not.
+    /// Do not start when the daemon starts.
     Off,
-    /// Start if the module ran when the daemon was last stopped.
+    /// Start if the module was running when the daemon last stopped.
     Auto,
-    /// As the command line set it; off until then. The default.
+    /// Follow the `boot` switch that is set on the command line, which is initially off. This is
+    /// the default.
     Ignore,
 }
 
-/// `defaultprim=`.
+/// The `defaultprim` attribute: which node is primary when both nodes are running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DefaultPrimary {
-    /// Whoever runs stays primary. The default.
+    /// The current primary stays primary. This is the default.
     Alone,
-    /// This node becomes primary as soon as it is synchronised.
+    /// The given node becomes primary as soon as it is in sync.
     Node(NodeId),
     /// A node that was primary before its last stop becomes primary again.
     Last,
 }
 
-/// `<heart>` and its `<heartbeat>`s.
+/// The `<heart>` element and its `<heartbeat>` children.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartConfig {
-    /// Pulse (default 700 ms) and time-out (default 30 s) of links that do not set their own.
+    /// The heartbeat interval (default 700 ms) and timeout (default 30 s) for networks that do not
+    /// set their own.
     pub timing: LinkTiming,
-    /// The networks used, at least one.
+    /// The networks that carry heartbeats. A mirror has at least one.
     pub heartbeats: Vec<HeartbeatConfig>,
 }
 
-/// `<heartbeat>`.
+/// A `<heartbeat>` element: one network that carries heartbeats.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatConfig {
-    /// Name of a `<lan>` of `cluster.xml`.
+    /// The name of a `<lan>` in `cluster.xml`.
     pub name: String,
-    /// Label; `flow` marks the network of replication.
+    /// The network's label. The label `flow` selects the replication network.
     pub ident: String,
     pub timing: LinkTiming,
 }
 
-/// `async=`: when a barrier of the application returns.
+/// The `async` attribute, which sets when a barrier returns. A barrier is a call, such as `fsync`,
+/// that blocks the application until its data is safe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum BarrierAcknowledgement {
-    /// `async="second"`: local disk has it, the peer has received it. The default.
+    /// `async="second"`: the data is on the local disk and the peer has received it. This is the
+    /// default.
     Received,
-    /// `async="none"`: both disks have it.
+    /// `async="none"`: the data is on both nodes' disks.
     Durable,
 }
 
-/// Which operations of the application wait for the contract.
+/// The `write` attribute: which of the application's operations wait for the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WriteMode {
-    /// Barriers wait (fsync, O_SYNC, msync ...); the rest follows within a second. The default.
+    /// Only barriers (fsync, O_SYNC, msync ...) wait. Other writes are replicated in the
+    /// background. This is the default.
     Back,
     /// Every write waits.
     Through,
 }
 
-/// `<rfs>`.
+/// The `<rfs>` element: the settings of file replication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RfsConfig {
-    /// `async=`.
+    /// The `async` attribute.
     pub contract: BarrierAcknowledgement,
-    /// `write=` (Havre's own): `back` or `through`.
+    /// The `write` attribute (Havre's own): `back` or `through`.
     pub write: WriteMode,
-    /// Replicate access control lists. Default off in SafeKit; Havre always replicates them.
+    /// Whether to replicate access control lists. SafeKit's default is off, but Havre always
+    /// replicates them.
     pub acl: bool,
-    /// TCP port of the data path; `None`: see [`ModuleConfig::data_port`].
+    /// The TCP port for replication. With `None`, [`ModuleConfig::data_port`] chooses the port.
     pub port: Option<u16>,
-    /// Silence of the peer's data path on a request before the source goes on alone.
-    /// Default 100 s (`locktimeout`).
+    /// If the peer does not reply to a replication request for this long, the primary continues
+    /// without it (`locktimeout`). The default is 100 s.
     pub lock_timeout: Duration,
-    /// Longest a send may be blocked before the source goes on alone. Default 30 s
-    /// (`sendtimeout`).
+    /// If sending to the peer blocks for this long, the primary continues without it
+    /// (`sendtimeout`). The default is 30 s.
     pub send_timeout: Duration,
-    /// Cap of the resynchronisation's bytes per second; `None`: no cap (`reiallowedbw`).
+    /// The bandwidth limit of a resync in bytes per second (`reiallowedbw`), or `None` for no
+    /// limit.
     pub resync_bytes_per_second_max: Option<u64>,
     pub directories: Vec<ReplicatedConfig>,
-    /// No decision depends on it, so it stays out of journals; signatures append it.
+    /// The virtual disk settings. Serialisation skips them: the core makes no decision based on
+    /// them, so they are not needed to replay a journal. They are added to the configuration's
+    /// signature separately.
     #[serde(skip)]
     pub disk: VirtualDiskConfig,
-    /// Time from the end of one verification of the copies to the next (`verify`). The nodes need
-    /// not agree about it.
+    /// The pause between two verifications, which compare the two nodes' copies (`verify`). The
+    /// nodes may have different values.
     #[serde(skip)]
     pub verify_period: Option<Duration>,
 }
 
 impl Default for RfsConfig {
-    /// What `<rfs/>` means.
+    /// Returns the settings of an empty `<rfs/>`.
     fn default() -> Self {
         Self {
             contract: BarrierAcknowledgement::Received,
@@ -197,102 +215,116 @@ impl Default for RfsConfig {
     }
 }
 
-/// Attributes of `<rfs>` about the virtual disks on which Windows keeps every replicated directory.
+/// The attributes of `<rfs>` that concern virtual disks. Windows keeps every replicated directory
+/// on such a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct VirtualDiskConfig {
     pub kind: ReplicatedKind,
-    /// `iscsiport=`; `None`: see [`ModuleConfig::iscsi_port`].
+    /// The `iscsiport` attribute. With `None`, [`ModuleConfig::iscsi_port`] chooses the port.
     pub port: Option<u16>,
 }
 
-/// `type=` of `<rfs>`: what the application gets for each `<replicated>`.
+/// The `type` attribute of `<rfs>`: the kind of storage that the application gets for each
+/// `<replicated>`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub enum ReplicatedKind {
     #[default]
     Directory,
-    /// A whole disk over iSCSI, whose image lies in the directory.
+    /// A whole disk, served over iSCSI. Its image file is stored in the directory that
+    /// `<replicated>` names.
     Block,
 }
 
-/// `directwrites=` of `<replicated>`: how threads write past the cache (`O_DIRECT`) into one file.
+/// The `directwrites` attribute of `<replicated>`. It applies when several threads write to one
+/// file with `O_DIRECT`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub enum DirectWrites {
-    /// One after the other.
+    /// The writes run one at a time.
     #[default]
     Serial,
-    /// At the same time. Every `open` and every write through the cache costs more.
+    /// The writes run in parallel. In exchange, every `open` and every buffered write is slower.
     Parallel,
 }
 
-/// `<replicated>`.
+/// A `<replicated>` element: one replicated directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicatedConfig {
-    /// Absolute path.
+    /// The absolute path of the directory.
     pub dir: PathBuf,
     /// `<notreplicated path>`: relative paths that are not replicated.
     pub excluded_paths: Vec<PathBuf>,
-    /// `<notreplicated regexpath>`: POSIX extended expressions on entry names. With `!` in front:
-    /// only files whose names match one of those are replicated, and every directory.
+    /// `<notreplicated regexpath>`: POSIX extended regular expressions. An entry is not replicated
+    /// if its name matches one of them.
+    ///
+    /// A leading `!` inverts the meaning: a file is replicated only if its name matches one of the
+    /// `!` expressions. These expressions never exclude a directory.
     pub excluded_names: Vec<String>,
-    /// `<tocheck path>`: must exist before replication starts.
+    /// `<tocheck path>`: paths that must exist before replication starts.
     pub to_check: Vec<PathBuf>,
-    /// No decision depends on it, so it stays out of journals; signatures append it.
+    /// The `directwrites` attribute. Serialisation skips it: the core makes no decision based on
+    /// it, so it is not needed to replay a journal. It is added to the configuration's signature
+    /// separately.
     #[serde(skip)]
     pub direct: DirectWrites,
 }
 
-/// `<user>`.
+/// The `<user>` element: the settings for the module's scripts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserConfig {
-    /// Limit of a stop script. Default 300 s.
+    /// The timeout of a stop script. The default is 300 s.
     pub nice_stop_timeout: Duration,
-    /// Limit of a forced stop script. Default 300 s.
+    /// The timeout of a stop script in a forced stop. The default is 300 s.
     pub force_stop_timeout: Duration,
-    /// Limit of `prestart`, of a start script, and of `transition` on the way to a role; `None`,
-    /// the default: an application may recover for as long as it needs.
+    /// The timeout of the start scripts and of the `prestart` script. It also applies to the
+    /// `transition` script while the node is taking a role. With `None`, the default, an
+    /// application may take as long as it needs to recover.
     pub start_timeout: Option<Duration>,
-    /// Keep what scripts print. Default on.
+    /// Whether to log the output of scripts. The default is on.
     pub logging: bool,
-    /// Variables exported to scripts, in order.
+    /// The environment variables that are exported to scripts, in file order.
     pub variables: Vec<(String, String)>,
 }
 
-/// Who decides when all heartbeats of the peer are lost. `None` in a farm or light module.
+/// Decides which node may run the application when all heartbeats from the peer are lost. Farms and
+/// light modules always use `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuorumPolicy {
-    /// Heartbeats only: a cut network makes two primaries.
+    /// Only heartbeats count, so a network partition results in two primaries (split brain).
     None,
-    /// SafeKit's splitbrain checker: whoever reaches one of these hosts runs.
+    /// SafeKit's splitbrain checker: a node may run the application if it can ping one of these
+    /// hosts.
     Ping(Vec<IpAddr>),
-    /// A renewable lease of the witness: never two primaries.
+    /// The primary holds a renewable lease from the witness, so there are never two primaries.
     Lease,
 }
 
 impl ModuleConfig {
-    /// The networks by which the members watch each other, with pulse and time-out of each; none
-    /// for a light module.
+    /// Returns the networks over which the members exchange heartbeats, each with its interval and
+    /// timeout. A light module has none.
     pub fn networks(&self) -> Vec<(&str, LinkTiming)> {
         let heartbeats = self.heart.heartbeats.iter().map(|h| (h.name.as_str(), h.timing));
         let farm = self.farm.iter().flat_map(FarmConfig::networks);
         heartbeats.chain(farm).collect()
     }
 
-    /// Labels of these networks, in the same order: `heartbeat.LABEL` is the resource of each.
+    /// Returns the labels of the networks, in the order of [`Self::networks`]. Each network's
+    /// resource is `heartbeat.LABEL`.
     pub fn link_labels(&self) -> Vec<String> {
         let heartbeats = self.heart.heartbeats.iter().map(|h| h.ident.clone());
         let farm = self.farm.iter().flat_map(FarmConfig::networks);
         heartbeats.chain(farm.map(|(name, _)| name.to_owned())).collect()
     }
 
-    /// TCP port of the data path: that of `<rfs port>`, or else 5600 for module number 1 and 4 more
-    /// for each further number.
+    /// Returns the TCP port for replication. This is `<rfs port>` if it is set. Otherwise it is
+    /// 5600 for module ID 1, plus 4 for each further ID.
     pub fn data_port(&self, module: crate::ids::ModuleId) -> u16 {
         let default = 5600u16.saturating_add(module.0.saturating_sub(1).saturating_mul(4));
         self.rfs.as_ref().and_then(|rfs| rfs.port).unwrap_or(default)
     }
 
-    /// TCP port on 127.0.0.1 of the module's virtual disks. The ports after iSCSI's own 3260 are
-    /// those of Active Directory, MySQL and remote desktops.
+    /// Returns the TCP port on 127.0.0.1 that serves the module's virtual disks. The default is
+    /// 13260 plus the module ID. The ports just above iSCSI's standard port 3260 are avoided,
+    /// because Active Directory, MySQL and Remote Desktop use them.
     pub fn iscsi_port(&self, module: crate::ids::ModuleId) -> u16 {
         let default = 13_260u16.saturating_add(module.0);
         self.rfs.as_ref().and_then(|rfs| rfs.disk.port).unwrap_or(default)

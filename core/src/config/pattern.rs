@@ -1,95 +1,102 @@
-//! Regular expressions of a configuration: one dialect, checked where they are read and compiled
-//! where they are used.
+//! Compiles the regular expressions in a configuration. The same function validates an expression
+//! when the file is parsed, and compiles it later when names are matched.
 //!
-//! Existing files use POSIX extended expressions. The `regex` crate matches those in linear time.
-//! It has no back references, which are refused, and another syntax within brackets (POSIX.1-2017
-//! XBD 9.3.5), which is translated first. Expressions match bytes, not characters: names of files
-//! and processes need not be UTF-8.
+//! Existing SafeKit files use POSIX extended regular expressions. Havre matches them in linear time
+//! with the `regex` crate, which differs from POSIX in two ways. The crate has no back references,
+//! so they are rejected. It also has a different syntax inside brackets, so POSIX bracket
+//! expressions (POSIX.1-2017 XBD 9.3.5) are translated first.
+//!
+//! Expressions match bytes and not characters, because file names and process names need not be
+//! UTF-8.
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// Bytes that one compiled expression may take, and as many again for its cache while it matches.
-/// Expressions of a thousand characters stay below.
+/// The maximum size of one compiled expression, in bytes. The same limit applies separately to the
+/// expression's cache during matching. Expressions of a thousand characters stay below this limit.
 const COMPILED_BYTES_MAX: usize = 128 << 10;
 
-/// Longest name in a bracket expression, such as `alpha` in `[[:alpha:]]`, in characters.
+/// The maximum number of characters in a name inside a bracket expression, such as `alpha` in
+/// `[[:alpha:]]`.
 const NAME_MAX: usize = 32;
 
-/// Why a regular expression cannot be used.
+/// The reason why a regular expression cannot be used.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum PatternError {
-    #[error("{0} is not understood: write the character itself")]
+    #[error("{0} is not supported: write the character itself")]
     CollatingElement(String),
-    /// Only the last line of the library's message is shown, because the lines before it quote the
-    /// translated expression, which the user has not written.
+    /// Only the last line of the `regex` crate's message is shown. The earlier lines quote the
+    /// translated expression, which is not what the user wrote.
     #[error("{}", .0.to_string().lines().last().unwrap_or_default().trim_start_matches("error: "))]
     Invalid(regex::Error),
 }
 
-/// Compiles an expression; the error is one line.
+/// Compiles a POSIX extended regular expression. An error displays as a single line.
 ///
 /// # Errors
-/// It is not an expression, uses back references or look-around, or is too large.
+/// Fails if the expression is malformed, uses back references or look-around, or is too large.
 pub fn compile(text: &str) -> Result<Regex, PatternError> {
-    let mut builder = RegexBuilder::new(&in_our_words(text)?);
+    let mut builder = RegexBuilder::new(&translate(text)?);
     builder.unicode(false).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX);
     builder.build().map_err(PatternError::Invalid)
 }
 
 /// Translates the bracket expressions of a POSIX expression into the crate's syntax.
-fn in_our_words(text: &str) -> Result<String, PatternError> {
-    let mut words = String::with_capacity(text.len());
+fn translate(text: &str) -> Result<String, PatternError> {
+    let mut translated = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(place) = rest.find(['\\', '[']) {
-        words += &rest[..place];
+        translated += &rest[..place];
         rest = &rest[place..];
         let length = if rest.starts_with('[') {
-            // An unclosed bracket is left for the crate to refuse.
-            let Some((said, length)) = bracket(rest)? else { break };
-            words += &said;
+            // Leave an unclosed bracket as it is, so that the crate reports it.
+            let Some((piece, length)) = bracket(rest)? else { break };
+            translated += &piece;
             length
         } else {
             let length = rest.chars().take(2).map(char::len_utf8).sum();
-            words += &rest[..length];
+            translated += &rest[..length];
             length
         };
         rest = &rest[length..];
     }
-    Ok(words + rest)
+    Ok(translated + rest)
 }
 
-/// The translation of what was read, and how many bytes of the text that were.
+/// The translated text, and the number of input bytes that it replaces.
 type Translation = Option<(String, usize)>;
 
-/// Translates the bracket expression with which `text` begins; `None`: it is not closed.
+/// Translates the bracket expression at the start of `text`. Returns `None` if the bracket is not
+/// closed.
 fn bracket(text: &str) -> Result<Translation, PatternError> {
-    let mut words = "[".to_owned();
+    let mut translated = "[".to_owned();
     let mut rest = &text[1..];
     if let Some(negated) = rest.strip_prefix('^') {
-        words.push('^');
+        translated.push('^');
         rest = negated;
     }
     let mut first = true;
     loop {
         let Some(next) = rest.chars().next() else { return Ok(None) };
         if next == ']' && !first {
-            words.push(']');
-            return Ok(Some((words, text.len() - rest.len() + 1)));
+            translated.push(']');
+            return Ok(Some((translated, text.len() - rest.len() + 1)));
         }
-        let (said, length) = named(rest)?.unwrap_or_else(|| {
-            // A `-` makes a range between two characters; as the first or the last it is itself.
+        let (piece, length) = named(rest)?.unwrap_or_else(|| {
+            // A `-` between two characters denotes a range. In first or last position it is a
+            // literal.
             let sign = next == '-' && !first && !rest[1..].starts_with(']');
             (if sign { "-".to_owned() } else { escaped(next) }, next.len_utf8())
         });
-        words += &said;
+        translated += &piece;
         rest = &rest[length..];
         first = false;
     }
 }
 
-/// Translates a named element of a bracket expression: `[:digit:]`, `[.-.]` or `[=a=]`. `\d`, `\w`
-/// and `\s` keep the crate's meaning: in POSIX they are a backslash and a letter here, which nobody
-/// means.
+/// Translates a named element of a bracket expression, such as `[:digit:]`, `[.-.]` or `[=a=]`.
+///
+/// `\d`, `\w` and `\s` keep the meaning that they have in the crate. Inside brackets, POSIX would
+/// read each as a backslash and a letter, which is never what the author intends.
 fn named(text: &str) -> Result<Translation, PatternError> {
     let own = ["\\d", "\\D", "\\w", "\\W", "\\s", "\\S"];
     if let Some(own) = own.into_iter().find(|own| text.starts_with(own)) {
@@ -97,7 +104,8 @@ fn named(text: &str) -> Result<Translation, PatternError> {
     }
     for (begin, end) in [("[:", ":]"), ("[.", ".]"), ("[=", "=]")] {
         let Some(inner) = text.strip_prefix(begin) else { continue };
-        // A name has at least one character, which may look like the end: `[...]` names a dot.
+        // Skip the first character of the name, because it may look like the closing delimiter:
+        // `[...]` names a dot.
         let mut places = inner.char_indices().take(NAME_MAX).skip(1).map(|(at, _)| at);
         let Some(length) = places.find(|at| inner[*at..].starts_with(end)) else { continue };
         let whole = &text[..begin.len() + length + end.len()];
@@ -112,8 +120,8 @@ fn named(text: &str) -> Result<Translation, PatternError> {
 }
 
 fn escaped(sign: char) -> String {
-    let means_more = matches!(sign, '\\' | '[' | ']' | '^' | '-' | '&' | '~');
-    if means_more { format!("\\{sign}") } else { sign.to_string() }
+    let is_special = matches!(sign, '\\' | '[' | ']' | '^' | '-' | '&' | '~');
+    if is_special { format!("\\{sign}") } else { sign.to_string() }
 }
 
 #[cfg(test)]
@@ -121,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn within_brackets_everything_means_what_it_means_in_posix() {
+    fn bracket_expressions_follow_posix() {
         for (text, matched, refused) in [
             (r"^[\]$", r"\", "]"),
             (r"^[a\.]$", r"\", "b"),
@@ -152,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn extended_expressions_compile_and_faults_are_one_line() {
+    fn extended_expressions_compile_and_errors_are_one_line() {
         let regex = compile("^(tmp|cache)[[:digit:]]+\\.log$").expect("an expression");
         assert!(regex.is_match(b"cache12.log") && !regex.is_match(b"cache.log"));
         assert_eq!(compile("(a").expect_err("unclosed").to_string(), "unclosed group");
@@ -163,7 +171,10 @@ mod tests {
             compile("(a{1000}){1000}").expect_err("too large").to_string().contains("size limit")
         );
         let nested = compile("^(a+)+$").expect("an expression");
-        assert!(!nested.is_match(&[&[b'a'; 100_000][..], b"b"].concat()), "and in linear time");
+        assert!(
+            !nested.is_match(&[&[b'a'; 100_000][..], b"b"].concat()),
+            "matching takes linear time"
+        );
         assert!(compile("\u{e9}t\u{e9}").expect("text").is_match("l'\u{e9}t\u{e9}".as_bytes()));
     }
 }

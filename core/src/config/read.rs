@@ -1,8 +1,9 @@
-//! Checks a tree of elements against the table, and reads typed values out of it.
+//! Validates an XML tree against the schema table, and reads typed values from the tree.
 //!
-//! [`check`] reports everything the table can tell: unknown and misplaced names, missing and wrong
-//! values, what is accepted without effect. [`ElementReader`] then reads one element; for a value
-//! that is absent or was reported it gives the table's default, so that reading goes on.
+//! [`check`] reports every problem that the schema alone can detect: unknown or misplaced names,
+//! missing or invalid values, and settings that are accepted but have no effect. [`ElementReader`]
+//! then reads one element. If a value is absent or invalid, the reader returns the schema's default
+//! so that parsing can continue.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -15,12 +16,13 @@ use crate::config::{
     xml::{TextSection, XmlElement},
 };
 
-/// Most regular expressions of one file.
+/// The maximum number of regular expressions in one file.
 const EXPRESSIONS_MAX: usize = 1_000;
 
-/// Reports everything that is wrong with `element` and what is inside it.
+/// Reports all schema violations in `element` and its descendants.
 ///
-/// `quiet`: an element around it has been reported as having no effect already.
+/// `quiet` suppresses the notices that a setting has no effect. It is set if an enclosing element
+/// has already been reported.
 pub(crate) fn check(
     element: &XmlElement,
     spec: &'static ElementSpec,
@@ -39,12 +41,12 @@ pub(crate) fn check(
         }
     }
     for inner in spec.children {
-        check_number(element, inner, report);
+        check_occurrences(element, inner, report);
     }
     let text = element.sections.iter().find(|section| !section.text.trim().is_empty());
     if let (false, Some(section)) = (spec.text, text) {
         let word: String = section.text.trim().chars().take(20).collect();
-        let message = format!("text \"{word}\" inside <{}>", element.name);
+        let message = format!("unexpected text \"{word}\" inside <{}>", element.name);
         report.error(element.at, message, "remove it, or put it into a comment");
     }
 }
@@ -59,7 +61,7 @@ fn note_support(
     match spec.support {
         SettingSupport::Acted => return quiet,
         SettingSupport::Later if !quiet => {
-            report.notice(element.at, format!("<{name}> is accepted but not yet acted on"), "");
+            report.notice(element.at, format!("<{name}> is accepted but not implemented yet"), "");
         }
         SettingSupport::Unneeded(why) if !quiet => {
             let message = format!("<{name}> is accepted and has no effect: {why}");
@@ -94,7 +96,7 @@ fn check_attributes(
         };
         if known.kind == ValueKind::Pattern && report.count_expression() > EXPRESSIONS_MAX {
             let message = format!("the file has more than {EXPRESSIONS_MAX} regular expressions");
-            report.error(attribute.at, message, "join some of them with |");
+            report.error(attribute.at, message, "merge some of them with |");
             continue;
         }
         if let Some((message, remedy)) = value::fault(known.name, &known.kind, &attribute.value) {
@@ -103,7 +105,7 @@ fn check_attributes(
         let written = format!("<{name} {}=\"{}\">", attribute.name, attribute.value);
         match known.support {
             SettingSupport::Later if !quiet => {
-                let message = format!("{written} is accepted but not yet acted on");
+                let message = format!("{written} is accepted but not implemented yet");
                 report.notice(attribute.at, message, "");
             }
             SettingSupport::Unneeded(why) if !quiet => {
@@ -137,13 +139,14 @@ fn unknown_element(
     let near = suggest::nearest(&child.name, names.clone());
     let remedy = suggest::remedy(&child.name, names);
     report.error(child.at, message, Remedy::of_kind(DiagnosticKind::UnknownName, remedy));
-    // Goes on inside under the name that was probably meant, to find what else is wrong there.
+    // Check the element's contents under the name that was probably intended, to find further
+    // errors.
     if let Some(inner) = near.and_then(|near| spec.child(near)) {
         check(child, inner, true, report);
     }
 }
 
-fn check_number(element: &XmlElement, inner: &ElementSpec, report: &mut DiagnosticReport<'_>) {
+fn check_occurrences(element: &XmlElement, inner: &ElementSpec, report: &mut DiagnosticReport<'_>) {
     let name = inner.name;
     let mut found = element.children_named(name);
     let first = found.next();
@@ -160,13 +163,13 @@ fn check_number(element: &XmlElement, inner: &ElementSpec, report: &mut Diagnost
     if let (true, Some(first)) = (single, first) {
         for again in found {
             let message = format!("<{name}> occurs more than once in <{}>", element.name);
-            let remedy = format!("join it with the one of line {}", first.at.line);
+            let remedy = format!("merge it with the one on line {}", first.at.line);
             report.error(again.at, message, remedy);
         }
     }
 }
 
-/// One element, read through the table.
+/// Reads the values of one element, using the schema for types and defaults.
 #[derive(Clone, Copy)]
 pub(crate) struct ElementReader<'e> {
     element: &'e XmlElement,
@@ -182,7 +185,7 @@ impl<'e> ElementReader<'e> {
         self.spec.name
     }
 
-    /// Whether the file gives the attribute a value, right or wrong.
+    /// Returns whether the attribute is present in the file, even if its value is invalid.
     pub(crate) fn is_written(&self, name: &str) -> bool {
         self.element.attribute(name).is_some()
     }
@@ -191,22 +194,23 @@ impl<'e> ElementReader<'e> {
         self.element.at
     }
 
-    /// Where the attribute stands, or else the element.
+    /// Returns the position of the attribute, or the position of the element if the attribute is
+    /// absent.
     pub(crate) fn at_attribute(&self, name: &str) -> TextPosition {
         self.element.attribute(name).map_or(self.element.at, |a| a.at)
     }
 
-    /// Whether the table gives the element such an attribute.
+    /// Returns whether the schema defines this attribute for the element.
     pub(crate) fn knows(&self, name: &str) -> bool {
         self.spec.attribute(name).is_some()
     }
 
-    /// Whether the table gives the element such a child.
+    /// Returns whether the schema defines this child for the element.
     pub(crate) fn has_child(&self, name: &str) -> bool {
         self.spec.child(name).is_some()
     }
 
-    /// The elements inside this one that the table knows, in the order of the file.
+    /// Returns the children that the schema defines, in file order.
     pub(crate) fn every_child(&self) -> impl Iterator<Item = ElementReader<'e>> + use<'e> {
         let spec = self.spec;
         let children = self.element.children.iter();
@@ -215,12 +219,12 @@ impl<'e> ElementReader<'e> {
         })
     }
 
-    /// The pieces of text directly inside it.
+    /// Returns the text sections directly inside the element.
     pub(crate) fn sections(&self) -> &'e [TextSection] {
         &self.element.sections
     }
 
-    /// The elements of that name inside this one.
+    /// Returns the children with this name.
     pub(crate) fn children(
         &self,
         name: &'static str,
@@ -229,7 +233,7 @@ impl<'e> ElementReader<'e> {
         self.element.children_named(name).map(move |element| ElementReader { element, spec })
     }
 
-    /// The first element of that name inside this one.
+    /// Returns the first child with this name.
     pub(crate) fn child(&self, name: &'static str) -> Option<ElementReader<'e>> {
         self.children(name).next()
     }
@@ -238,11 +242,13 @@ impl<'e> ElementReader<'e> {
         self.spec.attribute(name).expect("the code asks for attributes of the table only")
     }
 
-    /// The value as written if it is there and valid, else the default of the table.
+    /// Returns the attribute's value if it is present and valid. Otherwise returns the schema's
+    /// default, if there is one.
     fn valid(&self, name: &str) -> Option<&'e str> {
         let known = self.known(name);
         let written = self.element.attribute(name).map(|a| a.value.as_str());
-        // Compiling an expression takes long, and has been done when the element was checked.
+        // Do not validate a regular expression again, because compiling is slow and `check` has
+        // already done it.
         let checked = matches!(known.kind, ValueKind::Pattern);
         let good = |value: &&str| checked || value::fault(name, &known.kind, value).is_none();
         let written = written.filter(good);
@@ -252,12 +258,12 @@ impl<'e> ElementReader<'e> {
         })
     }
 
-    /// A value that may be absent, without surrounding blanks.
+    /// Returns the attribute's value or default, without surrounding white space.
     pub(crate) fn word(&self, name: &str) -> Option<&'e str> {
         self.valid(name).map(str::trim)
     }
 
-    /// A value as written, blanks included.
+    /// Returns the attribute's value or default, including any white space.
     pub(crate) fn text(&self, name: &str) -> &'e str {
         self.valid(name).unwrap_or("")
     }
@@ -269,12 +275,14 @@ impl<'e> ElementReader<'e> {
     pub(crate) fn time(&self, name: &str) -> Option<Duration> {
         let unit = match self.known(name).kind {
             ValueKind::Time(unit, ..) | ValueKind::WordOr(_, &ValueKind::Time(unit, ..)) => unit,
-            _ => panic!("the code reads times from attributes of that kind only"),
+            _ => panic!(
+                "a time was read from an attribute that the schema does not declare as a time"
+            ),
         };
         self.valid(name).and_then(|value| time::parse(value, unit).ok())
     }
 
-    /// A time that has a default.
+    /// Returns the value of a time attribute. The attribute must have a default in the schema.
     pub(crate) fn time_or_default(&self, name: &str) -> Duration {
         self.time(name).expect("the table's defaults are valid, which its test proves")
     }
@@ -283,7 +291,7 @@ impl<'e> ElementReader<'e> {
         self.word(name).and_then(|value| value.parse().ok())
     }
 
-    /// A small number that has a default.
+    /// Returns the value of a `u32` attribute. The attribute must have a default in the schema.
     pub(crate) fn count_or_default(&self, name: &str) -> u32 {
         let count = self.count(name).and_then(|count| u32::try_from(count).ok());
         count.expect("the table's defaults and limits are valid, which its test proves")

@@ -1,9 +1,9 @@
-//! The one table of all elements and attributes: the parser reads by it and the reference manual
-//! is generated from it.
+//! The schema: one table of all elements and attributes of the configuration files. The parser
+//! validates files against it, and the reference manual is generated from it.
 //!
-//! Each [`ElementSpec`] names its attributes with kind, default and meaning, and the elements
-//! allowed inside it. Left to others: reading values by the table (`read`), meaning (`module`,
-//! `cluster`), pages (`cargo xtask docs`).
+//! Each [`ElementSpec`] lists the element's allowed children, and its attributes with their kind,
+//! default and meaning. The `read` module reads values with the help of the table, `module` and
+//! `cluster` interpret those values, and `cargo xtask docs` generates the manual pages.
 
 use std::time::Duration;
 
@@ -16,50 +16,52 @@ mod module;
 pub use cluster::CLUSTER;
 pub use module::SAFE;
 
-/// One element at one place of a file.
+/// The definition of an element. An element of the same name may have another definition under
+/// another parent.
 #[derive(Debug)]
 pub struct ElementSpec {
     pub name: &'static str,
-    /// What it is for, one sentence.
+    /// The element's description in the reference manual.
     pub about: &'static str,
-    /// What Havre does with it.
+    /// Whether Havre supports the element.
     pub support: SettingSupport,
-    /// Whether it, and all inside it, may change while the module runs.
+    /// Whether the element and all its contents may change while the module runs.
     pub live: bool,
-    /// How often it may occur in its parent.
+    /// How many times the element may occur in its parent.
     pub occurs: ElementOccurrence,
     pub attributes: &'static [AttributeSpec],
-    /// The elements allowed inside it.
+    /// The allowed child elements.
     pub children: &'static [&'static ElementSpec],
-    /// Whether it may contain text, as `<failover>` contains rules.
+    /// Whether the element may contain text, such as the rules in `<failover>`.
     pub text: bool,
 }
 
-/// One attribute of one element.
+/// The definition of one attribute of an element.
 #[derive(Debug, Clone, Copy)]
 pub struct AttributeSpec {
     pub name: &'static str,
     pub kind: ValueKind,
-    /// What its absence means.
+    /// Whether the attribute is required and, if not, its default.
     pub presence: AttributePresence,
-    /// What it is for, one sentence.
+    /// The attribute's description in the reference manual.
     pub about: &'static str,
-    /// What Havre does with it.
+    /// Whether Havre supports the attribute.
     pub support: SettingSupport,
-    /// Whether it may change while the module runs.
+    /// Whether the attribute may change while the module runs.
     pub live: bool,
 }
 
-/// What Havre does with an element or attribute.
+/// The level of support for an element or attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SettingSupport {
-    /// Acts on it.
+    /// The setting takes effect.
     Acted,
-    /// Nothing yet.
+    /// The setting is accepted but not implemented yet.
     Later,
-    /// Nothing, because Havre needs no such setting; the text says why.
+    /// The setting is accepted and ignored, because Havre does not need it. The string gives the
+    /// reason.
     Unneeded(&'static str),
-    /// It is refused; the text says what to write instead.
+    /// The setting is an error. The string says what to write instead.
     Refused(&'static str),
 }
 
@@ -68,7 +70,7 @@ pub enum SettingSupport {
 pub enum ElementOccurrence {
     /// Exactly once.
     Once,
-    /// Not at all, or once.
+    /// At most once.
     Optional,
     /// Any number of times.
     Many,
@@ -76,23 +78,23 @@ pub enum ElementOccurrence {
     OneOrMore,
 }
 
-/// What the absence of an attribute means.
+/// Whether an attribute is required and, if not, which default applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AttributePresence {
-    /// An error.
+    /// Omitting the attribute is an error.
     Required,
-    /// A default that the code works out; the text describes it in the manual.
+    /// The code computes the default. The string describes that default in the manual.
     Optional(&'static str),
-    /// The same as this value.
+    /// The default is this value.
     Default(&'static str),
 }
 
-/// What values an attribute takes.
+/// The values that an attribute accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ValueKind {
-    /// Any text, even none.
+    /// Any text, including the empty text.
     Text,
-    /// Some text.
+    /// Any non-empty text.
     Filled,
     /// A name: letters, digits, `_ - .`.
     Name,
@@ -100,32 +102,32 @@ pub enum ValueKind {
     OnOff,
     /// One of these words.
     Choice(&'static [&'static str]),
-    /// A time in this unit unless it has a suffix; both ends of the range are allowed.
+    /// A time within an inclusive range. A value without a suffix is in the given unit.
     Time(TimeUnit, Duration, Duration),
-    /// A whole number; both ends of the range are allowed.
+    /// An integer within an inclusive range.
     Count(i64, i64),
     /// A TCP or UDP port, 1 to 65535.
     Port,
-    /// A numeric address or a host name; IPv6 may stand in brackets.
+    /// An IP address or a host name. An IPv6 address may be enclosed in brackets.
     Host,
-    /// A numeric address; IPv6 may stand in brackets.
+    /// An IP address. An IPv6 address may be enclosed in brackets.
     Address,
     /// An IPv4 mask such as `255.255.255.0`, or a prefix length.
     Mask,
-    /// A MAC address of no card: unicast, as `5a:fe:0a:00:00:32`.
+    /// A unicast MAC address that belongs to no physical interface, such as `5a:fe:0a:00:00:32`.
     Mac,
-    /// This word, or a value of that kind.
+    /// Either the given keyword or a value of the given kind.
     WordOr(&'static str, &'static ValueKind),
     /// An absolute path.
     Directory,
-    /// A path below its directory.
+    /// A relative path that stays inside its base directory.
     RelativePath,
     /// A POSIX extended regular expression.
     Pattern,
 }
 
 impl ValueKind {
-    /// The values in words, for messages and the manual.
+    /// Describes the accepted values, for messages and for the manual.
     pub fn words(&self) -> String {
         match self {
             Self::Text => "text".to_owned(),
@@ -154,7 +156,8 @@ impl ValueKind {
 }
 
 impl ElementSpec {
-    /// An element that is acted on, at most once, with nothing in it; refine with the methods.
+    /// Creates a supported, optional element without attributes or children. The builder methods
+    /// below change these defaults.
     pub(super) const fn new(name: &'static str, about: &'static str) -> Self {
         Self {
             name,
@@ -202,7 +205,7 @@ impl ElementSpec {
         self.attributes.iter().find(|a| a.name == name)
     }
 
-    /// The element of that name inside this one.
+    /// Returns the definition of the child element with this name.
     pub fn child(&self, name: &str) -> Option<&'static Self> {
         self.children.iter().copied().find(|c| c.name == name)
     }

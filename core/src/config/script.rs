@@ -1,4 +1,5 @@
-//! Finds in a module's scripts the damage that copying from a web page does.
+//! Checks a module's scripts for typographic quotes, which often appear when a script is copied
+//! from a web page.
 
 use std::path::Path;
 
@@ -7,17 +8,18 @@ use crate::config::{
     xml::position::LineIndex,
 };
 
-/// Characters that shells take for ordinary letters although the author meant a quote.
+/// Typographic quotes. Shells treat them as ordinary characters, not as quotes.
 const QUOTES: [char; 6] = ['\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}', '\u{201e}', '\u{201f}'];
 
-/// Warnings about the text of one script; `file` is its name in messages.
+/// Returns a warning for each typographic quote in a script. `file` is the name to use in the
+/// warnings.
 pub fn check(file: &Path, text: &str) -> Vec<Diagnostic> {
     let mut report = DiagnosticReport::new(file);
     let index = LineIndex::new(text);
     let quotes = text.char_indices().filter(|(_, c)| QUOTES.contains(c));
     for (offset, quote) in quotes.take(DIAGNOSTICS_MAX) {
         let message = format!("typographic quote {quote} (U+{:04X})", u32::from(quote));
-        let remedy = "shells do not take it for a quote: type \" or '";
+        let remedy = "shells do not treat it as a quote: type \" or '";
         report.warning(index.position(offset), message, remedy);
     }
     report.into_diagnostics()
@@ -28,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_copied_from_a_web_page_is_told_its_quotes() {
+    fn typographic_quotes_in_a_script_cause_warnings() {
         let text = "@echo off\r\n\u{201c}%SAFE%safekit\u{201d} printi ok\r\n";
         let found = check(Path::new("start_prim.cmd"), text);
         let lines: Vec<String> = found.iter().map(ToString::to_string).collect();

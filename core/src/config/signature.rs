@@ -1,9 +1,13 @@
-//! A number that is equal on two nodes exactly if they were configured alike.
+//! Computes digests of a configuration. Nodes compare the digests to find out whether they are
+//! configured identically.
 //!
-//! The digests are taken over the encoding of the types, so a new field would change them for every
-//! file, and a node would refuse its peer of the release before. A release that adds a field must
-//! digest the earlier shape of that type, and append the field only where it differs from its
-//! default. `config/tests/signature.rs` pins the first release's digests.
+//! The digests are computed over the binary encoding of the configuration types. A new field would
+//! therefore change the digest of every file, and a node would reject a peer that runs the previous
+//! release.
+//!
+//! So when you add a field, keep computing the digest over the earlier layout of that type. Append
+//! the new field only if it differs from its default. `config/tests/signature.rs` pins the digests
+//! of the first release.
 
 use serde::Serialize;
 
@@ -13,20 +17,20 @@ use crate::config::{
     module::{DISK_TIMEOUT, ModuleConfig},
 };
 
-/// FNV-1a, 64 bits: http://www.isthe.com/chongo/tech/comp/fnv/ (offset basis and prime).
+/// The offset basis and the prime of 64-bit FNV-1a: http://www.isthe.com/chongo/tech/comp/fnv/
 const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// Digest of everything both nodes of a module must agree about while they run.
+/// Returns a digest of all settings that must be the same on a module's nodes.
 ///
-/// What may change under a running module is left out: the nodes need not change at one instant.
-/// Stable across machines and releases. Not a protection against forgery:
-/// configurations arrive over authenticated channels.
+/// Settings that may change while the module runs are left out, so that the nodes need not apply a
+/// change at the same instant. The digest is stable across machines and releases. It is not
+/// cryptographic, because configurations already arrive over authenticated channels.
 pub fn signature(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
     digest_with_later_fields(cluster, &fixed(module))
 }
 
-/// Digest of a whole configuration: equal exactly if every setting is.
+/// Returns a digest of the whole configuration. It changes if any setting changes.
 pub fn revision(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
     let digest = digest_with_later_fields(cluster, module);
     let period = module.rfs.as_ref().and_then(|rfs| rfs.verify_period);
@@ -35,7 +39,8 @@ pub fn revision(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
 
 fn digest_with_later_fields(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
     let mut bytes = encode(&(cluster, module));
-    // Journals need this field, so it is encoded; as the last one it can be cut off again.
+    // Serialisation cannot skip `disk_timeout`, because journals need it. It is the last field, so
+    // its bytes can be cut off here when it has the default value.
     if module.disk_timeout == DISK_TIMEOUT {
         bytes.truncate(bytes.len() - encode(&module.disk_timeout).len());
     }

@@ -1,14 +1,15 @@
-//! Finds the known name that a misspelt one was probably meant to be.
+//! Suggests the known name that is closest to a misspelt name.
 
 use crate::config::error::Remedy;
 
-/// Longest name that is compared, in characters; no known name is half as long.
+/// No suggestion is made for a name with more characters than this. Every known name is less than
+/// half as long.
 const LENGTH_MAX: usize = 64;
 
-/// The nearest of `known` to `name`, if it is near enough to be what was meant.
+/// Returns the name in `known` that is closest to `name`, or `None` if no name is close enough.
 ///
-/// Near enough: at most one difference per three characters of the longer name, at least one.
-/// Case does not count. Of equally near names the first wins.
+/// A name is close enough if it differs by one edit, or by at most one edit per three characters of
+/// the longer name. Case is ignored. If several names are equally close, the first one is returned.
 pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     if name.chars().nth(LENGTH_MAX).is_some() {
         return None;
@@ -17,7 +18,8 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     let mut best: Option<(usize, &'a str)> = None;
     for candidate in known {
         let longer = wanted.chars().count().max(candidate.chars().count());
-        // Names of one letter have nothing in common unless they are equal.
+        // Allow no edit between one-letter names, because one edit would turn any of them into any
+        // other.
         let limit = (longer / 3).max(1).min(longer.saturating_sub(1));
         let distance = strsim::osa_distance(&wanted, &candidate.to_lowercase());
         if distance <= limit && best.is_none_or(|(least, _)| distance < least) {
@@ -27,7 +29,8 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     best.map(|(_, candidate)| candidate)
 }
 
-/// A remedy that names the nearest known name, or else all of them.
+/// Returns a remedy that suggests the closest known name. If no name is close, the remedy lists all
+/// known names.
 pub fn remedy<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Remedy {
     let known: Vec<&str> = known.into_iter().collect();
     match nearest(name, known.iter().copied()) {

@@ -1,4 +1,4 @@
-//! What the two parsers accept and report, by example.
+//! Example-based tests of what the parsers of `cluster.xml` and `userconfig.xml` accept and report.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -24,7 +24,7 @@ const CLUSTER: &str = r#"<cluster><lans>
 <lan name="private"><node name="node1" addr="10.1.0.1"/><node name="node2" addr="10.1.0.2"/></lan>
 </lans></cluster>"#;
 
-/// The cluster that modules of these tests belong to.
+/// Returns the two-node cluster to which the modules in these tests belong.
 fn pair() -> ClusterConfig {
     cluster::parse(Path::new("cluster.xml"), CLUSTER).expect("the sample is correct").value
 }
@@ -41,7 +41,7 @@ fn accepted(text: &str) -> Parsed<ModuleConfig> {
     }
 }
 
-/// The errors of a refused file, without warnings and notices.
+/// Returns the errors of a rejected file, without its warnings and notices.
 #[track_caller]
 fn errors(text: &str) -> Vec<String> {
     let found = parse(text).expect_err("the file has errors").0;
@@ -49,7 +49,7 @@ fn errors(text: &str) -> Vec<String> {
     found.map(ToString::to_string).collect()
 }
 
-/// Warnings and notices of an accepted file.
+/// Returns the warnings and notices of an accepted file.
 #[track_caller]
 fn notices(text: &str) -> Vec<String> {
     accepted(text).notices.iter().map(ToString::to_string).collect()
@@ -60,7 +60,7 @@ fn has(lines: &[String], part: &str) {
     assert!(lines.iter().any(|line| line.contains(part)), "no {part:?} in:\n{}", lines.join("\n"));
 }
 
-/// A mirror with `inside` added to its service.
+/// Returns the text of a mirror module, with `inside` added to its `<service>`.
 fn mirror(inside: &str) -> String {
     format!(
         "<safe><service mode=\"mirror\"><heart><heartbeat name=\"default\"/></heart>\n{inside}\n\

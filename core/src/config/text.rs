@@ -1,6 +1,6 @@
-//! Decodes the bytes of a configuration file: from UTF-8, from UTF-16 as editors on Windows save
-//! it, or from the code page that the file declares. Left to others: everything that the text
-//! means.
+//! Decodes the bytes of a configuration file into text, without parsing it. The file may be in
+//! UTF-8 or in UTF-16, which Windows editors use. It may also be in a code page, if its XML
+//! declaration names that code page.
 
 use std::{ops::Range, path::Path};
 
@@ -11,18 +11,18 @@ use crate::config::{
 
 mod pages;
 
-/// Largest configuration file that is read, in bytes; real ones have a few thousand.
+/// The maximum size of a configuration file, in bytes. Real files have a few thousand bytes.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Where an XML declaration ends at the latest, in characters.
+/// The maximum length of an XML declaration, in characters.
 const DECLARATION_MAX: usize = 200;
 
-/// The text of a configuration file; `file` is its name in messages. If the file has another
-/// encoding than UTF-8, the declaration in its first line is changed to UTF-8.
+/// Decodes a configuration file. `file` is the name to use in diagnostics. If the file had to be
+/// converted to UTF-8, its XML declaration is updated to say so.
 ///
 /// # Errors
-/// The file has more than [`TEXT_BYTES_MAX`] bytes, or an unknown encoding; then the error names
-/// the place of the first byte that is not UTF-8.
+/// Fails if the file has more than [`TEXT_BYTES_MAX`] bytes or an unknown encoding. For an unknown
+/// encoding, the error gives the position of the first byte that is not UTF-8.
 pub fn decode(file: &Path, bytes: Vec<u8>) -> Result<String, ConfigErrors> {
     let mut report = DiagnosticReport::new(file);
     if bytes.len() > TEXT_BYTES_MAX {
@@ -47,7 +47,7 @@ pub fn decode(file: &Path, bytes: Vec<u8>) -> Result<String, ConfigErrors> {
     let byte = bytes.get(good).copied().unwrap_or_default();
     let (message, remedy) = if wide || byte == 0 {
         let remedy = "save it as UTF-8, or: iconv -f UTF-16 -t UTF-8 OLD > NEW";
-        ("the file is UTF-16, or no text".to_owned(), remedy)
+        ("the file is UTF-16 with invalid characters, or is not a text file".to_owned(), remedy)
     } else {
         let remedy = "save it as UTF-8, or: iconv -f ISO-8859-1 -t UTF-8 OLD > NEW";
         (format!("the byte 0x{byte:02x} is not UTF-8"), remedy)
@@ -56,7 +56,7 @@ pub fn decode(file: &Path, bytes: Vec<u8>) -> Result<String, ConfigErrors> {
     Err(ConfigErrors(report.into_diagnostics()))
 }
 
-/// Decodes UTF-16 that begins with a byte order mark or, without one, with a tag.
+/// Decodes UTF-16 text that begins with a byte order mark or with `<`.
 fn from_utf_16(bytes: &[u8]) -> Option<String> {
     let (little, rest) = match bytes {
         [0xff, 0xfe, rest @ ..] => (true, rest),
@@ -77,12 +77,13 @@ fn from_utf_16(bytes: &[u8]) -> Option<String> {
 /// Decodes text in the code page that its XML declaration names.
 fn from_code_page(bytes: &[u8]) -> Option<String> {
     let begin: String = bytes.iter().take(DECLARATION_MAX).map(|byte| char::from(*byte)).collect();
-    let text = pages::text(&begin[declared(&begin)?], bytes)?;
+    let text = pages::text(&begin[declared_encoding(&begin)?], bytes)?;
     (!text.contains(['\0', '\u{fffd}'])).then_some(text)
 }
 
-/// Where a text names its encoding: `<?xml version="1.0" encoding="HERE"?>`.
-fn declared(text: &str) -> Option<Range<usize>> {
+/// Returns the byte range of the encoding name in the XML declaration: `<?xml version="1.0"
+/// encoding="HERE"?>`.
+fn declared_encoding(text: &str) -> Option<Range<usize>> {
     let end =
         text.find("?>").filter(|_| text.trim_start_matches('\u{feff}').starts_with("<?xml"))?;
     let text = &text[..end];
@@ -94,7 +95,7 @@ fn declared(text: &str) -> Option<Range<usize>> {
 }
 
 fn as_utf_8(mut text: String) -> String {
-    if let Some(place) = declared(&text) {
+    if let Some(place) = declared_encoding(&text) {
         text.replace_range(place, "UTF-8");
     }
     text
@@ -116,24 +117,25 @@ mod tests {
     }
 
     #[test]
-    fn text_is_given_as_it_is() {
+    fn utf_8_is_returned_unchanged() {
         let text = "\u{feff}<!-- caf\u{e9} -->";
         assert_eq!(decode(Path::new("u.xml"), text.as_bytes().to_vec()).as_deref(), Ok(text));
     }
 
     #[test]
-    fn other_encodings_are_told_with_the_place_and_the_command_that_converts_them() {
+    fn unknown_encodings_are_reported_with_the_position_and_a_conversion_command() {
         assert_eq!(
             refused(b"<safe>\n<!-- \xc3\xa9 caf\xe9 -->"),
             "u.xml:2:11: error: the byte 0xe9 is not UTF-8 (save it as UTF-8, or: iconv -f \
              ISO-8859-1 -t UTF-8 OLD > NEW)"
         );
-        // Cut in the middle of a character; a code page that nobody knows; a byte it does not have.
+        // Three cases: UTF-16 that ends in the middle of a character, an unknown code page, and a
+        // byte that the declared code page does not define.
         assert!(refused(b"\xff\xfe<\0s").contains("is UTF-16"));
         for page in ["x-none", "windows-1252"] {
             let text = format!("<?xml version='1.0' encoding='{page}'?><safe/>");
-            let told = refused(&[text.as_bytes(), b"\x81"].concat());
-            assert!(told.contains("the byte 0x81 is not UTF-8"), "{told}");
+            let error_text = refused(&[text.as_bytes(), b"\x81"].concat());
+            assert!(error_text.contains("the byte 0x81 is not UTF-8"), "{error_text}");
         }
     }
 
@@ -156,12 +158,12 @@ mod tests {
             let bytes = text(page).chars().map(|c| u8::try_from(c).expect("Latin")).collect();
             assert_eq!(read(bytes), Ok(text("UTF-8")));
         }
-        // Saved as UTF-8 by an editor that left the first line as it was.
+        // An editor has saved the file as UTF-8 without updating the declaration.
         assert_eq!(read(text("windows-1252").into_bytes()), Ok(text("windows-1252")));
     }
 
     #[test]
-    fn a_file_that_is_too_large_is_told_so() {
+    fn a_file_that_is_too_large_is_refused() {
         let found = refused(&vec![b' '; TEXT_BYTES_MAX + 1]);
         assert!(found.starts_with("u.xml:1:1: error: the file has more than 1048576"), "{found}");
     }

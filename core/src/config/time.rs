@@ -1,11 +1,12 @@
-//! Time values of attributes: a whole number in the attribute's own unit, or with a suffix.
+//! Parses the time values of attributes. A time is an integer, either in the attribute's own unit
+//! or with a unit suffix.
 //!
-//! Suffixes are `d h m s ms us`. A value other than 0 that is smaller than the attribute's unit is
-//! refused; 0 is written bare or in the attribute's unit.
+//! The suffixes are `d h m s ms us`. A non-zero value that is smaller than the attribute's unit is
+//! rejected. Zero must be written without a suffix or with the suffix of the attribute's unit.
 
 use std::{fmt, time::Duration};
 
-/// A unit of time, as a suffix or implied by an attribute.
+/// A unit of time, given by a suffix or implied by an attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeUnit {
     /// `d`
@@ -32,7 +33,7 @@ impl TimeUnit {
         Self::Microseconds,
     ];
 
-    /// The suffix that names it.
+    /// Returns the unit's suffix.
     pub const fn suffix(self) -> &'static str {
         match self {
             Self::Days => "d",
@@ -44,7 +45,7 @@ impl TimeUnit {
         }
     }
 
-    /// Its length in microseconds.
+    /// Returns the unit's length in microseconds.
     pub const fn micros(self) -> u64 {
         match self {
             Self::Days => 86_400_000_000,
@@ -57,20 +58,20 @@ impl TimeUnit {
     }
 }
 
-/// Why a text is not a time.
+/// The reason why a text is not a valid time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeError {
-    /// Not a whole number with an optional suffix.
+    /// The text is not an integer with an optional suffix.
     Syntax,
-    /// Smaller than the attribute's unit, so that it would count as 0.
+    /// The value is smaller than the attribute's unit, so it would be rounded to 0.
     RoundsToZero,
-    /// 0 in a unit other than the attribute's.
+    /// The value is 0 with a suffix other than the attribute's unit.
     ZeroInOtherUnit,
-    /// Too large to be counted.
+    /// The value is too large to represent.
     TooLarge,
 }
 
-/// Reads `text`, bare numbers being in `unit`.
+/// Parses `text` as a time. A number without a suffix is in `unit`.
 pub fn parse(text: &str, unit: TimeUnit) -> Result<Duration, TimeError> {
     let text = text.trim();
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
@@ -94,7 +95,7 @@ pub fn parse(text: &str, unit: TimeUnit) -> Result<Duration, TimeError> {
     Ok(Duration::from_micros(micros))
 }
 
-/// A time written in the largest unit that divides it.
+/// Displays a duration in the largest unit that represents it exactly.
 pub struct DurationText(pub Duration);
 
 impl fmt::Display for DurationText {
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_whole_number_with_a_known_suffix_is_refused() {
+    fn anything_but_an_integer_with_a_known_suffix_is_refused() {
         for text in ["", "s", "-1", "1.5s", "1 week", "1S", "0x10", "१"] {
             assert_eq!(parse(text, TimeUnit::Seconds), Err(TimeError::Syntax), "{text}");
         }

@@ -1,5 +1,5 @@
-//! Checks and reads values of attributes, kind by kind. Left to others: which attribute has which
-//! kind (`schema`).
+//! Validates and parses attribute values according to their kind. The `schema` module defines the
+//! kind of each attribute.
 
 use std::net::IpAddr;
 
@@ -12,10 +12,10 @@ use crate::config::{
     time::{self, DurationText, TimeError},
 };
 
-/// A finding about one value: what is wrong, and what to do.
+/// A problem with one value: the message and the remedy.
 pub(crate) type ValueFault = (String, Remedy);
 
-/// What is wrong with `value` as a value of the attribute `name`, if anything.
+/// Validates `value` for the attribute `name`. Returns `None` if the value is valid.
 pub(crate) fn fault(name: &str, kind: &ValueKind, value: &str) -> Option<ValueFault> {
     let blank = |remedy| Remedy::of_kind(DiagnosticKind::Blank, remedy);
     if value.ends_with("_TO_BE_DEFINED") || value == "TO_BE_DEFINED" {
@@ -63,7 +63,8 @@ pub(crate) fn fault(name: &str, kind: &ValueKind, value: &str) -> Option<ValueFa
         ValueKind::Mask => check(prefix(value).is_some()),
         ValueKind::Mac => {
             let mac = value.parse::<VirtualMac>();
-            // The lowest bit of the first byte marks a group address, which no source may be.
+            // The lowest bit of the first byte marks a multicast address, which cannot identify an
+            // interface.
             check(mac.is_ok_and(|mac| mac.0[0] & 1 == 0 && mac.0 != [0; 6]))
         }
         ValueKind::WordOr(word, _) if value.trim() == *word => None,
@@ -90,19 +91,25 @@ fn fault_of_time(name: &str, value: &str, unit: &str, error: TimeError) -> Value
         TimeError::Syntax => format!("{name}=\"{value}\" is not a time"),
         TimeError::RoundsToZero => {
             format!(
-                "{name}=\"{value}\" is less than one {unit}, the unit of {name}: it counts as 0"
+                "{name}=\"{value}\" is less than one {unit}, the unit of {name}, so it would be \
+                 rounded to 0"
             )
         }
-        TimeError::ZeroInOtherUnit => format!("{name}=\"{value}\": 0 in another unit than {unit}"),
+        TimeError::ZeroInOtherUnit => {
+            format!("{name}=\"{value}\": a time of 0 must be written in {unit} or without a unit")
+        }
         TimeError::TooLarge => format!("{name}=\"{value}\" is too large"),
     };
     let remedy = match error {
         TimeError::Syntax => {
-            format!("expected: a whole number of {unit}, or one with d, h, m, s, ms or us")
+            format!(
+                "expected: a whole number of {unit}, or a whole number followed by d, h, m, \
+                s, ms or us"
+            )
         }
         TimeError::RoundsToZero => format!("write at least 1{unit}, or 0"),
         TimeError::ZeroInOtherUnit => format!("write 0 or 0{unit}"),
-        TimeError::TooLarge => "write a smaller one".to_owned(),
+        TimeError::TooLarge => "write a smaller value".to_owned(),
     };
     (message, remedy.into())
 }
@@ -124,21 +131,22 @@ fn fault_of_directory(name: &str, value: &str) -> Option<ValueFault> {
     let inner = root_length(path).map(|length| &path[length..]);
     let Some(inner) = inner else {
         let message = format!("{name}=\"{value}\" is not an absolute path");
-        return Some((message, "begin it with / (Windows: with a drive, C:\\)".into()));
+        return Some((message, "begin it with / (on Windows, with a drive such as C:\\)".into()));
     };
     let mut parts = inner.split(['/', '\\']).filter(|part| !part.is_empty());
     if parts.clone().next().is_none() {
         let message = format!("{name}=\"{value}\" is the root of a file system");
-        return Some((message, "name a directory below it".into()));
+        return Some((message, "name a subdirectory".into()));
     }
     if parts.any(|part| part == "." || part == "..") {
         let message = format!("{name}=\"{value}\" has a . or .. in it");
-        return Some((message, "write the path without them".into()));
+        return Some((message, "write the path without \".\" and \"..\"".into()));
     }
     None
 }
 
-/// Names the usual typing errors in plain words; other faults in those of the `regex` crate.
+/// Validates a regular expression. Common typing errors get a plain message, and other errors get
+/// the message of the `regex` crate.
 fn fault_of_pattern(name: &str, value: &str) -> Option<ValueFault> {
     let pattern = value.strip_prefix('!').unwrap_or(value);
     let (mut depth, mut in_brackets, mut previous) = (0i32, false, None);
@@ -151,7 +159,7 @@ fn fault_of_pattern(name: &str, value: &str) -> Option<ValueFault> {
             '[' if !in_brackets => {
                 in_brackets = true;
                 characters.next_if_eq(&'^');
-                // A `]` in the first place is a member of the set.
+                // A `]` in first position is a member of the set.
                 characters.next_if_eq(&']');
             }
             ']' if in_brackets && previous != Some(':') => in_brackets = false,
@@ -168,21 +176,26 @@ fn fault_of_pattern(name: &str, value: &str) -> Option<ValueFault> {
     let starts_with_repeat = pattern.starts_with(['*', '+', '?', '{']);
     let problem = match () {
         () if in_brackets => "a [ is not closed",
-        () if depth != 0 => "its ( and ) do not match",
-        () if starts_with_repeat => "it begins with a repetition of nothing",
+        () if depth != 0 => "its parentheses do not match",
+        () if starts_with_repeat => {
+            "it begins with a repetition operator that has nothing to repeat"
+        }
         () => return fault_of_expression(name, value, pattern),
     };
     let message = format!("{name}=\"{value}\": {problem}");
-    Some((message, "correct the regular expression; * alone is .*".into()))
+    Some((
+        message,
+        "correct the regular expression; to match any text, write .* instead of *".into(),
+    ))
 }
 
 fn fault_of_expression(name: &str, value: &str, pattern: &str) -> Option<ValueFault> {
     let problem = pattern::compile(pattern).err()?;
     let message = format!("{name}=\"{value}\": {problem}");
-    Some((message, "correct the regular expression, or write it in simpler ones".into()))
+    Some((message, "correct the regular expression, or split it into simpler ones".into()))
 }
 
-/// A numeric address, without the brackets that IPv6 may have.
+/// Parses an IP address. An IPv6 address may be enclosed in brackets.
 pub(crate) fn address(value: &str) -> Option<IpAddr> {
     let value = value.trim();
     match value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
@@ -191,7 +204,8 @@ pub(crate) fn address(value: &str) -> Option<IpAddr> {
     }
 }
 
-/// A host as written, without the brackets that IPv6 may have.
+/// Normalises a host name or an IP address. A host name loses its surrounding white space. An IP
+/// address is written in canonical form, without brackets.
 pub(crate) fn host(value: &str) -> String {
     address(value).map_or_else(|| value.trim().to_owned(), |address| address.to_string())
 }
@@ -204,12 +218,12 @@ fn is_host_name(value: &str) -> bool {
             && label.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_'))
             && !label.starts_with('-')
     };
-    // All digits and dots: a mistyped address, not a name.
+    // A text of only digits and dots is a mistyped address, not a host name.
     let numeric = value.chars().all(|c| c.is_ascii_digit() || c == '.');
     value.len() <= 253 && !numeric && value.split('.').all(label)
 }
 
-/// The prefix length of a mask or of a prefix length.
+/// Parses an IPv4 netmask or a prefix length, and returns the prefix length.
 pub(crate) fn prefix(value: &str) -> Option<u8> {
     let value = value.trim();
     if let Ok(length) = value.trim_start_matches('/').parse::<u8>() {
@@ -220,7 +234,8 @@ pub(crate) fn prefix(value: &str) -> Option<u8> {
     (ones > 0 && mask.count_ones() == ones).then(|| u8::try_from(ones).expect("at most 32"))
 }
 
-/// Length of the root of an absolute path, on either kind of system.
+/// Returns the length of the root of an absolute Unix or Windows path, or `None` if the path is not
+/// absolute.
 fn root_length(path: &str) -> Option<usize> {
     let bytes = path.as_bytes();
     let drive = bytes.len() >= 3
@@ -230,7 +245,8 @@ fn root_length(path: &str) -> Option<usize> {
     if drive { Some(3) } else { path.starts_with('/').then_some(1) }
 }
 
-/// The parts of an absolute path, root first, for comparing: case does not count on Windows.
+/// Splits an absolute path into its root and components, for comparison. Windows paths are
+/// converted to lower case, because they are case-insensitive.
 pub(crate) fn path_parts(path: &str) -> Vec<String> {
     let length = root_length(path).unwrap_or(0);
     let (root, inner) = path.split_at(length);

@@ -1,9 +1,10 @@
-//! XML text to a tree of elements that know their places.
+//! Parses XML text into a tree of elements, each with its position in the file.
 //!
-//! Tolerant: a file with errors still becomes a tree, as near as possible to what was meant, so
-//! that one reading finds all errors. Every departure from well-formed XML is reported as an
-//! error; the tree of such a file serves to find further errors only.
-//! Left to others: which names are known and which values are allowed (`schema`, `read`).
+//! The parser is tolerant, so that one pass finds all errors. If a file is malformed, the parser
+//! guesses what the author intended and still builds a tree. Every violation of well-formed XML is
+//! reported as an error, and the tree of such a file is used only to find further errors.
+//!
+//! The `schema` and `read` modules decide which names and values are allowed.
 
 use quick_xml::{
     Reader,
@@ -24,14 +25,16 @@ use crate::config::{
 pub(crate) mod position;
 mod repair;
 
-/// Deepest nesting followed; the deepest legal element is at depth 7.
+/// The maximum nesting depth. The deepest valid element is at depth 7.
 const DEPTH_MAX: usize = 32;
-/// Most elements of a file: a thousand checkers with what is inside them are a fifth of it.
+/// The maximum number of elements in a file. A thousand checkers and their children use a fifth of
+/// this limit.
 const ELEMENTS_MAX: usize = 10_000;
-/// Most attributes of one element; no legal one has half as many.
+/// The maximum number of attributes of one element. Every valid element has fewer than half as
+/// many.
 const ATTRIBUTES_MAX: usize = 64;
-/// Begins the declaration of an entity, which is refused: nested entities could expand without
-/// bound.
+/// The start of an entity declaration. Such declarations are rejected, because nested entities
+/// could expand without bound.
 const ENTITY: &str = "<!ENTITY";
 
 const CDATA: &str = "<![CDATA[";
@@ -39,30 +42,32 @@ const CDATA: &str = "<![CDATA[";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct XmlElement {
     pub(crate) name: String,
-    /// Where its start tag begins.
+    /// The position of the start tag.
     pub(crate) at: TextPosition,
     pub(crate) attributes: Vec<XmlAttribute>,
     pub(crate) children: Vec<XmlElement>,
-    /// Text and CDATA directly inside it, piece by piece.
+    /// The text and CDATA sections directly inside the element.
     pub(crate) sections: Vec<TextSection>,
 }
 
-/// A piece of text between tags, or the inside of a CDATA section.
+/// The text between two tags, or the content of a CDATA section.
 #[derive(Debug, Clone)]
 pub(crate) struct TextSection {
-    /// Where it begins.
+    /// The position at which the section begins.
     pub(crate) at: TextPosition,
-    /// The text, entities resolved; blanks stand for markup that was in between.
+    /// The text with its entities resolved. If a tag or comment interrupts the text, white space
+    /// stands in its place.
     pub(crate) text: String,
-    /// Whether it is CDATA, which stays apart from the text around it.
+    /// Whether this is a CDATA section. CDATA is never joined with the surrounding text.
     cdata: bool,
-    /// Where it ends in the file, which says how many blanks go before text that is joined.
+    /// The position at which the section ends. [`Self::join`] needs it to measure the gap before
+    /// the next text.
     end: TextPosition,
 }
 
 impl TextSection {
-    /// Appends text that begins at `at`, after as many blanks and lines as lie between the two: a
-    /// place in the joined text still is one in the file.
+    /// Appends text that begins at `at` in the file. The gap since the end of the section is filled
+    /// with newlines and spaces, so that positions in the joined text still correspond to the file.
     fn join(&mut self, text: &str, at: TextPosition) {
         let lines = at.line.saturating_sub(self.end.line);
         let blanks =
@@ -72,7 +77,8 @@ impl TextSection {
         self.text.push_str(text);
     }
 
-    /// The place in the file of a place in the text, both counted from 1.
+    /// Converts a line and column in the section's text into a position in the file. Lines and
+    /// columns start at 1.
     pub(crate) const fn place(&self, line: u32, column: u32) -> TextPosition {
         let column = match line {
             0 | 1 => self.at.column.saturating_add(column.saturating_sub(1)),
@@ -85,9 +91,9 @@ impl TextSection {
 #[derive(Debug, Clone)]
 pub(crate) struct XmlAttribute {
     pub(crate) name: String,
-    /// Where its name begins.
+    /// The position of the attribute's name.
     pub(crate) at: TextPosition,
-    /// Its value, entities resolved.
+    /// The value, with its entities resolved.
     pub(crate) value: String,
 }
 
@@ -101,7 +107,7 @@ impl XmlElement {
     }
 }
 
-/// Reads a whole file: its top elements in order (a correct file has one).
+/// Parses a whole file and returns its top-level elements in order. A valid file has exactly one.
 pub(crate) fn read(text: &str, report: &mut DiagnosticReport<'_>) -> Vec<XmlElement> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.len() > TEXT_BYTES_MAX {
@@ -120,7 +126,7 @@ struct TreeBuilder<'a, 'r, 'f> {
     report: &'r mut DiagnosticReport<'f>,
     open: Vec<XmlElement>,
     tops: Vec<XmlElement>,
-    /// Number of elements so far.
+    /// The number of elements read so far.
     count: usize,
 }
 
@@ -132,8 +138,9 @@ impl TreeBuilder<'_, '_, '_> {
         config.check_end_names = false;
         config.allow_unmatched_ends = true;
         config.allow_dangling_amp = true;
-        // Elements closed by the end tag of one around them: their own end tag may still follow.
-        let mut forgiven: Vec<String> = Vec::new();
+        // If an ancestor's end tag comes too early, the elements still open inside it are closed
+        // implicitly and listed here. When their own end tags follow, no second error is reported.
+        let mut implicitly_closed: Vec<String> = Vec::new();
         let complete = loop {
             let begin = offset(reader.buffer_position());
             if self.report.is_full() {
@@ -153,7 +160,7 @@ impl TreeBuilder<'_, '_, '_> {
                     }
                     self.close();
                 }
-                Ok(Event::End(tag)) => self.end(tag.name().0.trim(), begin, &mut forgiven),
+                Ok(Event::End(tag)) => self.end(tag.name().0.trim(), begin, &mut implicitly_closed),
                 Ok(Event::Text(text)) => {
                     self.text(&text, begin, offset(reader.buffer_position()));
                 }
@@ -197,12 +204,13 @@ impl TreeBuilder<'_, '_, '_> {
 
     fn document_type(&mut self, inside: &str, begin: usize) {
         if inside.contains(ENTITY) {
-            let message = "entities of one's own are not read".to_owned();
+            let message = "entity declarations are not supported".to_owned();
             self.error(begin, message, "use <macro name=\"A\" value=\"...\"/> and %A%");
         }
     }
 
-    /// Opens an element; false if there are too many, or too deep ones, to go on.
+    /// Opens an element. Returns `false` if parsing must stop because there are too many elements
+    /// or they are nested too deeply.
     fn start(&mut self, tag: &BytesStart<'_>, begin: usize) -> bool {
         self.count += 1;
         if self.count > ELEMENTS_MAX {
@@ -223,7 +231,7 @@ impl TreeBuilder<'_, '_, '_> {
         true
     }
 
-    /// Moves the innermost open element into the one around it.
+    /// Closes the innermost open element and adds it to its parent.
     fn close(&mut self) {
         let Some(element) = self.open.pop() else { return };
         match self.open.last_mut() {
@@ -238,7 +246,7 @@ impl TreeBuilder<'_, '_, '_> {
         for (number, attribute) in tag.attributes().enumerate() {
             if number == ATTRIBUTES_MAX {
                 let message = format!("a tag with more than {ATTRIBUTES_MAX} attributes");
-                self.error(content, message, "this cannot be meant");
+                self.error(content, message, "check the tag for a missing quote or a missing >");
                 break;
             }
             match attribute {
@@ -249,7 +257,7 @@ impl TreeBuilder<'_, '_, '_> {
                     let value = match unescape(&attribute.value) {
                         Ok(value) => value.into_owned(),
                         Err(_) => {
-                            let message = format!("{name}: an & that begins no known entity");
+                            let message = format!("{name}: an & is not followed by a known entity");
                             self.error(offset, message, "write it as &amp;");
                             attribute.value.into_owned()
                         }
@@ -280,9 +288,9 @@ impl TreeBuilder<'_, '_, '_> {
         self.error(content + at, message.to_owned(), remedy);
     }
 
-    fn end(&mut self, name: &str, begin: usize, forgiven: &mut Vec<String>) {
+    fn end(&mut self, name: &str, begin: usize, implicitly_closed: &mut Vec<String>) {
         let Some(inner) = self.open.last() else {
-            if forgiven.pop_if(|f| f == name).is_none() {
+            if implicitly_closed.pop_if(|f| f == name).is_none() {
                 self.stray_end(name, begin);
             }
             return;
@@ -301,12 +309,12 @@ impl TreeBuilder<'_, '_, '_> {
                 let message =
                     format!("<{inner}> of line {} is not closed before </{name}>", at.line);
                 self.error(begin, message, format!("put </{inner}> before </{name}>"));
-                forgiven.push(inner);
+                implicitly_closed.push(inner);
                 self.close();
             }
             return self.close();
         }
-        if forgiven.pop_if(|f| f == name).is_some() {
+        if implicitly_closed.pop_if(|f| f == name).is_some() {
             return;
         }
         let (inner, line) = (inner.name.clone(), inner.at.line);
@@ -320,8 +328,9 @@ impl TreeBuilder<'_, '_, '_> {
         self.stray_end(name, begin);
     }
 
-    /// Recognises `<x> ... <x>` in the place of `<x> ... </x>`: what follows the second tag belongs
-    /// beside the first element, not inside it.
+    /// Detects `<x> ... <x>` written instead of `<x> ... </x>`, and returns whether it was found.
+    /// If so, the second `<x>` is treated as the end tag, so the elements after it become siblings
+    /// of the first `<x>`.
     fn reopened(&mut self, depth: usize) -> bool {
         let count = self.open.len();
         let [.., outer, inner] = self.open.as_slice() else { return false };
@@ -344,7 +353,9 @@ impl TreeBuilder<'_, '_, '_> {
         let siblings = self.open.last().map_or(&self.tops, |e| &e.children);
         let closed = siblings.last().filter(|e| e.name == name).map(|e| e.at.line);
         let message = match closed {
-            Some(line) => format!("</{name}> closes nothing: <{name}> of line {line} is closed"),
+            Some(line) => {
+                format!("</{name}> closes nothing: <{name}> of line {line} is already closed")
+            }
             None => format!("</{name}> closes nothing: there is no open <{name}>"),
         };
         let remedy = match closed {
@@ -354,7 +365,7 @@ impl TreeBuilder<'_, '_, '_> {
         self.error(begin, message, remedy);
     }
 
-    /// `begin` and `end` are its offsets in the repaired text.
+    /// Handles text between tags. `begin` and `end` are its offsets in the repaired text.
     fn text(&mut self, text: &str, begin: usize, end: usize) {
         if self.open.is_empty() && !text.trim().is_empty() {
             let blanks = text.len() - text.trim_start().len();
@@ -395,7 +406,7 @@ fn offset(position: u64) -> usize {
     usize::try_from(position).unwrap_or(usize::MAX)
 }
 
-/// How many bytes after the beginning of `outer` its part `inner` begins.
+/// Returns the byte offset of `inner` within `outer`. `inner` must be a slice of `outer`.
 fn distance(outer: &str, inner: &str) -> usize {
     inner.as_ptr().addr().saturating_sub(outer.as_ptr().addr())
 }

@@ -1,7 +1,12 @@
-//! Replays a journal with fresh machines, and compares their orders with those of the daemon.
+//! Replays a journal, which is the daemon's recording of a state machine's inputs. The replay
+//! restores the machine, feeds it those inputs, and checks that it emits the same commands as it
+//! did in the daemon.
 //!
-//! A difference has one of three causes: another build of the machine, a machine that depends on
-//! more than its inputs, or a damaged entry that can still be read.
+//! A difference has one of three causes:
+//!
+//! - The journal was written by a different build.
+//! - The machine depends on something other than its inputs.
+//! - An entry is damaged but can still be decoded.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -15,76 +20,80 @@ use crate::{
     time::Instant,
 };
 
-/// What a replay shows of a machine, in order.
+/// An event that a replay reports to its caller.
 #[derive(Debug)]
 pub enum ReplayEvent<'a, I, A> {
-    /// The machine was restored from the image at the beginning of a segment.
+    /// A new segment of the journal begins. The machine was restored from the state saved in the
+    /// segment's header.
     Opened {
-        /// Whether no step is missing since the last segment.
+        /// Whether this segment follows the previous one without missing steps.
         continues: bool,
     },
-    /// The machine is told this; `None`: time has passed.
+    /// The machine receives this input, or a timeout if the input is `None`.
     Told(Option<&'a I>),
     Commanded(&'a [A]),
-    /// The machine broke an invariant, with this message; a daemon ends then.
+    /// The machine panicked with this message because an invariant was violated. A daemon exits at
+    /// this point.
     Broke(&'a str),
-    /// A daemon of another version was told this. What it ordered cannot be repeated here.
+    /// The journal comes from another version of Havre, whose daemon received this input. The input
+    /// is only shown, because the running version cannot reproduce the resulting commands.
     Heard(&'a I),
 }
 
-/// A moment on the node's clock, and in microseconds since 1970.
+/// A point in time, both on the node's clock and in microseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JournalMoment {
     pub now: Instant,
     pub unix_us: u64,
 }
 
-/// Where a machine did not do what the daemon did.
+/// The first point at which the replayed machine behaved differently from the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     pub at: JournalMoment,
-    /// What differs, in words.
+    /// A description of the difference.
     pub what: String,
 }
 
 /// A part of a journal that was not replayed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SkippedPart {
-    /// Another version wrote it.
+    /// Another version of Havre wrote the segment.
     #[error(
-        "written by havre {0}, and this is version {VERSION}: shown is what that node was told; to \
-         repeat what it did, use the havre-sim of {0}"
+        "written by havre {0}, but this is version {VERSION}: only the node's inputs are shown; \
+         to replay its decisions, use havre-sim {0}"
     )]
     Version(String),
-    /// The rest of the segment is skipped.
-    #[error("damaged, or written by another build of this version: {0}")]
+    /// The segment is damaged, so its remainder is skipped.
+    #[error("the segment is damaged, or was written by another build of this version: {0}")]
     Damaged(String),
 }
 
 #[derive(Debug, Default)]
 pub struct Replay {
-    /// Steps that were repeated.
+    /// The number of steps that were replayed.
     pub steps: u64,
-    /// The first step, and the last one.
+    /// The times of the first and the last step.
     pub span: Option<(JournalMoment, JournalMoment)>,
     pub difference: Option<Difference>,
-    /// What was not replayed, each part with the last step before it.
+    /// The parts that were not replayed. Each comes with the time of the last step that was read
+    /// before it.
     pub unread: Vec<(Option<JournalMoment>, SkippedPart)>,
 }
 
-/// How the steps of a segment ended.
+/// How the replay of a segment ended.
 #[derive(Debug, PartialEq, Eq)]
 enum SegmentEnd {
-    /// With a whole step, and the machine is as the one of the daemon was.
+    /// The last step was complete, and the replayed machine is in the same state as the original.
     Whole,
-    /// With a torn step, or with one during which the daemon ended.
+    /// The last step was truncated, or the daemon exited during that step.
     Torn,
-    /// The machine differs from the one of the daemon, or may differ.
-    Apart,
+    /// The replayed machine is not, or may not be, in the same state as the original.
+    Diverged,
 }
 
-/// Repeats every segment of these files, oldest first, and shows what happens. There is no machine
-/// to be shown where another version wrote.
+/// Replays every segment of `files` and calls `show` for each event. `files` must be sorted oldest
+/// first. If another version of Havre wrote a segment, `show` gets `None` instead of the machine.
 pub fn replay<M>(
     files: &[Vec<u8>],
     mut show: impl FnMut(JournalMoment, Option<&M>, ReplayEvent<'_, M::Input, M::Action>),
@@ -107,7 +116,7 @@ where
         };
         if let Some(version) = other {
             replay.leave_out(SkippedPart::Version(version));
-            replay.recount(opening, steps, &mut show);
+            replay.show_inputs_only(opening, steps, &mut show);
             before = None;
             continue;
         }
@@ -122,7 +131,7 @@ where
         let at = opening.moment(opening.now);
         match before.take().filter(|_| opening.continues) {
             Some((left, SegmentEnd::Whole)) if left.image().as_deref() != Some(image) => {
-                replay.differs(at, "the machine knows something else".to_owned());
+                replay.differs(at, "the replayed state differs from the recorded state".to_owned());
             }
             Some((_, SegmentEnd::Torn)) => {
                 replay.leave_out(SkippedPart::Damaged("an entry is cut off".to_owned()));
@@ -141,8 +150,8 @@ impl Replay {
         self.unread.push((self.span.map(|(_, last)| last), unread));
     }
 
-    /// Shows what a machine of another version was told, as far as that is understood.
-    fn recount<M>(
+    /// Reports the inputs in a segment that another version wrote, as far as they can be decoded.
+    fn show_inputs_only<M>(
         &mut self,
         opening: SegmentOpening,
         mut steps: &[u8],
@@ -154,7 +163,7 @@ impl Replay {
         while let Some((length, rest)) = steps.split_first_chunk::<4>() {
             let length = u32::from_le_bytes(*length) as usize;
             let Some((body, rest)) = rest.split_at_checked(length) else { return };
-            // Skip the digest of the orders that followed.
+            // Skip the digest of the resulting commands.
             steps = rest.get(4..).unwrap_or_default();
             if let Ok(JournalEntry { now, input }) = decode::<M::Input>(body) {
                 let at = opening.moment(now);
@@ -170,7 +179,7 @@ impl Replay {
         self.difference.get_or_insert(Difference { at, what });
     }
 
-    /// Repeats the steps of one segment.
+    /// Replays the steps of one segment.
     fn repeat<M>(
         &mut self,
         machine: &mut M,
@@ -186,12 +195,12 @@ impl Replay {
         let mut out = Out::new();
         let mut end = SegmentEnd::Whole;
         while !steps.is_empty() {
-            let (JournalEntry { now, input }, commanded) = match next(&mut steps) {
+            let (JournalEntry { now, input }, recorded_digest) = match next(&mut steps) {
                 Ok(Some(step)) => step,
                 Ok(None) => return SegmentEnd::Torn,
                 Err(error) => {
                     self.leave_out(SkippedPart::Damaged(error.to_string()));
-                    return SegmentEnd::Apart;
+                    return SegmentEnd::Diverged;
                 }
             };
             let at = opening.moment(now);
@@ -206,17 +215,26 @@ impl Replay {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("?");
                 show(at, Some(machine), ReplayEvent::Broke(text));
-                if commanded.is_some() {
-                    self.differs(at, format!("the machine breaks here only: {text}"));
+                if recorded_digest.is_some() {
+                    self.differs(
+                        at,
+                        format!(
+                            "the state machine panics in the replay but did not panic in the \
+                             daemon: {text}"
+                        ),
+                    );
                 }
-                return SegmentEnd::Apart;
+                return SegmentEnd::Diverged;
             }
             show(at, Some(machine), ReplayEvent::Commanded(out.as_slice()));
-            match commanded {
+            match recorded_digest {
                 None => return SegmentEnd::Torn,
-                Some(commanded) if commanded != digest(out.as_slice()) => {
-                    self.differs(at, "the machine orders something else".to_owned());
-                    end = SegmentEnd::Apart;
+                Some(recorded_digest) if recorded_digest != digest(out.as_slice()) => {
+                    self.differs(
+                        at,
+                        "the replayed commands differ from the recorded commands".to_owned(),
+                    );
+                    end = SegmentEnd::Diverged;
                 }
                 Some(_) => {}
             }
@@ -232,23 +250,25 @@ impl SegmentOpening {
     }
 }
 
-/// The segments of a file, each without its mark. Bytes before the first mark are skipped.
+/// Splits a file into its segments, without their markers. Bytes before the first marker are
+/// skipped.
 fn segments(mut file: &[u8]) -> Vec<&[u8]> {
     let mut found = Vec::new();
-    // Compare only where a line ends: that is quicker, and few places are left.
-    let mark = |file: &[u8]| {
+    // The marker begins with a newline. For speed, look for newlines first and compare the whole
+    // marker only there.
+    let find_marker = |file: &[u8]| {
         let lines = file.iter().enumerate().filter(|(_, byte)| **byte == MARK[0]);
         lines.map(|(at, _)| at).find(|at| file[*at..].starts_with(MARK))
     };
-    while let Some(at) = mark(file) {
+    while let Some(at) = find_marker(file) {
         file = &file[at + MARK.len()..];
-        found.push(&file[..mark(file).unwrap_or(file.len())]);
+        found.push(&file[..find_marker(file).unwrap_or(file.len())]);
     }
     found
 }
 
 struct JournalSegment<'a> {
-    /// The version that wrote it, if it is not this one.
+    /// The version that wrote the segment, if it differs from the running version.
     other: Option<String>,
     opening: SegmentOpening,
     image: &'a [u8],
@@ -256,7 +276,7 @@ struct JournalSegment<'a> {
 }
 
 fn open(segment: &[u8]) -> Result<JournalSegment<'_>, SkippedPart> {
-    let damaged = || SkippedPart::Damaged("its beginning is cut off".to_owned());
+    let damaged = || SkippedPart::Damaged("the segment header is cut off".to_owned());
     let line = segment.iter().position(|byte| *byte == b'\n').ok_or_else(damaged)?;
     let (version, rest) = (&segment[..line], &segment[line + 1..]);
     let other = version != VERSION.as_bytes();
@@ -275,10 +295,10 @@ fn open(segment: &[u8]) -> Result<JournalSegment<'_>, SkippedPart> {
     Ok(JournalSegment { other, opening, image, steps })
 }
 
-/// An entry, and the digest of the orders that followed it.
+/// An entry and the digest of its resulting commands. The digest is `None` if it was never written.
 type JournalStep<I> = (JournalEntry<I>, Option<[u8; 4]>);
 
-/// Takes the next step. `None`: it is torn.
+/// Removes the next step from `steps` and returns it. Returns `None` if the step is truncated.
 fn next<I: DeserializeOwned>(steps: &mut &[u8]) -> Result<Option<JournalStep<I>>, ImageError> {
     let Some((length, rest)) = steps.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
@@ -287,9 +307,10 @@ fn next<I: DeserializeOwned>(steps: &mut &[u8]) -> Result<Option<JournalStep<I>>
     }
     let Some((body, rest)) = rest.split_at_checked(length) else { return Ok(None) };
     let entry = decode(body)?;
-    let (commanded, rest) = rest.split_first_chunk().map_or((None, rest), |(o, r)| (Some(*o), r));
+    let (recorded_digest, rest) =
+        rest.split_first_chunk().map_or((None, rest), |(o, r)| (Some(*o), r));
     *steps = rest;
-    Ok(Some((entry, commanded)))
+    Ok(Some((entry, recorded_digest)))
 }
 
 fn decode<I: DeserializeOwned>(body: &[u8]) -> Result<JournalEntry<I>, ImageError> {

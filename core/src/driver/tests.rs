@@ -1,4 +1,5 @@
-//! Tests of journals with a machine that adds numbers, and panics at a seven.
+//! Tests of journals and replays. They use a machine that adds up its inputs and panics on the
+//! input 7.
 
 use super::*;
 use crate::{
@@ -27,8 +28,8 @@ impl Machine for Sum {
     }
 }
 
-/// A journal whose machine begins with `start` and orders the given sums; `None`: the daemon ended
-/// during that step.
+/// Builds a journal for a machine with the initial sum `start`. Each step is a pair of an input and
+/// the sum that the machine emitted. The sum is `None` if the daemon exited during that step.
 fn journal(start: u64, continues: bool, steps: &[(u64, Option<u64>)]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let opening = SegmentOpening { now: Instant::ZERO, unix_us: 5_000_000, continues };
@@ -40,7 +41,7 @@ fn journal(start: u64, continues: bool, steps: &[(u64, Option<u64>)]) -> Vec<u8>
     bytes
 }
 
-/// What a replay says, and in which words the machine broke.
+/// Replays the files. Returns the result and the messages of all panics.
 fn repeat(files: &[Vec<u8>]) -> (Replay, Vec<String>) {
     let mut broke = Vec::new();
     let replay = replay::<Sum>(files, |_, _, shown| {
@@ -60,19 +61,19 @@ fn a_step_that_differs_is_named_with_its_time() {
 }
 
 #[test]
-fn a_file_that_goes_on_begins_with_what_the_machine_knows() {
+fn a_continuing_segment_must_begin_with_the_replayed_state() {
     let first = journal(1, false, &[(1, Some(2))]);
     let (replay, _) = repeat(&[first.clone(), journal(2, true, &[(1, Some(3))])]);
     assert_eq!((replay.difference, replay.steps), (None, 2));
     let (replay, _) = repeat(&[first.clone(), journal(9, true, &[(1, Some(10))])]);
     assert!(replay.difference.is_some());
-    // Another run of the daemon knows nothing of the one before.
+    // A new run of the daemon does not continue from the state of the previous run.
     let (replay, _) = repeat(&[first, journal(9, false, &[(1, Some(10))])]);
     assert_eq!(replay.difference, None);
 }
 
 #[test]
-fn a_machine_breaks_where_the_daemon_ended() {
+fn a_panic_is_expected_only_where_the_daemon_exited() {
     let (replay, broke) = repeat(&[journal(1, false, &[(1, Some(2)), (7, None)])]);
     assert_eq!((replay.difference, broke), (None, vec!["no seven".to_owned()]));
     let (replay, _) = repeat(&[journal(1, false, &[(7, Some(8)), (1, Some(9))])]);

@@ -1,62 +1,64 @@
-//! What a module, or its loop guard, can be told to do.
+//! The commands to a module and to its restart limit.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What can be done with a loop guard.
+/// The commands to a module's restart limit, which counts detected failures and stops the module
+/// after too many.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestartLimitCommand {
-    /// Count one detection (`incloop`).
+    /// Count one detected failure (`incloop`).
     Increment {
-        /// What detected something.
+        /// The name of the detector.
         by: String,
     },
-    /// Forget every detection (`resetloop`).
+    /// Reset the count to zero (`resetloop`).
     Reset,
     /// Only show the state (`checkloop`).
     Check,
 }
 
-/// Orders to a module. Only mirrors have roles to choose or swap; only farms are drained.
+/// The commands to a module. `Prim`, `Second` and `Swap` apply only to mirrors. `Drain` and
+/// `Undrain` apply only to farms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum ModuleCommand {
-    /// Start; the role follows from the data.
+    /// Start the module. In a mirror, the state of the two copies determines the role.
     Start,
     /// Start as primary.
     Prim {
-        /// Copy everything to the secondary when it comes.
+        /// Whether to run a full resync when the secondary connects.
         full_resync: bool,
-        /// Accept a half-copied or outdated copy (`primforce`).
+        /// Whether to accept an inconsistent or outdated local copy (`primforce`).
         force: bool,
     },
     /// Start as secondary.
     Second {
-        /// Copy everything.
+        /// Whether to run a full resync.
         full_resync: bool,
     },
-    /// Stop the application, the address and the replication.
+    /// Stop the application, remove the virtual IP address and stop replication.
     Stop,
-    /// Stop because the daemon ends: what the loop guard has counted stays.
+    /// Stop the module because the daemon is exiting. The count of the restart limit is kept.
     Shutdown,
     /// Stop even if scripts fail or hang.
     ForceStop,
-    /// Stop and start the application in place.
+    /// Stop the application and start it again on the same node.
     Restart,
-    /// Stop everything, then start again; a primary thereby fails over.
+    /// Stop everything and then start again. On a primary, this causes a failover.
     StopStart,
-    /// Exchange roles with the peer.
+    /// Exchange roles with the peer (a switchover).
     Swap,
-    /// Farm: take no new clients, and let the connections of the old ones end.
+    /// In a farm, accept no new clients and let the existing connections finish.
     Drain {
-        /// Stop the module when the last connection has ended.
+        /// Whether to stop the module when the last connection has closed.
         stop: bool,
     },
-    /// Farm: take new clients again.
+    /// In a farm, accept new clients again.
     Undrain,
 }
 
 impl ModuleCommand {
-    /// Every order, with every combination of its flags.
+    /// Every command, with every combination of its flags.
     pub const ALL: [Self; 16] = [
         Self::Start,
         Self::Prim { full_resync: false, force: false },

@@ -6,9 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::State;
 
-/// Scripts of a module. `Prestart` runs before everything and `Poststop` after it, `Transition` at
-/// each change of state. Of the others, `Both` run in every role, `Prim` on a primary, `Second` on
-/// a secondary, and `Sec` on a secondary and on a primary without one.
+/// The scripts of a module.
+///
+/// `Prestart` runs before all other scripts, `Poststop` runs after them, and `Transition` runs at
+/// each change of state. The suffix of the remaining names shows where they run:
+/// - `Both` scripts run in every role.
+/// - `Prim` scripts run on a primary.
+/// - `Second` scripts run on a secondary.
+/// - `Sec` scripts run on a secondary, and on a primary that has no secondary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ScriptName {
@@ -40,7 +45,7 @@ impl ScriptName {
         Self::StopSec,
     ];
 
-    /// The script's file name without extension.
+    /// Returns the script's file name without an extension.
     pub const fn file_name(self) -> &'static str {
         match self {
             Self::Prestart => "prestart",
@@ -58,10 +63,10 @@ impl ScriptName {
     }
 }
 
-/// Third argument of scripts.
+/// The third argument that scripts receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-// The names are the words passed to scripts.
+// The names of the variants are the arguments that scripts receive.
 pub enum ScriptAction {
     Start,
     Stop,
@@ -70,7 +75,7 @@ pub enum ScriptAction {
 }
 
 impl ScriptAction {
-    /// The word passed to scripts.
+    /// Returns the argument that scripts receive.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Start => "start",
@@ -81,33 +86,35 @@ impl ScriptAction {
     }
 }
 
-/// One execution of a script. Arguments: `[force] FROM TO ACTION`.
+/// One call of a script. The arguments are `[force] FROM TO ACTION`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptCall {
     pub name: ScriptName,
-    /// Called a second time, to stop by force.
+    /// Whether the script gets the argument `force`, which asks it to stop the application
+    /// forcibly.
     pub force: bool,
-    /// The present state.
+    /// The current state.
     pub from: State,
     /// The next state.
     pub to: State,
     pub action: ScriptAction,
-    /// Killed with its process group after this long; `None`: no limit.
+    /// The time after which the script and its process group are killed, or `None` for no limit.
     pub limit: Option<Duration>,
-    /// Only these services are meant: passed as `-Services "a, b"` behind the other arguments.
+    /// If set, the call affects only these services. They are passed as `-Services "a, b"` after
+    /// the other arguments.
     pub services: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScriptEnd {
-    /// There is no such script in the module: nothing to do.
+    /// The module has no such script, so nothing was run.
     Absent,
-    /// It ended with this status.
+    /// The script exited with this status.
     Exited(i32),
-    /// A signal ended it.
+    /// The script was killed by this signal.
     Signalled(i32),
-    /// It ran longer than its limit and was killed.
+    /// The script exceeded its time limit and was killed.
     TimedOut,
-    /// It could not be started; the text says why and what to do.
+    /// The script could not be started. The text gives the reason and the remedy.
     NotStarted(String),
 }

@@ -1,77 +1,88 @@
-//! Who owns which bucket: a pure function of the configuration and of the members that share.
+//! Assigns a farm's buckets to its nodes. Each client packet hashes to one of 256 *buckets*, and
+//! the bucket's owner serves that client. A node is *sharing* if it currently accepts new clients.
+//! The assignment depends only on the configuration and on the set of sharing nodes.
 //!
 //! # Algorithm
-//! From the powers of a group's nodes a [`BucketPlan`] is dealt once: for each bucket an order of
-//! all nodes. A bucket belongs to the first node of its order that shares. Therefore
-//! - a loss moves exactly the buckets of the lost node, each to the next of its order;
-//! - a return moves exactly the buckets whose order has the returning node before their owner;
-//! - the map depends on the set of sharing members alone, not on how it came about: nodes with the
-//!   same view have the same map without exchanging a message.
+//! A [`BucketPlan`] is computed once from the powers (weights) of a group's nodes. It gives each
+//! bucket a *preference list* of all nodes. A bucket belongs to the first sharing node in its list.
+//! This has three consequences:
+//! - When a node is lost, only that node's buckets move, each to the next sharing node in its list.
+//! - When a node rejoins, a bucket moves only if its list has that node ahead of the current owner.
+//! - The order in which nodes were lost or rejoined does not matter. Nodes that see the same set of
+//!   sharing nodes compute the same assignment without exchanging a message.
 //!
-//! The orders are dealt place by place so that shares stay level whoever is lost. A place of the
-//! order of bucket `b` is decided once all nodes before it, the set `L`, are lost. When exactly
-//! `L` is lost, the buckets whose orders begin with all of `L` are orphans, the others have owners
-//! by what was dealt before; the orphans go one by one to the node that is farthest below its
-//! share. Each place belongs to one `L` only, so what levels one loss never unlevels another.
+//! The lists are built one position at a time, so that the load stays balanced whichever nodes are
+//! lost. A position in a bucket's list matters only when all nodes before that position are lost.
 //!
-//! # What it achieves
-//! Orders that are level for *every* set of lost nodes do not exist for many nodes (256 orders
-//! offer fewer choices than there are sets to satisfy). Equal powers differ by at most one bucket
-//! for every set of sharing nodes in farms of up to seven, and in larger farms while at most one
-//! node is lost; by at most two buckets while two are; by a few more beyond that.
+//! Suppose that a set of nodes `L` is lost. If a bucket's list so far consists of exactly the nodes
+//! of `L`, the bucket needs a new owner. Every other bucket already has a surviving owner in its
+//! list. Each bucket that needs an owner goes to the node that is furthest below its share, and
+//! that node is appended to the bucket's list. Each position of each list is decided by only one
+//! `L`, so balancing one set of losses never unbalances another.
+//!
+//! # Quality of the balance
+//! In a large farm, the load cannot be balanced for *every* set of lost nodes. There are more such
+//! sets than 256 lists can satisfy. With equal powers, the shares of two nodes differ:
+//! - by at most one bucket in farms of up to seven nodes, whichever nodes are lost;
+//! - by at most one bucket in larger farms while at most one node is lost;
+//! - by at most two buckets while two nodes are lost, and by a few more after further losses.
 //!
 //! # Powers
-//! Shares are proportional to powers: each node gets the whole buckets of its exact share, and the
-//! rest goes where Sainte-Laguë's method says, one at most to each. A node whose power is 1/64 of
-//! the greatest of those that share, or less, gets nothing: powers 1, 64 and 4096 are a strict
-//! chain of deputies. Power 0 never gets anything.
+//! Shares are proportional to powers. Each node gets its exact share, rounded down to whole
+//! buckets. The remaining buckets are distributed by the Sainte-Laguë method, at most one per node.
+//!
+//! If a node's power is at most 1/64 of the greatest power among the sharing nodes, the node is a
+//! standby and gets no buckets. The powers 4096, 64 and 1 therefore form a strict failover chain. A
+//! node with power 0 never gets a bucket.
 
 use std::collections::BTreeMap;
 
 use crate::members::BUCKETS;
 use crate::members::{BucketSet, MemberSet, MemberSlot, buckets};
 
-/// A node with this fraction of the greatest power, or less, is its deputy and shares nothing.
-const DEPUTY: u64 = 64;
-/// Places that are levelled exactly. Farther down, where so many nodes of a large farm are lost,
-/// the remaining nodes follow in turn.
+/// If another node has at least this many times a node's power, the weaker node is a standby and
+/// gets no buckets.
+const STANDBY_RATIO: u64 = 64;
+/// The number of positions in each preference list that are balanced exactly. Later positions are
+/// filled round-robin, because they matter only after this many nodes have been lost.
 const LEVELLED_MAX: usize = 8;
 
-/// For each bucket of a group, the order in which nodes own it.
+/// For each bucket of a group, the nodes in order of preference.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct BucketPlan {
     powers: Vec<u64>,
-    commands: Vec<Vec<MemberSlot>>,
+    preferences: Vec<Vec<MemberSlot>>,
 }
 
-/// The owner of each bucket; `None`: no node of the group shares.
+/// The owner of each bucket, or `None` if no node of the group shares the load.
 pub type BucketOwners = [Option<MemberSlot>; BUCKETS];
 
 impl BucketPlan {
-    /// Deals the buckets of a group among nodes with these powers, by position.
+    /// Computes the plan for a group. `powers` holds the weight of each node, indexed by member
+    /// slot.
     pub fn new(powers: &[u32]) -> Self {
         let powers: Vec<u64> = powers.iter().map(|power| u64::from(*power)).collect();
         let nodes = powers.iter().filter(|power| **power > 0).count();
-        let mut plan = Self { powers, commands: vec![Vec::new(); BUCKETS] };
+        let mut plan = Self { powers, preferences: vec![Vec::new(); BUCKETS] };
         for place in 0..nodes {
-            plan.deal_place(place);
+            plan.fill_position(place);
         }
         plan
     }
 
-    /// The members that can ever own a bucket.
+    /// Returns the members that can own a bucket, which are those with a power above 0.
     pub fn hosts(&self) -> MemberSet {
         let slots = (0..).map(MemberSlot).zip(&self.powers);
         slots.filter(|(_, power)| **power > 0).map(|(slot, _)| slot).collect()
     }
 
-    /// The owner of a bucket when these members share.
+    /// Returns the owner of a bucket when the members in `sharing` share the load.
     pub fn owner(&self, bucket: u8, sharing: MemberSet) -> Option<MemberSlot> {
-        let command = self.commands.get(usize::from(bucket))?;
-        command.iter().copied().find(|slot| sharing.contains(*slot))
+        let list = self.preferences.get(usize::from(bucket))?;
+        list.iter().copied().find(|slot| sharing.contains(*slot))
     }
 
-    /// The owner of every bucket when these members share.
+    /// Returns the owner of every bucket when the members in `sharing` share the load.
     pub fn owners(&self, sharing: MemberSet) -> BucketOwners {
         let mut owners = [None; BUCKETS];
         for (owner, bucket) in owners.iter_mut().zip(buckets()) {
@@ -80,7 +91,8 @@ impl BucketPlan {
         owners
     }
 
-    /// The buckets of one member when these members share.
+    /// Returns the buckets that the member `slot` owns when the members in `sharing` share the
+    /// load.
     pub fn own(&self, slot: MemberSlot, sharing: MemberSet) -> BucketSet {
         if !sharing.contains(slot) {
             return BucketSet::EMPTY;
@@ -88,49 +100,55 @@ impl BucketPlan {
         buckets().filter(|bucket| self.owner(*bucket, sharing) == Some(slot)).collect()
     }
 
-    /// The order in which nodes own a bucket.
-    pub fn command(&self, bucket: u8) -> &[MemberSlot] {
-        self.commands.get(usize::from(bucket)).map_or(&[], Vec::as_slice)
+    /// Returns the preference list of a bucket.
+    pub fn preference_list(&self, bucket: u8) -> &[MemberSlot] {
+        self.preferences.get(usize::from(bucket)).map_or(&[], Vec::as_slice)
     }
 
-    /// Decides who is at position `place` in the order of every bucket.
-    fn deal_place(&mut self, place: usize) {
-        let mut orphans: BTreeMap<MemberSet, Vec<usize>> = BTreeMap::new();
-        for (bucket, command) in self.commands.iter().enumerate() {
-            orphans.entry(command.iter().copied().collect()).or_default().push(bucket);
+    /// Chooses the node at position `place` in the preference list of every bucket.
+    fn fill_position(&mut self, place: usize) {
+        let mut unowned: BTreeMap<MemberSet, Vec<usize>> = BTreeMap::new();
+        for (bucket, list) in self.preferences.iter().enumerate() {
+            unowned.entry(list.iter().copied().collect()).or_default().push(bucket);
         }
-        for (lost, orphans) in orphans {
+        for (lost, unowned) in unowned {
             let left = self.hosts().minus(lost);
             let candidates = self.eligible(left);
             let mut counts = vec![0; self.powers.len()];
             if place < LEVELLED_MAX {
-                for command in &self.commands {
-                    if let Some(slot) = command.iter().find(|slot| !lost.contains(**slot)) {
+                for list in &self.preferences {
+                    if let Some(slot) = list.iter().find(|slot| !lost.contains(**slot)) {
                         counts[usize::from(slot.0)] += 1;
                     }
                 }
             }
-            for bucket in orphans {
-                let slot = self.neediest(candidates, &counts, bucket);
+            for bucket in unowned {
+                let slot = self.furthest_below_share(candidates, &counts, bucket);
                 counts[usize::from(slot.0)] += 1;
-                self.commands[bucket].push(slot);
+                self.preferences[bucket].push(slot);
             }
         }
     }
 
-    /// The candidate that is farthest below its share; of equals, another one for each bucket.
-    fn neediest(&self, candidates: MemberSet, counts: &[u64], bucket: usize) -> MemberSlot {
+    /// Returns the candidate that is furthest below its share. Ties are broken differently for each
+    /// bucket.
+    fn furthest_below_share(
+        &self,
+        candidates: MemberSet,
+        counts: &[u64],
+        bucket: usize,
+    ) -> MemberSlot {
         let power = |slot: MemberSlot| self.powers[usize::from(slot.0)];
         let total: u64 = candidates.iter().map(power).sum();
         let need = |slot: MemberSlot| {
             let count = counts[usize::from(slot.0)];
             let exact = power(slot) * BUCKETS as u64;
-            // 0: it lacks whole buckets of its exact share; 1: it has those; 2: it has the rounded
-            // one, too.
+            // `full` is 0 below the node's share rounded down, 2 at or above its share rounded up,
+            // and 1 in between.
             let full = u8::from(count >= exact / total) + u8::from(count >= exact.div_ceil(total));
             (full, 2 * count + 1, power(slot))
         };
-        // Fractions (2 count + 1) / power, compared without rounding.
+        // Compare the fractions (2 * count + 1) / power by cross-multiplying, to avoid rounding.
         let less = |(full, one, of): (u8, u64, u64), (other_full, other, than): (u8, u64, u64)| {
             full < other_full || (full == other_full && one * than < other * of)
         };
@@ -139,14 +157,14 @@ impl BucketPlan {
         turns
             .filter(|slot| candidates.contains(*slot))
             .reduce(|best, slot| if less(need(slot), need(best)) { slot } else { best })
-            .expect("a place is dealt only while a node with power is left")
+            .expect("a position is filled only while a node with power is left")
     }
 
-    /// The members that share the buckets when only `left` are left: those with enough power.
+    /// Returns the members of `left` without the standbys, whose power is too low.
     fn eligible(&self, left: MemberSet) -> MemberSet {
         let power = |slot: &MemberSlot| self.powers[usize::from(slot.0)];
         let greatest = left.iter().map(|slot| power(&slot)).max().unwrap_or(0);
-        left.iter().filter(|slot| power(slot) * DEPUTY > greatest).collect()
+        left.iter().filter(|slot| power(slot) * STANDBY_RATIO > greatest).collect()
     }
 }
 

@@ -1,81 +1,92 @@
-//! Who leads a farm and who shares its load, as one member sees it. Pure.
+//! Elects the leader of a farm and determines which members (nodes) share the load. The election is
+//! a pure function of one member's local view. A member's *slot* is its index among the farm's
+//! nodes.
 //!
-//! The leader decides who shares; the others adopt its decision, so that all have the same map even
-//! while they notice a loss one after the other.
+//! The leader decides which members share the load, and the other members adopt that decision. All
+//! members therefore distribute clients in the same way, even if they notice the loss of a member
+//! at different times.
 //!
 //! ```text
-//!   a leader that hears me ──────────────> follow (of several, the lowest)
-//!   the leader has just fallen silent ───> hold: what it said last stands until its time is up
-//!   nobody leads ────────────────────────> the lowest candidate leads; the others wait for it
-//!   others follow a leader I do not hear > shadowed: take nothing, somebody serves already
+//!   a leader receives my heartbeats ──────> follow it (of several leaders, the lowest slot)
+//!   the leader's heartbeats just stopped ─> keep its last decision until the leader timeout
+//!   there is no leader ───────────────────> the lowest candidate leads; the others wait for it
+//!   others follow a leader I cannot reach > accept no clients, because that leader serves them
 //! ```
-//! A member counts only if heartbeats pass in both directions and its configuration is the same.
-//! A leader stays while it is heard: a node that returns does not take the lead away.
+//! Another member counts only if it has the same configuration and heartbeats pass in both
+//! directions. A leader stays leader as long as its heartbeats arrive, so a rejoining node does not
+//! take over the leadership.
 
 use crate::members::{MemberSet, MemberSlot};
 
-/// What a member knows of itself.
+/// The local member's own state, as input to the election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LocalMember {
     pub slot: MemberSlot,
-    /// It serves.
+    /// Whether this member is ready to serve clients.
     pub ready: bool,
-    /// It takes no new clients.
+    /// Whether this member is draining, which means that it accepts no new clients.
     pub draining: bool,
-    /// It has listened long enough to know who is there.
+    /// Whether this member has waited for heartbeats long enough to know which members are alive.
     pub listened: bool,
-    /// Whom it followed so far; itself if it leads.
+    /// The leader that this member has followed so far. If this member is the leader, the field
+    /// holds its own slot.
     pub leader: Option<MemberSlot>,
-    /// Who shared so far.
+    /// The members that have shared the load so far.
     pub sharing: MemberSet,
-    /// The leader is silent, but its time is not up yet.
+    /// Whether the leader's heartbeats have stopped but the leader timeout has not expired yet.
     pub holds: bool,
 }
 
-/// What is known of another member whose heartbeats arrive and whose configuration is the same.
+/// The state of another member. A member is listed only if its heartbeats arrive and it has the
+/// same configuration as the local member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RemoteMember {
     pub slot: MemberSlot,
-    /// It serves.
+    /// Whether the member is ready to serve clients.
     pub ready: bool,
-    /// It does not know yet who else is there.
+    /// Whether the member is still waiting to learn which other members are alive.
     pub listening: bool,
-    /// It takes no new clients.
+    /// Whether the member is draining, which means that it accepts no new clients.
     pub draining: bool,
-    /// Whom it hears.
+    /// The members from which the remote member receives heartbeats.
     pub hears: MemberSet,
-    /// Whom it follows; itself if it leads.
+    /// The leader that the remote member follows. If that member is the leader, the field holds its
+    /// own slot.
     pub leader: Option<MemberSlot>,
-    /// Who shares, by its leader.
+    /// The members that share the load, according to the remote member's leader.
     pub sharing: MemberSet,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct FarmView {
-    /// The leader; itself if it leads.
+    /// The leader, which may be the local member itself.
     pub leader: Option<MemberSlot>,
     pub sharing: MemberSet,
 }
 
-/// Decides whom to follow and who shares. `others` in order, each at most once.
+/// Decides which leader to follow and which members share the load. `others` must be sorted by slot
+/// and contain each member at most once.
 pub fn elect(own: LocalMember, others: &[RemoteMember]) -> FarmView {
     let mutual = |other: &&RemoteMember| other.hears.contains(own.slot);
     if !own.ready {
-        // This node takes no part, but its status still shows whom the others follow.
-        return followed(others.iter().filter(mutual)).unwrap_or_default();
+        // This node does not take part, but its status still shows the leader that the others
+        // follow.
+        return view_of_lowest_leader(others.iter().filter(mutual)).unwrap_or_default();
     }
     let leading = own.leader == Some(own.slot) && own.listened;
     let lower = |view: &FarmView| !leading || view.leader < Some(own.slot);
-    if let Some(view) = followed(others.iter().filter(mutual)).filter(lower) {
+    if let Some(view) = view_of_lowest_leader(others.iter().filter(mutual)).filter(lower) {
         return view;
     }
     if leading {
-        return led(own, others);
+        return view_as_leader(own, others);
     }
     if own.holds {
         return FarmView { leader: own.leader, sharing: own.sharing };
     }
-    if !own.listened || others.iter().filter(mutual).any(|other| is_taken(own, other, others)) {
+    if !own.listened
+        || others.iter().filter(mutual).any(|other| follows_unreachable_leader(own, other, others))
+    {
         return FarmView::default();
     }
     let candidates = others.iter().filter(mutual).filter(|other| other.ready);
@@ -85,26 +96,32 @@ pub fn elect(own: LocalMember, others: &[RemoteMember]) -> FarmView {
         Some(first) if first < rank(own.draining, own.slot) => {
             FarmView { leader: None, sharing: own.sharing }
         }
-        _ => led(own, others),
+        _ => view_as_leader(own, others),
     }
 }
 
-/// The view of the lowest member that leads, if any does.
-fn followed<'a>(others: impl Iterator<Item = &'a RemoteMember>) -> Option<FarmView> {
+/// Returns the view of the leader with the lowest slot, or `None` if none of `others` is a leader.
+fn view_of_lowest_leader<'a>(others: impl Iterator<Item = &'a RemoteMember>) -> Option<FarmView> {
     let leaders = others.filter(|other| other.ready && other.leader == Some(other.slot));
     let lowest = leaders.min_by_key(|other| other.slot)?;
     Some(FarmView { leader: lowest.leader, sharing: lowest.sharing })
 }
 
-/// Whether another member follows a leader that it hears and that is not heard here.
-fn is_taken(own: LocalMember, other: &RemoteMember, others: &[RemoteMember]) -> bool {
+/// Returns whether `other` follows a leader that this node cannot reach. This means that `other`
+/// receives the leader's heartbeats, but this node has no two-way contact with the leader.
+fn follows_unreachable_leader(
+    own: LocalMember,
+    other: &RemoteMember,
+    others: &[RemoteMember],
+) -> bool {
     let Some(leader) = other.leader.filter(|leader| *leader != other.slot) else { return false };
     let heard = others.iter().any(|o| o.slot == leader && o.hears.contains(own.slot));
     leader != own.slot && other.hears.contains(leader) && !heard
 }
 
-/// The view of a leader: everybody who serves and is heard in both directions.
-fn led(own: LocalMember, others: &[RemoteMember]) -> FarmView {
+/// Returns this node's view as leader. A member shares the load if it is ready, is not draining,
+/// and has two-way contact with this node.
+fn view_as_leader(own: LocalMember, others: &[RemoteMember]) -> FarmView {
     let sharing = others
         .iter()
         .filter(|other| other.hears.contains(own.slot) && other.ready && !other.draining)

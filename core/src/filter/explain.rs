@@ -1,5 +1,5 @@
-//! Which node takes a client, and why: the answer of `havre farm explain`. Pure, and by the same
-//! hash as the packet filter.
+//! Computes the output of `havre farm explain`: which node of a farm accepts a given client, and
+//! why. The lookup is a pure function and uses the same hash as the packet filter.
 
 use std::{fmt, net::IpAddr};
 
@@ -15,39 +15,41 @@ use crate::{
     members::{MemberSet, MemberSlot},
 };
 
-/// A packet of a client to a virtual address, as asked about.
+/// The packet to explain, sent from a client to a virtual IP address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PacketQuestion {
     pub client: PacketSource,
-    /// The virtual address.
+    /// The destination address.
     pub addr: IpAddr,
     pub protocol: RuleProtocol,
-    /// Its destination port; 0 for ARP.
+    /// The destination port, or 0 for ARP.
     pub port: u16,
 }
 
-/// What the packet filter does with it.
+/// What the packet filter does with a packet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Explanation {
-    /// The destination is no virtual address of the farm: the filter lets it pass.
+    /// The destination is not one of the farm's virtual IP addresses, so the filter lets the packet
+    /// pass.
     NotVirtual,
-    /// No rule matches: denied.
+    /// No rule matches, so the packet is denied.
     Denied,
     /// A rule matches.
     Shared {
-        /// Name of the group.
+        /// The name of the rule's group.
         group: String,
-        /// By what the rule shares.
+        /// The header fields that are hashed to select the packet's bucket. Each bucket belongs to
+        /// one node.
         criterion: RuleFilter,
         bucket: u8,
-        /// Who takes new connections; `None`: nobody at this moment.
+        /// The node that accepts new connections. It is unset if no node currently does.
         owner: Option<MemberSlot>,
-        /// Who may have established connections besides.
+        /// The other nodes that may still have established connections in this bucket.
         holders: MemberSet,
     },
 }
 
-/// Looks a packet up in the table of the filter.
+/// Looks up a packet in the filter's table.
 pub fn explain(table: &FilterTable, question: PacketQuestion) -> Explanation {
     let mut addresses = table.interfaces.iter().flat_map(|interface| &interface.addresses);
     if !addresses.any(|virtual_ip| virtual_ip.addr == question.addr) {
@@ -72,17 +74,17 @@ pub fn explain(table: &FilterTable, question: PacketQuestion) -> Explanation {
 }
 
 impl Explanation {
-    /// For people, with the names of the members.
+    /// Formats the explanation for the user, with the node names from `table`.
     pub fn words(&self, table: &FilterTable) -> String {
         let name = |slot: MemberSlot| {
             let member = table.members.get(usize::from(slot.0));
             member.map_or("?", |member| member.name.as_str())
         };
         match self {
-            Self::NotVirtual => "no virtual address of this farm: not filtered".to_owned(),
+            Self::NotVirtual => "not a virtual IP address of this farm: not filtered".to_owned(),
             Self::Denied => "denied: no rule matches".to_owned(),
             Self::Shared { group, criterion, bucket, owner, holders } => {
-                let owner = owner.map_or("nobody takes it now", name);
+                let owner = owner.map_or("no node accepts it at present", name);
                 let by = CriterionText(*criterion);
                 let mut words = format!("{owner}: bucket {bucket} of group {group}, by {by}");
                 if !holders.is_empty() {
@@ -102,7 +104,7 @@ impl fmt::Display for CriterionText {
         f.write_str(match self.0 {
             RuleFilter::OnAddr => "client address",
             RuleFilter::OnPort => "client address and port",
-            RuleFilter::OnIpid => "identification of the packet",
+            RuleFilter::OnIpid => "IPv4 identification field",
         })
     }
 }
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_named_its_node_and_the_reason() {
+    fn the_explanation_names_the_node_and_the_reason() {
         let words: std::collections::BTreeSet<_> =
             (1..50).map(|n| ask(&format!("192.0.2.{n}"), "10.0.0.100", 80)).collect();
         let of = |name: &str| words.iter().filter(|line| line.starts_with(name)).count();
@@ -184,9 +186,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_shared_says_why() {
+    fn denied_and_unfiltered_packets_are_explained() {
         assert_eq!(ask("192.0.2.1", "10.0.0.100", 22), "denied: no rule matches");
         let passed = ask("192.0.2.1", "10.0.0.1", 80);
-        assert_eq!(passed, "no virtual address of this farm: not filtered");
+        assert_eq!(passed, "not a virtual IP address of this farm: not filtered");
     }
 }

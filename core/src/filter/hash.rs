@@ -1,9 +1,9 @@
-//! From a client packet to its bucket. The packet filter computes the same numbers.
+//! Hashes a client packet to one of a farm's 256 buckets. The packet filter computes the same hash.
 //!
 //! The mixing function is the finalizer of MurmurHash3 (`fmix32`,
-//! https://github.com/aappleby/smhasher/blob/master/src/MurmurHash3.cpp): each bit of the
-//! criterion changes each bit of the result with probability near 1/2, so that neighbouring
-//! addresses are spread.
+//! https://github.com/aappleby/smhasher/blob/master/src/MurmurHash3.cpp). Each input bit changes
+//! each output bit with a probability close to 1/2, so neighbouring addresses are spread over the
+//! buckets.
 
 use std::net::IpAddr;
 
@@ -11,18 +11,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::module::RuleFilter;
 
-/// What of a packet may decide its bucket.
+/// The header fields of a packet that may determine its bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PacketSource {
-    /// Source address of the packet.
+    /// The source address.
     pub addr: IpAddr,
-    /// Source port, of TCP and UDP.
+    /// The TCP or UDP source port.
     pub port: u16,
-    /// Identification field of the IPv4 header; 0 for IPv6, which has none.
+    /// The identification field of the IPv4 header. It is 0 for IPv6, which has no such field.
     pub ipid: u16,
 }
 
-/// Mixes the bits of a word.
+/// Mixes the bits of a 32-bit word.
 pub const fn fmix32(mut word: u32) -> u32 {
     word ^= word >> 16;
     word = word.wrapping_mul(0x85eb_ca6b);
@@ -31,7 +31,7 @@ pub const fn fmix32(mut word: u32) -> u32 {
     word ^ word >> 16
 }
 
-/// Mixes an address: one word for IPv4, four for IPv6, in network order.
+/// Hashes an address as big-endian 32-bit words: one word for IPv4 and four for IPv6.
 pub fn mix_addr(addr: IpAddr) -> u32 {
     match addr {
         IpAddr::V4(addr) => fmix32(u32::from_be_bytes(addr.octets())),
@@ -43,7 +43,7 @@ pub fn mix_addr(addr: IpAddr) -> u32 {
     }
 }
 
-/// The bucket of a client under a criterion.
+/// Returns the bucket of a client's packet. `criterion` selects the header fields to hash.
 pub fn bucket(criterion: RuleFilter, client: PacketSource) -> u8 {
     let mixed = match (criterion, client.addr) {
         (RuleFilter::OnAddr, addr) | (RuleFilter::OnIpid, addr @ IpAddr::V6(_)) => mix_addr(addr),
@@ -78,7 +78,7 @@ mod tests {
                 let client = client(&format!("10.1.{high}.{low}"), number, number);
                 counts[usize::from(bucket(criterion, client))] += 1;
             }
-            // 65536 clients: 256 per bucket in the mean, standard deviation 16.
+            // With 65536 clients, a bucket gets 256 on average, with a standard deviation of 16.
             let (min, max) = (counts.iter().min(), counts.iter().max());
             assert!(min > Some(&170) && max < Some(&345), "{criterion:?}: {min:?} to {max:?}");
         }

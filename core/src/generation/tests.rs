@@ -1,40 +1,41 @@
-//! Properties of the comparison of two copies, against a model that forgets nothing.
+//! Property tests that check the comparison of two copies against a model with unlimited history.
 
 use proptest::prelude::*;
 
 use super::{ANCESTORS_MAX, CopyState, Generation, Lineage, Origin, Relation, compare};
 use crate::ids::NodeId;
 
-/// What happens to two copies.
+/// An operation on one of two copies. The `bool` selects the copy.
 #[derive(Debug, Clone, Copy)]
-enum Happening {
-    /// The first or second one goes on alone.
+enum Operation {
+    /// The selected copy begins a generation alone.
     Advance(bool),
-    /// The first or second one is resynchronised from the other.
+    /// The selected copy is resynchronised from the other copy.
     Adopt(bool),
 }
 
-fn happenings() -> impl Strategy<Value = Vec<Happening>> {
+fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let one = prop_oneof![
-        any::<bool>().prop_map(Happening::Advance),
-        any::<bool>().prop_map(Happening::Adopt),
+        any::<bool>().prop_map(Operation::Advance),
+        any::<bool>().prop_map(Operation::Adopt),
     ];
     prop::collection::vec(one, 0..ANCESTORS_MAX)
 }
 
-/// Two copies with this history, and everything that each of them ever was.
-fn live(happenings: &[Happening]) -> [(Lineage, Vec<Generation>); 2] {
+/// Applies the operations to two blank copies. Returns the lineage of each copy, and the full list
+/// of its generations.
+fn replay(operations: &[Operation]) -> [(Lineage, Vec<Generation>); 2] {
     let mut copies = [(Lineage::blank(), Vec::new()), (Lineage::blank(), Vec::new())];
-    for (nonce, happening) in happenings.iter().enumerate() {
-        match *happening {
-            Happening::Advance(which) => {
+    for (nonce, operation) in operations.iter().enumerate() {
+        match *operation {
+            Operation::Advance(which) => {
                 let (lineage, past) = &mut copies[usize::from(which)];
                 let creator = NodeId(u16::from(which));
                 let generation = lineage.successor(creator, nonce as u64, Origin::Standalone);
                 lineage.advance(generation);
                 past.push(generation);
             }
-            Happening::Adopt(which) => {
+            Operation::Adopt(which) => {
                 let source = copies[usize::from(!which)].clone();
                 let (lineage, past) = &mut copies[usize::from(which)];
                 lineage.adopt(&source.0);
@@ -55,21 +56,21 @@ fn mirrored(relation: Relation) -> Relation {
 
 proptest! {
     #[test]
-    fn generation_relation_is_antisymmetric(history in happenings()) {
-        let [(a, _), (b, _)] = live(&history);
+    fn generation_relation_is_antisymmetric(history in operations()) {
+        let [(a, _), (b, _)] = replay(&history);
         prop_assert_eq!(compare(&a, &b), mirrored(compare(&b, &a)));
     }
 
     #[test]
-    fn generation_relation_is_reflexive(history in happenings()) {
-        let [(a, _), _] = live(&history);
+    fn generation_relation_is_reflexive(history in operations()) {
+        let [(a, _), _] = replay(&history);
         let expected = if a.current.is_none() { Relation::BothBlank } else { Relation::Same };
         prop_assert_eq!(compare(&a, &a), expected);
     }
 
     #[test]
-    fn generation_relation_is_that_of_the_whole_histories(history in happenings()) {
-        let [(a, past_a), (b, past_b)] = live(&history);
+    fn generation_relation_is_that_of_the_whole_histories(history in operations()) {
+        let [(a, past_a), (b, past_b)] = replay(&history);
         let expected = match (past_a.last(), past_b.last()) {
             (None, None) => Relation::BothBlank,
             (Some(_), None) => Relation::LocalNewer,
@@ -85,9 +86,9 @@ proptest! {
 
     #[test]
     fn a_resynchronised_copy_equals_its_source_and_is_older_once_the_source_goes_on(
-        history in happenings()
+        history in operations()
     ) {
-        let [(mut source, _), (mut target, _)] = live(&history);
+        let [(mut source, _), (mut target, _)] = replay(&history);
         source.advance(source.successor(NodeId(0), 1_000, Origin::Forced));
         target.adopt(&source);
         prop_assert_eq!(compare(&source, &target), Relation::Same);

@@ -1,14 +1,16 @@
-//! The heartbeat session with one peer: numbers, acknowledgements, repetitions.
+//! The heartbeat session with one peer. It numbers and acknowledges heartbeats, and detects late,
+//! repeated and replayed datagrams.
 //!
-//! Each heartbeat is numbered and acknowledges the last number that was heard of the other side.
-//! What a hearer has promised counts from the moment at which the acknowledged heartbeat was
-//! *sent*, whatever the network did meanwhile. Late, repeated and foreign datagrams are told apart
-//! here.
+//! Each heartbeat has a number, and acknowledges the highest number received from the other side.
+//! An acknowledgement may carry the peer's promise not to take over for a while. That period is
+//! measured from the time at which the acknowledged heartbeat was *sent*, so network delays cannot
+//! extend it.
 //!
-//! A heartbeat is believed once the sender's present run has *proven* that it lives, by
-//! acknowledging something that this run of ours sent. A recording from before our start cannot do
-//! that, whoever repeats it now. Two live nodes prove themselves to each other within one round
-//! trip.
+//! A *run* (or incarnation) is the life of a daemon from its start to its exit. Heartbeats are
+//! accepted only after the sender's current run has *proven* that it is live. The proof is an
+//! acknowledgement of a heartbeat from this node's current run. Replayed datagrams from before this
+//! daemon started cannot contain such an acknowledgement. Two live nodes complete the proof within
+//! one round trip.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,53 +19,55 @@ use crate::{
     time::Instant,
 };
 
-/// Heartbeats whose time of sending is remembered.
+/// The number of heartbeats whose send time is remembered.
 const SENT_MAX: usize = 256;
-/// Ended runs of the peer that are remembered, so that a late datagram does not revive them.
+/// The session remembers this many of the peer's ended runs, so that a late datagram does not make
+/// an ended run current again.
 const RETIRED_MAX: usize = 8;
 
-/// What a received heartbeat turned out to be.
+/// The classification of a received heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeartbeatOutcome {
-    /// Late, repeated, or of an ended run: says nothing about the present.
+    /// The heartbeat is late, is a duplicate, or comes from an ended run, so it is ignored.
     Stale,
-    /// New, but its sender has not acknowledged anything of this run of ours: it may have been
-    /// recorded before our start.
+    /// The heartbeat is new, but its sender has not acknowledged any heartbeat from this node's
+    /// current run. It may be a replay.
     Unproven,
-    /// New on this network.
+    /// The heartbeat is new on this network.
     Fresh {
-        /// The peer's daemon was restarted since the last one.
+        /// Whether the peer's daemon has restarted since the previous heartbeat.
         restarted: bool,
-        /// No newer heartbeat has been heard on any network: its content is the latest.
+        /// Whether this is the newest heartbeat received on any network. If so, its content is
+        /// current.
         latest: bool,
-        /// The heartbeat of ours that it acknowledges, if any.
+        /// The local heartbeat that this heartbeat acknowledges, if any.
         echo: Option<AcknowledgedHeartbeat>,
     },
 }
 
-/// A heartbeat of ours that the peer has acknowledged.
+/// A heartbeat from this node that the peer has acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AcknowledgedHeartbeat {
     pub number: u64,
-    /// When it was sent.
+    /// The time at which the heartbeat was sent.
     pub sent: Instant,
 }
 
-/// Heartbeat session with one peer.
+/// The heartbeat session with one peer.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct HeartbeatSession {
     incarnation: Incarnation,
     number: u64,
     sent: VecDeque<(u64, Instant)>,
     peer: Option<Incarnation>,
-    /// The peer's present run has acknowledged a heartbeat of this run of ours.
+    /// Whether the peer's current run has acknowledged a heartbeat from this node's current run.
     proven: bool,
-    /// An earlier run of the peer has proven itself.
+    /// Whether any run of the peer has been proven live in this session.
     known: bool,
     peer_number: u64,
     per_link: BTreeMap<LinkId, u64>,
-    /// Runs of the peer that count as ended, each with the last number that this node had sent by
-    /// then.
+    /// The peer's runs that count as ended. Each entry also holds the number that this node's
+    /// heartbeats had reached when the run was replaced.
     retired: VecDeque<(Incarnation, u64)>,
 }
 
@@ -82,7 +86,7 @@ impl HeartbeatSession {
         }
     }
 
-    /// Numbers a heartbeat that is sent now.
+    /// Returns the number for a heartbeat that is being sent, and remembers its send time.
     pub fn sending(&mut self, now: Instant) -> u64 {
         self.number += 1;
         if self.sent.len() == SENT_MAX {
@@ -92,7 +96,7 @@ impl HeartbeatSession {
         self.number
     }
 
-    /// The peer's run and the highest number heard of it.
+    /// Returns the peer's current run and the highest heartbeat number received from that run.
     pub fn heard(&self) -> Option<(Incarnation, u64)> {
         self.peer.map(|p| (p, self.peer_number))
     }
@@ -101,17 +105,17 @@ impl HeartbeatSession {
         self.peer
     }
 
-    /// Whether what this run of the peer says is believed.
+    /// Returns whether `run` is the peer's current run and has proven that it is live.
     pub fn believes(&self, run: Incarnation) -> bool {
         self.proven && self.peer == Some(run)
     }
 
-    /// Whether the peer's present run has proven that it lives.
+    /// Returns whether the peer's current run has proven that it is live.
     pub fn proven(&self) -> bool {
         self.proven
     }
 
-    /// Judges a heartbeat that arrived on `link`.
+    /// Classifies a heartbeat that arrived on `link`.
     pub fn receive(
         &mut self,
         link: LinkId,
@@ -121,9 +125,10 @@ impl HeartbeatSession {
     ) -> HeartbeatOutcome {
         if self.peer != Some(incarnation) {
             if let Some(place) = self.retired.iter().position(|(run, _)| *run == incarnation) {
-                // A delayed datagram of an earlier run may arrive after the first one of a later
-                // run, which then counts as ended. Only a live run acknowledges what was sent
-                // since.
+                // A live run is retired by mistake if a delayed datagram from an earlier run
+                // arrives after the live run's first datagram. Restore a retired run if it
+                // acknowledges a heartbeat from after its retirement, because only a live run can
+                // do that.
                 let since = self.retired[place].1;
                 if heard.is_none_or(|(run, n)| run != self.incarnation || n <= since) {
                     return HeartbeatOutcome::Stale;

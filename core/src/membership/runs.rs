@@ -1,23 +1,27 @@
-//! Decides which run of a member is believed when datagrams of several runs arrive.
+//! Decides which run of a cluster member to accept when datagrams arrive from several runs. A *run*
+//! is the life of a daemon from its start to its exit.
 //!
-//! A restarted daemon, a clone of its machine and a restored snapshot all hold the member's keys,
-//! and the run number does not tell them apart. Their addresses do, and so does the fact that a run
-//! that has ended sends nothing new. Another run replaces the believed one:
+//! A restarted daemon, a clone of the member's machine and a restored snapshot all have the
+//! member's keys, and the run number cannot tell them apart. This file therefore relies on the
+//! sender's address, and on the fact that an ended run sends nothing new. The code calls the
+//! accepted run the *believed* run. Another run replaces the believed run as follows:
 //!
-//! | the other run | when |
+//! | if the other run | it replaces the believed run |
 //! |---|---|
-//! | comes from an address of the believed run, as after a restart | at once |
-//! | has an address from `cluster.xml`, and the believed run has none | at once |
-//! | was believed until it was displaced, and is still alive | at once, but not back and forth |
-//! | has another address from `cluster.xml` | after [`SILENCE_SHORT`] |
-//! | comes from any other address | after [`SILENCE_LONG`] |
+//! | uses an address of the believed run, as after a restart | immediately |
+//! | has an address from `cluster.xml`, and the believed run has none | immediately |
+//! | was the believed run before, and is still alive | immediately, but not back and forth |
+//! | has a different address from `cluster.xml` | after [`SILENCE_SHORT`] |
+//! | uses any other address | after [`SILENCE_LONG`] |
 //! | is a known duplicate without an address from `cluster.xml` | never |
 //!
-//! The believed run number never decreases, so recorded datagrams of an earlier run stay worthless.
-//! A run that deserves to be believed but has a lower number is told to take a higher one.
+//! The number of the believed run never decreases, so replayed datagrams from an earlier run are
+//! never accepted. If a run should be accepted but has a lower number, the receiver asks it to take
+//! a higher number.
 //!
-//! The runtime authenticates datagrams before they are judged here, keeps the replay window of the
-//! believed run, and tells senders why they are refused.
+//! The runtime authenticates datagrams before they reach this code. The runtime also filters out
+//! repeated datagrams of the believed run (the *replay window*), and informs senders why they are
+//! refused.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -26,48 +30,55 @@ use crate::{
     time::Instant,
 };
 
-/// Silence of the believed run after which a run at another configured address replaces it.
+/// If the believed run sends nothing for this long, a run at another configured address may replace
+/// it.
 pub const SILENCE_SHORT: Duration = Duration::from_secs(3);
-/// Silence of the believed run after which a run at an unknown address replaces it. This is longer
-/// than the default heartbeat time-out, so that a secondary takes over from a dead primary before
-/// it believes a clone of that primary.
+/// If the believed run sends nothing for this long, a run at an unknown address may replace it.
+/// This time is longer than the default heartbeat timeout. If a primary dies, its secondary
+/// therefore takes over before it would accept a clone of that primary.
 pub const SILENCE_LONG: Duration = Duration::from_secs(40);
-/// Two runs that are both heard for this long are two machines, and not one with late datagrams.
+/// If datagrams from two runs overlap for this long, they come from two machines and are not just
+/// delayed.
 const OVERLAP: Duration = Duration::from_secs(1);
-/// How long a refused run counts as present. A node asks its witness at least every 10 s.
+/// A refused run counts as present for this long after its last datagram. The value allows for the
+/// fact that a node may contact its witness only every 10 s.
 const PRESENCE: Duration = Duration::from_secs(15);
-/// Runs that are remembered besides the believed one.
+/// The number of runs that are remembered in addition to the believed run.
 const OTHERS_MAX: usize = 8;
-/// Addresses that are remembered for each run.
+/// The number of addresses that are remembered for each run.
 const ADDRESSES_MAX: usize = 16;
 
-/// What an authenticated datagram shows of its sender.
+/// The facts about a sender that an authenticated datagram reveals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RunSighting {
     pub run: u64,
     pub counter: u64,
     pub address: IpAddr,
-    /// Whether `cluster.xml` gives the member this address, directly or through a host name.
+    /// Whether `cluster.xml` assigns `address` to the member, directly or through a host name.
     pub is_configured: bool,
 }
 
-/// What to do with a datagram.
+/// The decision on a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunAdmission {
-    /// Its run is the believed one, now or already.
+    /// The datagram is accepted, because its run is, or has just become, the believed run.
     Believed,
-    /// It is refused, and it is too early to say why.
+    /// The datagram is refused, but it is too early to give the sender a reason.
     Undecided,
-    /// It is refused: its run has already used the counter `highest`, which is not lower.
+    /// The datagram is refused because its counter is not above `highest`, the highest counter that
+    /// its run has already used.
     Repeated { highest: u64 },
-    /// It is refused, but its sender is believed once it takes a run number above `above`.
+    /// The datagram is refused, but the sender will be accepted if it takes a run number greater
+    /// than `above`.
     Renumber { above: u64 },
-    /// It is refused until the believed run, which is silent, has been silent for longer.
+    /// The datagram is refused because the believed run is at another address. The sender may be
+    /// accepted after the believed run has sent nothing for long enough.
     Elsewhere,
-    /// It is refused because another machine, at `holder`, is the member.
+    /// The datagram is refused because another machine, at the address `holder`, is acting as this
+    /// member.
     Duplicate {
         holder: IpAddr,
-        /// The holder has an address from `cluster.xml`, and the sender has none.
+        /// Whether that machine has an address from `cluster.xml` and the sender does not.
         is_outranked: bool,
     },
 }
@@ -76,23 +87,25 @@ pub enum RunAdmission {
 struct KnownRun {
     run: u64,
     counter: u64,
-    /// The most recent one is last. The list is never empty.
+    /// The run's addresses, with the most recent last. The list is never empty.
     addresses: Vec<IpAddr>,
     heard_at: Instant,
-    /// It was heard at a configured address. This stays true if a clone takes the host name over.
+    /// Whether the run has sent from an address in `cluster.xml`. This stays true even if the host
+    /// name later resolves to a clone.
     is_configured: bool,
     was_believed: bool,
-    /// It was displaced once and came back, which proved that the displacing run is a duplicate.
+    /// Whether this run was replaced and then came back. That proves that the run which replaced it
+    /// is a duplicate.
     has_returned: bool,
-    /// It was heard at the same time as the believed run.
+    /// Whether the run has sent datagrams at the same time as the believed run.
     is_duplicate: bool,
-    /// It has said itself that it is a duplicate.
+    /// Whether the run has reported that it is a duplicate.
     has_withdrawn: bool,
     was_told_to_renumber: bool,
     refused_since: Option<Instant>,
 }
 
-/// The runs of one member, as one receiver knows them.
+/// The runs of one member, as seen by one receiver.
 #[derive(Debug, Clone, Default)]
 pub struct MemberRuns {
     believed: Option<KnownRun>,
@@ -100,8 +113,8 @@ pub struct MemberRuns {
 }
 
 impl MemberRuns {
-    /// Judges an authenticated datagram. A datagram of the believed run must have passed the replay
-    /// window.
+    /// Decides whether to accept an authenticated datagram. A datagram from the believed run must
+    /// already have passed the replay window.
     pub fn judge(&mut self, now: Instant, sighting: RunSighting) -> RunAdmission {
         let Some(mut believed) = self.believed.take() else {
             self.believed = Some(KnownRun::new(now, sighting));
@@ -133,14 +146,16 @@ impl MemberRuns {
         verdict
     }
 
-    /// Notes that a run has found out that it is a duplicate. Any other run may replace it at once.
+    /// Records that a run has reported that it is a duplicate. Any other run may then replace it
+    /// immediately.
     pub fn withdraw(&mut self, run: u64) {
         for known in self.believed.iter_mut().chain(&mut self.others) {
             known.has_withdrawn |= known.run == run;
         }
     }
 
-    /// The addresses from which only refused runs have been heard recently.
+    /// Returns the addresses of runs that were refused recently, except for addresses that the
+    /// believed run also uses.
     pub fn refused_addresses(&self, now: Instant) -> Vec<IpAddr> {
         let is_believed = |address: &IpAddr| self.believed.iter().any(|run| run.is_at(*address));
         let refused =
@@ -153,7 +168,8 @@ impl MemberRuns {
         Some(self.others.remove(index))
     }
 
-    /// Makes the entry of a new run, which inherits what is known of the machine at its address.
+    /// Creates the entry for a new run. The entry inherits the known facts about the machine at the
+    /// run's address.
     fn successor(&self, now: Instant, sighting: RunSighting, believed: &KnownRun) -> KnownRun {
         let mut new = KnownRun::new(now, sighting);
         let is_there = |run: &&KnownRun| run.is_at(sighting.address) && run.is_present(now);
@@ -229,7 +245,7 @@ impl KnownRun {
         now.since(self.heard_at) < PRESENCE
     }
 
-    /// Judges this run, which has just been heard, against the believed one.
+    /// Decides whether this run, which has just sent a datagram, replaces the believed run.
     fn contest(&mut self, now: Instant, believed: &Self) -> RunAdmission {
         if mutant::active(Mutant::NewestRunWins) {
             let is_newer = self.run > believed.run;
@@ -249,7 +265,7 @@ impl KnownRun {
             let is_outranked = believed.is_configured && !self.is_configured;
             return RunAdmission::Duplicate { holder, is_outranked };
         }
-        // The believed run may simply be between two datagrams.
+        // Give no reason yet, because the believed run may simply be between two datagrams.
         if now.since(since) < SILENCE_SHORT {
             RunAdmission::Undecided
         } else {

@@ -1,4 +1,4 @@
-//! Gives a running module new settings, or says why it cannot take them now.
+//! Applies new settings to a running module, or explains why they cannot be applied now.
 
 use super::{MirrorOrFarm, Module};
 use crate::{
@@ -10,18 +10,18 @@ use crate::{
 };
 
 impl Module {
-    /// Why the module cannot take new settings at this moment.
+    /// Returns the reason why the module cannot accept new settings now, or `None` if it can.
     pub fn busy(&self) -> Option<&'static str> {
         match self.shown() {
             (State::Stop, _) => None,
-            (_, Phase::Transient) => Some("it is on the way from one state to another"),
-            (State::Wait, _) => Some("it waits"),
+            (_, Phase::Transient) => Some("it is changing state"),
+            (State::Wait, _) => Some("it is in the WAIT state"),
             _ => None,
         }
     }
 
-    /// Takes the part of a configuration that may change while the module runs; the caller has
-    /// compared the rest.
+    /// Applies the settings that may change while the module runs. The caller must have checked
+    /// that all other settings are unchanged.
     pub fn configure(
         &mut self,
         now: Instant,

@@ -1,5 +1,8 @@
-//! Decides what a waiting mirror does next: become primary, follow, or go on waiting. Pure
-//! functions.
+//! Pure functions that decide whether a waiting node of a mirror becomes primary, becomes secondary
+//! or keeps waiting.
+//!
+//! The decision compares the lineages of the two copies of the data. A lineage is the history of a
+//! copy, as a list of generations (see [`crate::generation`]).
 
 use crate::{
     generation::{CopyState, Generation, Lineage, Origin, Relation, compare},
@@ -9,14 +12,14 @@ use crate::{
     wire::message::MirrorSummary,
 };
 
-/// The role that an administrator requested at the start.
+/// The role that an administrator requested when starting the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub enum RequestedRole {
-    /// The role follows from the data.
+    /// No role was requested, so the state of the two copies decides.
     #[default]
     None,
     Prim {
-        /// Also if the copy is half resynchronised.
+        /// Whether to become primary even if an interrupted resync left the copy inconsistent.
         force: bool,
     },
     Second,
@@ -29,45 +32,48 @@ pub struct RoleFacts<'a> {
     pub peer: NodeId,
     /// Whether files are replicated.
     pub replicated: bool,
-    /// What decides when the peer is silent.
+    /// The quorum policy, which applies when the peer is not responding.
     pub policy: PolicyKind,
-    /// Digest of the local configuration.
+    /// The digest of the local configuration.
     pub signature: u64,
-    /// History of the local copy.
+    /// The history of the local copy.
     pub lineage: &'a Lineage,
     /// Whether this node was the last to be primary.
     pub was_primary: bool,
     pub requested: RequestedRole,
-    /// The module started a moment ago, and its peer may still be heard.
+    /// Whether the module has only just started and is still waiting for the peer's first
+    /// heartbeat.
     pub discovering: bool,
-    /// The peer's latest heartbeat, if it is heard.
+    /// The peer's summary from its latest heartbeat, or `None` if the peer is not responding.
     pub heard: Option<&'a MirrorSummary>,
-    /// The primary went away and `failover="off"` forbids to take over.
+    /// Whether the primary is gone but a failover is forbidden by `failover="off"`.
     pub failover_off: bool,
-    /// This node has just handed its role to the peer.
+    /// Whether this node has just handed the primary role to the peer.
     pub yielding: bool,
-    /// This node has just consented to the peer's becoming primary.
+    /// Whether this node has just consented to the peer becoming primary.
     pub promised: bool,
-    /// This node has waited so long that it need not let its peer go first any more: a peer that is
-    /// heard but hears nobody never becomes primary.
-    pub impatient: bool,
-    /// The primary was lost while this copy was in sync, and has not been heard since.
-    pub heir: bool,
+    /// Whether this node has waited so long that the peer no longer has priority. The wait needs a
+    /// limit because the peer may be able to send heartbeats but not receive them. Such a peer
+    /// never becomes primary.
+    pub waited_too_long: bool,
+    /// Whether the primary was lost while this copy was in sync, and has sent no heartbeat since.
+    pub lost_primary_in_sync: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Go on waiting.
+    /// Keep waiting.
     Wait(WaitReason),
-    /// Ask for the right to run.
+    /// Ask the quorum for permission to run the application.
     Promote(Origin),
     /// Become secondary.
     Follow {
         /// The primary's generation.
         generation: Generation,
-        /// Quarantine the files that differ, under the name of this generation. After a split
-        /// brain it is the generation that this node gives up; for an initial sync or a forced
-        /// primary it is `generation` itself.
+        /// If set, the files that differ are quarantined, and the quarantine is named after this
+        /// generation. After a split brain, the value is the generation that this node abandons. In
+        /// an initial sync, or if an administrator forced the primary, the value equals
+        /// `generation`.
         quarantine_as: Option<Generation>,
     },
 }
@@ -91,23 +97,24 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
     }
     match view.requested {
         RequestedRole::Prim { force } => return requested_primary(view, force),
-        // The other node cannot become primary: its copy is the older one.
+        // The peer has the older copy and cannot become primary, so do not wait for it.
         RequestedRole::Second
             if summary.started
                 && summary.phase == Phase::NotReady
-                && matches!(standing(view, summary), PrimaryChoice::Mine) => {}
+                && matches!(choose_primary(view, summary), PrimaryChoice::Mine) => {}
         RequestedRole::Second => return Wait(WaitReason::PeerNotReady),
         RequestedRole::None => {}
     }
-    // Even with `failover="off"`, two started nodes decide by their data, as at any start.
+    // If both nodes are started, the state of their copies decides the roles as usual, even with
+    // `failover="off"`.
     if view.failover_off && !summary.started {
         return Wait(WaitReason::FailoverOff);
     }
-    let stuck = view.impatient && summary.phase == Phase::NotReady;
+    let stuck = view.waited_too_long && summary.phase == Phase::NotReady;
     if view.promised || summary.wanting && !stuck || is_about_to_take_over(view, summary) {
         return Wait(WaitReason::PeerNotReady);
     }
-    match standing(view, summary) {
+    match choose_primary(view, summary) {
         PrimaryChoice::TheirTurn if stuck && !view.failover_off && !view.yielding => {
             Promote(origin(view))
         }
@@ -124,8 +131,9 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
     }
 }
 
-/// Whether the peer is still the secondary of this node's last run. It goes first, because it has
-/// every acknowledged write even if this node has come back from a snapshot.
+/// Returns whether the peer is still secondary from the last time that this node was primary. Such
+/// a peer has priority, because it has every acknowledged write. This node may not, if it was
+/// restored from a snapshot.
 fn is_about_to_take_over(view: &RoleFacts<'_>, summary: &MirrorSummary) -> bool {
     view.replicated
         && summary.state == State::Second
@@ -139,12 +147,12 @@ fn is_about_to_take_over(view: &RoleFacts<'_>, summary: &MirrorSummary) -> bool 
 enum PrimaryChoice {
     Mine,
     Theirs,
-    /// The peer goes first among equals.
+    /// The copies are equally good, and the peer has priority.
     TheirTurn,
     Nobody(WaitReason),
 }
 
-fn standing(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
+fn choose_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
     if !view.replicated {
         return by_rank(view, summary);
     }
@@ -156,12 +164,12 @@ fn standing(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
             (true, true) => by_rank(view, summary),
             (true, false) => PrimaryChoice::Mine,
             (false, true) => PrimaryChoice::Theirs,
-            // Each node consented to the other's claim, and neither began the generation, which
-            // would show here. Together they hold every acknowledged write, so either copy may be
-            // promoted.
+            // Each node consented to the other node's claim to run alone. However, the lineages
+            // show that neither node then began a new generation. Both copies therefore hold every
+            // acknowledged write, and either copy may be promoted.
             (false, false) => match (view.lineage.copy, summary.lineage.copy) {
                 (CopyState::Outdated, CopyState::Outdated) => by_rank(view, summary),
-                // The same, but one node has lost its copy since.
+                // As above, except that one of the copies later became unusable.
                 (CopyState::Outdated, CopyState::Inconsistent) => PrimaryChoice::Mine,
                 (CopyState::Inconsistent | CopyState::NotFlushed, CopyState::Outdated) => {
                     PrimaryChoice::Theirs
@@ -170,8 +178,8 @@ fn standing(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
             },
         },
         Relation::LocalNewer if mine => PrimaryChoice::Mine,
-        // This node consented to a claim, but the peer never began that generation: otherwise the
-        // peer's copy would be the newer one.
+        // This node consented to the peer's claim to run alone, but the peer never began a new
+        // generation. Otherwise the peer's copy would be newer than the local copy.
         Relation::LocalNewer
             if view.lineage.copy == CopyState::Outdated && summary.lineage.current.is_some() =>
         {
@@ -179,8 +187,7 @@ fn standing(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
         }
         Relation::LocalNewer => PrimaryChoice::Nobody(not_up_to_date(view)),
         Relation::RemoteNewer => PrimaryChoice::Theirs,
-        // A copy that its own record calls outdated or half resynchronised yields to a consistent
-        // one.
+        // A consistent copy wins over a copy that is recorded as outdated or inconsistent.
         Relation::Diverged | Relation::Unrelated => match (mine, theirs) {
             (true, false) => PrimaryChoice::Mine,
             (false, true) => PrimaryChoice::Theirs,
@@ -189,8 +196,8 @@ fn standing(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
     }
 }
 
-/// Decides between equal copies: a started node goes before a stopped one, then the last primary,
-/// then the lower node id.
+/// Chooses between two equal copies. A started node wins over a stopped node. If both nodes are
+/// started, the last primary wins, and the lower node id breaks a tie.
 fn by_rank(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
     let mine = (!summary.started, view.was_primary, view.node < view.peer);
     let theirs = (false, summary.was_primary, view.peer < view.node);
@@ -227,13 +234,13 @@ fn without_peer(view: &RoleFacts<'_>) -> Decision {
     if view.replicated && !usable(view.lineage) {
         return Wait(not_up_to_date(view));
     }
-    // Under a lease, the witness knows who holds every acknowledged write. Without one, only a node
-    // that went on alone can know that its copy is the newest, or a secondary that lost its primary
-    // while it was in sync (`heir`).
+    // Under the policy `lease`, the witness knows which node holds every acknowledged write. Under
+    // other policies, a node knows that it has the latest data in only two cases: it ran
+    // standalone, or it was an in-sync secondary when the primary was lost.
     if view.replicated
         && view.lineage.peer_in_sync
         && view.policy != PolicyKind::Lease
-        && !view.heir
+        && !view.lost_primary_in_sync
     {
         return Wait(WaitReason::NotUpToDate);
     }
@@ -247,7 +254,7 @@ fn requested_primary(view: &RoleFacts<'_>, force: bool) -> Decision {
     Decision::Promote(Origin::Forced)
 }
 
-/// The peer runs the application, or is about to.
+/// Decides what to do when the peer runs the application or is about to run it.
 fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
     use Decision::{Follow, Wait};
     let Some(generation) = summary.lineage.current else {
@@ -266,7 +273,8 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
         Relation::Diverged | Relation::Unrelated => {
             Follow { generation, quarantine_as: view.lineage.current }
         }
-        // The primary runs on an older copy: somebody forced it. Never overwrite silently.
+        // The primary runs on an older copy, so an administrator must have forced it. The newer
+        // local copy is overwritten only on request.
         Relation::LocalNewer => match view.requested {
             RequestedRole::Second => Follow { generation, quarantine_as: view.lineage.current },
             _ => Wait(WaitReason::Diverged),
@@ -275,8 +283,8 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
     }
 }
 
-/// Whether an older copy may hold data that the primary never had: it was never synchronised, or an
-/// administrator has forced the primary since.
+/// Returns whether an older copy may hold data that the primary never had. That is possible if the
+/// copy was never synchronised, or if an administrator has forced a primary since the last sync.
 fn may_hold_unreplicated(own: &Lineage, primary: &Lineage) -> bool {
     let history = primary.current.iter().chain(&primary.ancestors);
     let mut since = history.take_while(|generation| Some(**generation) != own.current);
@@ -287,36 +295,39 @@ fn not_up_to_date(view: &RoleFacts<'_>) -> WaitReason {
     match view.lineage.copy {
         CopyState::Blank => WaitReason::NeverStarted,
         CopyState::Inconsistent => WaitReason::InconsistentCopy,
-        CopyState::NotFlushed => WaitReason::Volume(unsettled(view.heard)),
+        CopyState::NotFlushed => WaitReason::Volume(not_flushed_message(view.heard)),
         CopyState::Outdated | CopyState::Consistent => WaitReason::NotUpToDate,
     }
 }
 
-/// Why a secondary that lost power or its daemon does not take over by itself, and what to do.
-fn unsettled(peer: Option<&MirrorSummary>) -> String {
+/// Returns the message for a secondary that lost power or whose daemon crashed. The message
+/// explains why the node does not take over automatically, and what the administrator can do.
+fn not_flushed_message(peer: Option<&MirrorSummary>) -> String {
     let remedy = match peer {
         None => {
-            "waiting for the other node (if that one never returns, `havre prim -m AM` here goes \
-             on with this copy)"
+            "waiting for the other node (if it never returns, run `havre prim -m NAME` on this \
+             node to continue with this copy)"
         }
-        Some(summary) if !summary.started => "start the other node: `havre start -m AM` there",
+        Some(summary) if !summary.started => {
+            "start the other node by running `havre start -m NAME` there"
+        }
         Some(summary) if !usable(&summary.lineage) => {
-            "the other node does not hold its data any more; `havre prim -m AM` here goes on with \
-             this copy, and the other node gets it"
+            "the other node no longer has a usable copy; run `havre prim -m NAME` on this node to \
+             continue with this node's data, which will be replicated to the other node"
         }
         Some(_) => "waiting for the other node to become primary",
     };
     format!(
-        "this node lost power, or its daemon was killed, while it followed the primary: it may \
-         lack the last writes that were acknowledged there; {remedy}"
+        "this node may lack the last writes that the primary acknowledged, because this node lost \
+         power or its daemon was killed while it was secondary; {remedy}"
     )
 }
 
-/// Whether this node stays primary when two primaries meet.
+/// Returns whether this node stays primary when two primaries reconnect after a split brain.
 ///
-/// A forced generation wins, then the node that was primary before the network was cut, then the
-/// higher generation number, then the lower node id. Symmetric: the other node gets the opposite
-/// answer.
+/// A node whose generation was forced by an administrator wins. Otherwise the node that was primary
+/// before the network partition wins. Ties are broken by the higher generation number, and then by
+/// the lower node id. The peer compares the same lineages, so exactly one node stays primary.
 pub fn stays(node: NodeId, local: &Lineage, peer: NodeId, remote: &Lineage) -> bool {
     let rank = |lineage: &Lineage, id: NodeId| {
         let g = lineage.current;

@@ -1,21 +1,24 @@
-//! A farm module on one node, or a light one: runs the application and takes its share of the
-//! clients.
+//! A farm module on one node. The module runs the application and serves this node's share of the
+//! clients. A light module is handled as a farm of one node.
 //!
 //! ```text
-//!           start              scripts ran, filter and address stand
+//!           start              scripts ran, filter and address are set
 //!  Stopped ------> Starting ------> Waiting ------> Rising ------> Up <-----> Restarting
 //!     ^                |              ^   |            |            |              |
 //!     +---- stop ------+------ Stopping <-+------------+------------+--------------+
 //! ```
-//! Nodes do not depend on each other: the start or stop of one changes the shares of the others
-//! only. Who is alive is [`membership`](crate::membership)'s concern, who leads and shares
-//! [`election`](crate::farm::election)'s, who owns which bucket [`buckets`](crate::farm::buckets)',
-//! what the filter is told [`shares`]'.
+//! Clients are divided into 256 *buckets*, and a packet filter on each node accepts only the
+//! buckets that the node owns. The nodes do not depend on each other: when one node starts or
+//! stops, only the shares of the other nodes change. The decisions are divided as follows:
+//! - [`membership`](crate::membership) decides which members are alive.
+//! - [`election`](crate::farm::election) chooses the leader and the members that share the clients.
+//! - [`buckets`](crate::farm::buckets) assigns each bucket to a member.
+//! - [`shares`] builds the table for the packet filter.
 //!
-//! A restarted daemon goes on with an application that still runs. A node whose daemon did not run
-//! for longer than the time-out of the other members takes no clients until it has heard them
-//! again; its packet filter has closed by itself at
-//! [`FilterTable::until`](crate::filter::FilterTable::until).
+//! If the daemon restarts while the application is running, the new daemon adopts the application.
+//! If the daemon is paused for too long, the other members count this node as lost. This node then
+//! accepts no clients until it has received new heartbeats from them. During such a pause, the
+//! packet filter closes automatically at [`FilterTable::until`](crate::filter::FilterTable::until).
 
 mod call;
 mod command;
@@ -50,15 +53,16 @@ pub use self::settings::FarmSettings;
 use self::{mode::FarmMode, procedure::FarmProcedureOptions, roster::Roster, shares::FilterState};
 
 const EVALUATE_PERIOD: std::time::Duration = std::time::Duration::from_millis(250);
-/// Pause before another attempt when the operating system refused an address or the packet filter.
+/// The delay before a retry if the operating system failed to set up an address or the packet
+/// filter.
 const RETRY_PERIOD: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// What a change of the record is for.
+/// The reason why the module's record is being written.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum FarmRecordPurpose {
-    /// A step of the sequence under way.
+    /// The write is a step of the running procedure.
     Step,
-    /// Whether the next daemon may go on with the application.
+    /// The write records whether a restarted daemon may adopt the running application.
     Application,
 }
 
@@ -70,35 +74,38 @@ pub struct FarmModule {
     roster: Roster,
     shares: FilterState,
     view: FarmView,
-    /// The application runs, and clients may come.
+    /// Whether the application is running and may receive clients.
     open: bool,
     drain: DrainState,
-    /// Stop when the last connection has ended.
+    /// Whether the module stops when the drain has finished and the last connection has closed.
     drain_stops: bool,
     connections: u32,
-    /// Until this moment this node only listens: it neither leads, nor takes buckets that a member
-    /// it has not heard yet may be taking. `None`: it has listened long enough.
+    /// The end of the listening period, or `None` if that period is over. In that period, this node
+    /// waits for the first heartbeats of the other members and does not become leader. It also
+    /// takes no bucket that may belong to a member without a heartbeat so far.
     listening: Option<Instant>,
-    /// Until this moment the view of a leader that fell silent stays in force.
+    /// If the leader stops responding, the current view (the leader and the members that share the
+    /// clients) stays in force until this time.
     hold: Option<Instant>,
-    /// When the other members count this node as lost, unless they hear it again.
+    /// The time at which the other members will count this node as lost, unless they receive
+    /// another heartbeat from it.
     until: Option<Instant>,
-    /// When this node last noticed that the others had counted it as lost. Heartbeats sent before
-    /// that may still wait in its sockets, and say nothing about the present.
+    /// When this node last noticed that the other members had counted it as lost. Heartbeats that
+    /// were sent before this time are outdated, but may still be queued in the sockets.
     awake_since: Option<Instant>,
-    /// The packet filter has got no new table since this node was counted as lost.
+    /// Whether the packet filter still needs a new table after this node was counted as lost.
     lapsed: bool,
     /// When a heartbeat was last sent to any member.
-    told_last: Instant,
-    /// Whether it is known what the packet filter does. Until then a table of an earlier run of the
-    /// daemon may be in force, and heartbeats do not mention this farm.
+    last_heartbeat_at: Instant,
+    /// Whether the state of the packet filter is known. While the state is unknown, a table from an
+    /// earlier run of the daemon may be in force, so heartbeats do not mention this farm.
     known: bool,
     evaluate_at: Option<Instant>,
     application: bool,
     supervised: bool,
-    told_shares: Vec<u16>,
-    told_open: bool,
-    /// The state from which the packet filter gets its table has changed.
+    reported_shares: Vec<u16>,
+    reported_open: bool,
+    /// Whether the table of the packet filter must be recomputed because its inputs have changed.
     stale: bool,
 }
 
@@ -121,13 +128,13 @@ impl FarmModule {
             until: None,
             awake_since: None,
             lapsed: false,
-            told_last: Instant::ZERO,
+            last_heartbeat_at: Instant::ZERO,
             known: !settings.filtered(),
             evaluate_at: None,
             application: false,
             supervised: false,
-            told_shares: vec![0; settings.groups.len()],
-            told_open: false,
+            reported_shares: vec![0; settings.groups.len()],
+            reported_open: false,
             stale: true,
             settings,
         }
@@ -138,8 +145,8 @@ impl FarmModule {
         self.roster.owes_answer(from, summary)
     }
 
-    /// See [`Module::rouse`](super::Module::rouse).
-    pub fn rouse(&mut self, now: Instant, out: &mut Out<Effect>) {
+    /// See [`Module::detect_pause`](super::Module::detect_pause).
+    pub fn detect_pause(&mut self, now: Instant, out: &mut Out<Effect>) {
         if self.wake(now) {
             self.settle(now, out);
         }
@@ -149,7 +156,7 @@ impl FarmModule {
         FarmProcedureOptions { script_control: self.settings.script_control }
     }
 
-    /// The only place where the mode changes.
+    /// Changes the mode. No other function does so.
     fn transition(
         &mut self,
         now: Instant,
@@ -159,7 +166,7 @@ impl FarmModule {
     ) {
         assert!(
             self.mode.may_become(&to),
-            "only listed transitions happen: {:?} to {to:?} ({reason})",
+            "the transition from {:?} to {to:?} is not allowed ({reason})",
             self.mode
         );
         let before = self.shown();
@@ -215,8 +222,9 @@ impl FarmModule {
         events.into_iter().for_each(|kind| self.notify(kind, out));
     }
 
-    /// Begins to listen anew if the daemon did not run for so long that the other members have
-    /// counted this node as lost: they may have taken its buckets. Says whether that is so.
+    /// Returns whether the daemon was paused for so long that the other members counted this node
+    /// as lost. If so, restarts the listening period, because those members may have taken over
+    /// this node's buckets.
     fn wake(&mut self, now: Instant) -> bool {
         let lapsed = self.until.is_some_and(|until| now >= until);
         if lapsed {
@@ -232,7 +240,8 @@ impl FarmModule {
         lapsed
     }
 
-    /// Decides who leads and who shares, from what is known now.
+    /// Uses the latest heartbeats to elect the leader and to choose which members share the
+    /// clients.
     fn elect(&mut self, now: Instant, out: &mut Out<Effect>) {
         let Some(slot) = self.settings.own else { return };
         let silent = |leader| leader != slot && !self.roster.is_alive(leader);
@@ -263,8 +272,8 @@ impl FarmModule {
         }
         let leads = view.leader == Some(slot) && self.view.leader != Some(slot);
         if view.sharing != self.view.sharing {
-            // Heartbeats sent earlier in this instant still described the old set.
-            let next = self.told_last + std::time::Duration::from_nanos(1);
+            // A heartbeat with the old set of members may have been sent at this very instant.
+            let next = self.last_heartbeat_at + std::time::Duration::from_nanos(1);
             self.roster.asks_since(now.max(next));
         }
         self.view = view;
@@ -279,13 +288,14 @@ impl FarmModule {
         }
     }
 
-    /// A module that waits may go on; one that serves may have to wait.
+    /// Checks whether a waiting module may start its application, and whether a serving module must
+    /// stop and wait.
     fn evaluate(&mut self, now: Instant, out: &mut Out<Effect>) {
         if self.runner.sequence.is_some() {
             return;
         }
-        let differs = self.runner.held.clone().or_else(|| self.conflict());
-        match (&self.mode, differs) {
+        let wait_reason = self.runner.held.clone().or_else(|| self.conflict());
+        match (&self.mode, wait_reason) {
             (FarmMode::Waiting(WaitReason::Address(_)), _) if self.evaluate_at.is_some() => {}
             (FarmMode::Waiting(known), Some(reason)) if *known == reason => {}
             (FarmMode::Waiting(_), Some(reason)) => {
@@ -302,12 +312,16 @@ impl FarmModule {
         }
     }
 
-    /// Nodes with different configurations must not both serve: the side that takes clients does,
-    /// and if both sides do or none, the one with the lowest node.
+    /// Returns a reason to wait if this node must yield to a member with a different configuration
+    /// or key.
+    ///
+    /// Nodes with different configurations form separate sides, which must not serve at the same
+    /// time. The side that already accepts clients has priority. If both sides accept clients, or
+    /// if neither does, the side with the lowest node id has priority.
     fn conflict(&self) -> Option<WaitReason> {
         let own = self.settings.own?;
-        // A datagram under another key proves nothing: it may keep a node from starting to serve,
-        // but not stop one that serves.
+        // A datagram with a different key cannot be authenticated. It may therefore keep a node
+        // from starting to serve, but must not stop a node that is already serving.
         let serves = self.mode == FarmMode::Up && (self.takes() || self.listening.is_none());
         if let Some(foreign) = self.roster.yields_to_foreign(own).filter(|_| !serves) {
             let name = self.settings.members[usize::from(foreign.0)].name.clone();
@@ -324,7 +338,8 @@ impl FarmModule {
         Some(WaitReason::ConfigurationDiffers { local: self.settings.signature, remote })
     }
 
-    /// Brings election, mode, packet filter, events and guard up to date after an input.
+    /// Updates the election, the mode, the packet filter, the events and the watchdog after an
+    /// input.
     fn settle(&mut self, now: Instant, out: &mut Out<Effect>) {
         self.elect(now, out);
         self.evaluate(now, out);
@@ -377,13 +392,13 @@ impl Machine for FarmModule {
             ModuleInput::Commanded(request, command) => self.commanded(now, request, command, out),
             ModuleInput::Completed(op, outcome) => self.completed(now, op, outcome, out),
             ModuleInput::Filter(event) => self.filter_event(now, event, out),
-            // Only for mirrors.
+            // These inputs concern only mirrors.
             ModuleInput::Heard { .. }
             | ModuleInput::Claimed(_)
             | ModuleInput::ClaimAnswered { .. }
             | ModuleInput::WitnessAnswered(_)
             | ModuleInput::Volume(_)
-            // Handled by the checks.
+            // The checks handle this input.
             | ModuleInput::Watch(_) => {}
         }
         self.settle(now, out);

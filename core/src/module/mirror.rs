@@ -1,23 +1,27 @@
-//! A mirror module on one node: who is primary, when to take over, what to start and stop.
+//! The state machine of a mirror module on one node. It decides whether this node is primary, when
+//! to fail over, and what to start and stop.
 //!
 //! ```text
 //!              start            decide: follow                  peer in sync
 //!    Stopped ---------> Waiting -----------> Secondary   Primary(ALONE) <-----> Primary(PRIM)
 //!       ^               |  ^  ^                |   |        ^        |
-//!       |        promote|  |  +--- peer gone --+   |takeover|        | stop, swap
+//!       |        promote|  |  +--- peer gone --+   |failover|        | stop, swap
 //!       |               v  |                       v        |        v
-//!       +--- stop --- Acquiring ----- right held -----> Promoting  Stopping --> Waiting | Stopped
+//!       +--- stop --- Acquiring ----- lease held -----> Promoting  Stopping --> Waiting | Stopped
 //!                                                                    ^
-//!                    right lost: Fencing ---------------------------/
+//!                    lease lost: Fencing ---------------------------/
 //! ```
 //!
-//! Every run of the daemon begins in Fencing, because an earlier run may have left the address and
-//! the application: both are removed before heartbeats say that this node serves nothing. A node
-//! that was primary and still may be resumes instead, without stopping the application.
+//! Every run of the daemon begins in the mode `Fencing`, because an earlier run may have left the
+//! virtual IP address and the application behind. Both are removed before heartbeats report that
+//! this node is not serving. The exception is a node that was primary and is still allowed to be
+//! primary. Such a node resumes without stopping the application.
 //!
-//! Decisions that depend on both nodes are pure functions in [`decide`](super::decide); the steps
-//! of each transition are data in [`procedure`](super::procedure); the right to run is
-//! [`quorum`](crate::quorum)'s, liveness of the peer [`membership`](crate::membership)'s.
+//! Related decisions are made elsewhere:
+//! - [`decide`](super::decide) chooses the role from the state of both nodes.
+//! - [`procedure`](super::procedure) lists the steps of each transition.
+//! - [`quorum`](crate::quorum) grants the lease, which is the permission to run the application.
+//! - [`membership`](crate::membership) decides whether the peer is alive.
 
 mod acquiring;
 mod call;
@@ -83,28 +87,28 @@ use self::{
 pub enum MirrorInput {
     /// The daemon started.
     Booted {
-        /// Whether the module starts at once.
+        /// Whether the module starts immediately.
         start: bool,
-        /// The application still runs since an earlier run of the daemon; the guard stops it at
-        /// this moment.
+        /// Set if the application is still running from an earlier run of the daemon. The value is
+        /// the time at which the watchdog will stop the application.
         running: Option<Instant>,
     },
-    /// The delay of an automatic start is over.
+    /// The delay before an automatic start has elapsed.
     Started,
-    /// What the peer's latest heartbeat says of this module.
-    Beat(MirrorSummary),
-    /// Whether heartbeats of the peer arrive.
+    /// The peer's latest heartbeat arrived with this summary of the module.
+    Summary(MirrorSummary),
+    /// The peer's heartbeats started (`true`) or stopped (`false`) arriving.
     PeerAlive(bool),
-    /// Whether heartbeats of the peer arrive on the network of this name.
+    /// The peer's heartbeats started or stopped arriving on the named network.
     LinkChanged(String, bool),
-    /// The peer asks for consent.
+    /// The peer asks for this node's consent to run the application alone.
     Claimed(Claim),
     Commanded(RequestId, ModuleCommand),
     Quorum(quorum::QuorumAction),
     /// An effect was carried out, or failed.
     Completed(OpId, Outcome),
     Volume(VolumeEvent),
-    /// What the checks say.
+    /// A request from the module's checks.
     Told(ChecksRequest),
 }
 
@@ -113,7 +117,7 @@ pub enum MirrorAction {
     Effect(Effect),
     Quorum(quorum::QuorumInput),
     ClaimAnswer {
-        /// Number of the claim.
+        /// The number of the claim.
         nonce: u64,
         verdict: ClaimDecision,
     },
@@ -125,29 +129,31 @@ impl From<Effect> for MirrorAction {
     }
 }
 
-/// What a change of the record is for.
+/// The reason why the module's record is being written.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum MirrorRecordPurpose {
-    /// A step of the sequence under way.
+    /// The write is a step of the running procedure.
     Step,
-    /// Before the peer is told that it may go on alone.
+    /// The write records the local copy as outdated. The peer then receives consent to run alone.
     Consent {
-        /// Number of its claim.
+        /// The number of the peer's claim.
         nonce: u64,
     },
-    /// The peer holds everything.
+    /// The primary records that the peer is in sync.
     InSync,
-    /// This copy equals the primary's.
+    /// The secondary records that its copy equals the primary's copy.
     Adopt,
-    /// This primary goes on without the peer, in this generation.
+    /// The primary begins this generation, in which it runs without the peer.
     Standalone(Generation),
-    /// The disk of this copy failed.
+    /// The local copy is recorded as unfit for a failover, because its disk failed.
     Unfit,
-    /// Nobody waits for it.
+    /// Nothing waits for the write to complete.
     Note,
-    /// New editions: no decision depends on them being durable.
+    /// The write stores new editions, which are counters that reveal a restored snapshot (see
+    /// `mirror/edition.rs`). No decision waits for this write.
     Edition,
-    /// What the next daemon must know of the application: no decision here depends on it.
+    /// The write stores the state of the application for the next run of the daemon. No decision in
+    /// this run waits for it.
     Application,
 }
 
@@ -156,9 +162,10 @@ struct MirrorPeer {
     alive: bool,
     summary: Option<MirrorSummary>,
     shown: Option<(State, Phase)>,
-    /// A claim that came before the heartbeat that it must agree with.
+    /// A claim of the peer that arrived too early. It is kept until the next heartbeat, which may
+    /// confirm it.
     early: Option<Claim>,
-    /// Heartbeats have stopped on the network that carries replication.
+    /// Whether heartbeats have stopped on the network that carries replication.
     flow_is_down: bool,
 }
 
@@ -176,66 +183,75 @@ pub struct Mirror {
     fencing: BTreeSet<OpId>,
     full_resync: bool,
     was_primary_at_start: bool,
-    /// The primary went on without this copy, or may have, whatever the durable record says.
+    /// Whether the primary may have continued without this copy, even if the durable record does
+    /// not show that yet.
     outdated: bool,
-    /// The disk of this copy failed: not fit to take over, whatever the durable record says.
+    /// Whether the disk of this copy has failed. If so, this node must not take over, even if the
+    /// durable record does not show the failure yet.
     unfit: bool,
     unfit_at: Option<Instant>,
     application: bool,
     progress: Option<ResyncProgress>,
     quarantined_folders: Vec<QuarantinedFiles>,
-    /// How many differences between the copies a verification has found.
+    /// The number of differences between the copies that a verification has found.
     differences: u32,
-    /// Why replication does not work at present, as it was reported.
+    /// The last reported reason why replication is not working.
     trouble: Option<String>,
-    /// Why the primary's data path refused this copy the last time, and how often in a row.
-    turned_away: Option<(String, u32)>,
+    /// The reason why the primary's data path last refused to replicate to this node, and the
+    /// number of consecutive refusals.
+    last_refusal: Option<(String, u32)>,
     epoch: Option<Epoch>,
     evaluate_at: Option<Instant>,
-    /// Everything that this run received as secondary is durable, whatever the record says.
+    /// Whether all data received as secondary since the daemon started are durable. The record may
+    /// not show that yet.
     settled: bool,
-    /// What is known of the replicated directories.
+    /// The result of the last check of the replicated directories.
     directory: DirectoryCheck,
-    /// Why the virtual addresses could not be set, until there is a network interface for each.
+    /// The reason why the virtual IPs could not be added. The reason is cleared when every address
+    /// has a network interface.
     no_address: Option<String>,
-    /// When the directories or network interfaces were last checked again.
+    /// The time at which the directories or network interfaces were last rechecked.
     prepare_at: Instant,
     promised_until: Instant,
     storage: StorageMonitor,
     proof: Option<AwaitedProof>,
-    /// What the data path answered to its last probe.
+    /// The data path's reply to the last probe.
     activity: SourceActivity,
-    /// When the secondary was last lost while it was in sync.
+    /// The time at which an in-sync secondary was last lost.
     peer_lost_at: Instant,
     resync_watch: Option<ResyncWatch>,
-    /// The orders of a fence that a hanging disk may block, each with the moment from which it is
-    /// not awaited any more in that case.
+    /// The fencing commands that may be blocked by a hanging disk, each with a deadline. If the
+    /// disk is unhealthy, the mirror stops waiting for a command at that deadline.
     blockable: BTreeMap<OpId, Instant>,
-    /// Where the stop or the fence that is under way leads.
+    /// The goal of the stop or the fencing that is in progress.
     stop_goal: Option<StopGoal>,
-    /// The stop that is under way is a `forcestop`, or follows a fence.
+    /// Whether the stop in progress is a `forcestop` or follows fencing.
     leaving_is_forced: bool,
-    /// `stop_prim` has not succeeded since `start_prim` began; see `leftovers.rs`.
+    /// Whether `start_prim` has run and no `stop_prim` has succeeded after it. See
+    /// `mirror/leftovers.rs`.
     is_stop_owed: bool,
     promotion: PromotionStage,
     deferred: Option<DeferredGeneration>,
     failback: Option<Failback>,
-    /// The present start has taken the place of a failback, which is owed again if it is given up.
+    /// Whether the current start replaced a pending failback. If the start is abandoned, the
+    /// failback becomes pending again.
     is_second_attempt: bool,
-    /// The stop that is under way ends a failback: the peer is to take over.
+    /// Whether the current stop is the last step of a failback. If so, the peer should take over.
     hands_back: bool,
-    /// The daemon is about to end, so a failback that is owed is left to the next one.
+    /// Whether the daemon is about to exit. If so, a pending failback is left to the next run of
+    /// the daemon.
     is_shut_down: bool,
-    /// Kept until a promotion succeeds, or an administrator starts the module again.
+    /// The reason why the last takeover failed. It is kept until a promotion succeeds or an
+    /// administrator starts the module again.
     takeover_failure: TakeoverFailure,
     edition: EditionWatch,
 }
 
-/// Period at which a waiting module looks again.
+/// The interval at which a waiting module re-evaluates its role.
 const EVALUATE_PERIOD: Duration = Duration::from_millis(250);
-/// Pause before a secondary connects again to a primary that refused or lost it.
+/// The delay before a secondary reconnects after the primary refused or lost the connection.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(300);
-/// How long a swap may wait for the peer to answer.
+/// The longest time that a secondary waits for the primary to hand over in a switchover.
 const SWAP_LIMIT: Duration = Duration::from_secs(20);
 
 impl Mirror {
@@ -262,7 +278,7 @@ impl Mirror {
             quarantined_folders: Vec::new(),
             differences: 0,
             trouble: None,
-            turned_away: None,
+            last_refusal: None,
             epoch: None,
             evaluate_at: None,
             settled: false,
@@ -296,11 +312,11 @@ impl Mirror {
             MirrorInput::Booted { start, running } => self.booted(now, start, running, out),
             MirrorInput::Started => {
                 if self.mode == MirrorMode::Stopped {
-                    self.start_anew(&Actor::Boot);
+                    self.cancel_failback(&Actor::Boot);
                     self.start(now, RequestedRole::None, Actor::Boot, out);
                 }
             }
-            MirrorInput::Beat(summary) => self.heard(now, summary, out),
+            MirrorInput::Summary(summary) => self.heard(now, summary, out),
             MirrorInput::PeerAlive(alive) => self.peer_alive(now, alive, out),
             MirrorInput::LinkChanged(name, up) if name == self.settings.flow_name => {
                 self.peer.flow_is_down = !up;
@@ -316,7 +332,8 @@ impl Mirror {
         self.settle(now, out);
     }
 
-    /// Draws the conclusions that depend on a state rather than on an event.
+    /// Does the work that depends on the current state rather than on a particular input. This
+    /// function is called after every input and every timeout.
     fn settle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.pursue_failback(now, out);
         self.watch_storage(now, out);
@@ -350,7 +367,9 @@ impl Mirror {
             self.following.swap_until = None;
             self.notify(
                 EventKind::Failure(
-                    "swap: the other node did not hand over in time; look at its state".to_owned(),
+                    "swap: the other node did not hand over the primary role in time; check its \
+                     state"
+                        .to_owned(),
                 ),
                 out,
             );
@@ -368,7 +387,7 @@ impl Mirror {
         earliest(earliest(soon, disk), earliest(late, self.leaves_at()))
     }
 
-    /// The only place where the mode changes.
+    /// Changes the mode. No other function does so.
     fn transition(
         &mut self,
         now: Instant,
@@ -378,7 +397,7 @@ impl Mirror {
     ) {
         assert!(
             self.mode.may_become(&to),
-            "only listed transitions happen: {:?} to {:?} ({reason})",
+            "the transition from {:?} to {:?} is not allowed ({reason})",
             self.mode.kind(),
             to.kind()
         );
@@ -427,7 +446,7 @@ impl Mirror {
                 self.notify(EventKind::LeaseLost, out);
                 self.fence(now, out);
             }
-            // Questions to the peer, the witness and other hosts are sent by `module/pair.rs`.
+            // `module/pair.rs` sends these requests to the peer, the witness and other hosts.
             quorum::QuorumAction::Claim(_)
             | quorum::QuorumAction::Ask(_)
             | quorum::QuorumAction::Ping => {}
@@ -463,9 +482,9 @@ impl Mirror {
             self.notify(EventKind::RemoteChanged { to: Some(shown) }, out);
         }
         self.peer.summary = Some(summary);
-        self.search.heir = false;
+        self.search.lost_primary_in_sync = false;
         self.editions_heard(now, out);
-        self.drop_overtaken_command(out);
+        self.cancel_obsolete_prim(out);
         match self.mode {
             MirrorMode::Waiting(_) => self.evaluate(now, out),
             MirrorMode::Acquiring { .. } => self.reconsider_acquiring(now, out),
@@ -483,7 +502,8 @@ impl Mirror {
         }
     }
 
-    /// The peer's latest heartbeat, if it is heard.
+    /// Returns the summary from the peer's latest heartbeat, or `None` if the peer is not
+    /// responding.
     fn summary(&self) -> Option<&MirrorSummary> {
         self.peer.summary.as_ref().filter(|_| self.peer.alive)
     }

@@ -1,7 +1,10 @@
-//! One mirror module on one node: connects membership, quorum and mirror, and decides nothing
-//! itself.
+//! One mirror module on one node. This file connects three state machines:
+//! - The membership tracks whether the peer is alive.
+//! - The quorum grants the lease to run the application.
+//! - The mirror chooses the role.
 //!
-//! An output of one part may be an input of another; the loop that carries them is bounded.
+//! An output of one state machine may be an input of another. The loop that routes the outputs has
+//! a fixed limit. This file also keeps the deadline of the watchdog up to date.
 
 mod configure;
 
@@ -25,9 +28,9 @@ use crate::{
     wire::message::{Message, MirrorSummary},
 };
 
-/// Outputs of parts that one input may cause before it is a bug of ours.
+/// The maximum number of outputs that one input may cause. Exceeding it indicates a bug in Havre.
 const ROUTE_STEPS_MAX: u32 = 1_000;
-/// Time limit for a ping of the hosts of policy `ping`.
+/// The timeout for pinging the hosts of the quorum policy `ping`.
 const PING_LIMIT: Duration = Duration::from_millis(800);
 
 #[derive(Debug)]
@@ -42,10 +45,11 @@ pub struct MirrorModule {
     id: ModuleId,
     peer: NodeId,
     timeout: Duration,
-    /// How long the peer still counts this node as alive, at least, after the last heartbeat.
+    /// If this node's heartbeats stop, the peer still counts this node as alive for at least this
+    /// long.
     believed: Duration,
     supervised: Option<Instant>,
-    /// When to extend the guard's deadline, even if no input arrives.
+    /// The time at which to extend the watchdog's deadline, even if no input arrives.
     watchdog_at: Option<Instant>,
     link_names: Vec<(LinkId, String)>,
     ping_targets: Vec<IpAddr>,
@@ -112,7 +116,7 @@ impl MirrorModule {
     }
 
     pub fn summary(&self) -> MirrorSummary {
-        self.mirror.beat_of(self.quorum.wanted())
+        self.mirror.heartbeat_summary(self.quorum.wanted())
     }
 
     pub fn shown(&self) -> (State, Phase) {
@@ -146,17 +150,19 @@ impl MirrorModule {
         }
     }
 
-    /// Tells the guard until when this module may serve here if nothing more is heard of the
-    /// daemon: the end of the right to run, and in any case before the peer gives this node up.
+    /// Sends a new deadline to the watchdog. If the daemon stops responding, the watchdog stops the
+    /// application at that deadline. The deadline is the end of the lease or the time at which the
+    /// peer may count this node as lost, whichever is earlier.
     fn watchdog(&mut self, now: Instant, out: &mut Out<Effect>) {
-        // See `expire` for what follows if the daemon is late.
+        // `expire` handles the case in which the daemon misses the deadline.
         let until = match (self.mirror.serving(), self.quorum.held()) {
             (true, true) => {
                 self.watchdog_at = Some(now + self.timeout / 8);
-                let right = self.quorum.lease_until().unwrap_or(Instant::FAR_FUTURE);
-                Some(right.min(now + self.believed))
+                let lease_end = self.quorum.lease_until().unwrap_or(Instant::FAR_FUTURE);
+                Some(lease_end.min(now + self.believed))
             }
-            // The node is stopping, or asks for the right anew: the guard keeps its last deadline.
+            // The node is stopping or is reacquiring the lease, so the watchdog keeps its last
+            // deadline.
             (true, false) => {
                 self.watchdog_at = None;
                 return;
@@ -179,21 +185,21 @@ impl MirrorModule {
         }
     }
 
-    /// Fences the module if the guard's deadline has passed: the daemon did not run for too long,
-    /// and the guard has stopped the application or is about to.
+    /// Fences the module if the watchdog's deadline has passed. In that case the daemon was paused
+    /// for too long, and the watchdog has stopped the application or is about to stop it.
     fn expire(&mut self, now: Instant, out: &mut Out<Effect>) {
         let acted = self.supervised.is_some_and(|until| now >= until);
         if acted && self.quorum.held() && self.mirror.serving() {
-            let mut steps = self.tell_quorum(now, quorum::QuorumInput::Release);
+            let mut steps = self.send_to_quorum(now, quorum::QuorumInput::Release);
             steps.extend(
-                self.tell_mirror(now, mirror::MirrorInput::Quorum(quorum::QuorumAction::Lost)),
+                self.send_to_mirror(now, mirror::MirrorInput::Quorum(quorum::QuorumAction::Lost)),
             );
             self.route(now, steps, out);
         }
     }
 
-    /// See [`Module::rouse`](super::Module::rouse).
-    pub fn rouse(&mut self, now: Instant, out: &mut Out<Effect>) {
+    /// See [`Module::detect_pause`](super::Module::detect_pause).
+    pub fn detect_pause(&mut self, now: Instant, out: &mut Out<Effect>) {
         if self.supervised.is_some_and(|until| now >= until) {
             self.expire(now, out);
             self.watchdog(now, out);
@@ -209,30 +215,33 @@ impl MirrorModule {
         let mut routed = 0;
         while let Some(step) = queue.pop_front() {
             routed += 1;
-            assert!(routed <= ROUTE_STEPS_MAX, "parts of a module settle after few steps");
+            assert!(
+                routed <= ROUTE_STEPS_MAX,
+                "the parts of a module did not settle within the step limit"
+            );
             let next = match step {
-                PartAction::Membership(action) => self.membership_said(now, action, out),
-                PartAction::Quorum(action) => self.quorum_said(now, action, out),
-                PartAction::Mirror(action) => self.mirror_said(now, action, out),
+                PartAction::Membership(action) => self.route_membership_action(now, action, out),
+                PartAction::Quorum(action) => self.route_quorum_action(now, action, out),
+                PartAction::Mirror(action) => self.route_mirror_action(now, action, out),
             };
-            // What this output causes is handled before outputs that were waiting already.
+            // Handle the consequences of this output before the outputs that are already queued.
             next.into_iter().rev().for_each(|step| queue.push_front(step));
         }
     }
 
-    fn tell_mirror(&mut self, now: Instant, input: mirror::MirrorInput) -> Vec<PartAction> {
+    fn send_to_mirror(&mut self, now: Instant, input: mirror::MirrorInput) -> Vec<PartAction> {
         let mut actions = Out::new();
         self.mirror.handle(now, input, &mut actions);
         actions.drain().map(PartAction::Mirror).collect()
     }
 
-    fn tell_quorum(&mut self, now: Instant, input: quorum::QuorumInput) -> Vec<PartAction> {
+    fn send_to_quorum(&mut self, now: Instant, input: quorum::QuorumInput) -> Vec<PartAction> {
         let mut actions = Out::new();
         self.quorum.handle(now, input, &mut actions);
         actions.drain().map(PartAction::Quorum).collect()
     }
 
-    fn tell_membership(
+    fn send_to_membership(
         &mut self,
         now: Instant,
         input: membership::MembershipInput,
@@ -242,7 +251,7 @@ impl MirrorModule {
         actions.drain().map(PartAction::Membership).collect()
     }
 
-    fn membership_said(
+    fn route_membership_action(
         &mut self,
         now: Instant,
         action: membership::MembershipAction,
@@ -257,17 +266,17 @@ impl MirrorModule {
                 if up {
                     self.mirror.announce(out);
                 }
-                return self.tell_mirror(now, mirror::MirrorInput::LinkChanged(link, up));
+                return self.send_to_mirror(now, mirror::MirrorInput::LinkChanged(link, up));
             }
             membership::MembershipAction::PeerAlive => true,
             membership::MembershipAction::PeerSilent => false,
         };
-        let mut steps = self.tell_quorum(now, quorum::QuorumInput::PeerAlive(alive));
-        steps.extend(self.tell_mirror(now, mirror::MirrorInput::PeerAlive(alive)));
+        let mut steps = self.send_to_quorum(now, quorum::QuorumInput::PeerAlive(alive));
+        steps.extend(self.send_to_mirror(now, mirror::MirrorInput::PeerAlive(alive)));
         steps
     }
 
-    fn quorum_said(
+    fn route_quorum_action(
         &mut self,
         now: Instant,
         action: quorum::QuorumAction,
@@ -281,7 +290,7 @@ impl MirrorModule {
                 (NodeId::WITNESS, Message::Witness { module: self.id, request })
             }
             quorum::QuorumAction::Ping => {
-                // Bit 47 keeps the numbers of pings apart from those of other orders.
+                // Bit 47 distinguishes the ids of pings from the ids of other commands.
                 self.pings += 1;
                 let op = OpId(u64::from(self.id.0) << 48 | 1 << 47 | self.pings);
                 self.ping = Some(op);
@@ -289,13 +298,13 @@ impl MirrorModule {
                 out.push(Effect::Ping { op, targets, limit: PING_LIMIT });
                 return Vec::new();
             }
-            event => return self.tell_mirror(now, mirror::MirrorInput::Quorum(event)),
+            event => return self.send_to_mirror(now, mirror::MirrorInput::Quorum(event)),
         };
         out.push(Effect::Send { to, route: Route::All, message, after: None });
         Vec::new()
     }
 
-    fn mirror_said(
+    fn route_mirror_action(
         &mut self,
         now: Instant,
         action: mirror::MirrorAction,
@@ -306,7 +315,7 @@ impl MirrorModule {
                 out.push(effect);
                 Vec::new()
             }
-            mirror::MirrorAction::Quorum(input) => self.tell_quorum(now, input),
+            mirror::MirrorAction::Quorum(input) => self.send_to_quorum(now, input),
             mirror::MirrorAction::ClaimAnswer { nonce, verdict } => {
                 let message = Message::ClaimReply { module: self.id, nonce, verdict };
                 out.push(Effect::Send { to: self.peer, route: Route::All, message, after: None });
@@ -326,20 +335,20 @@ impl MirrorModule {
         let (HeartbeatOutcome::Fresh { latest, echo, .. }, Some(summary)) = (heard, summary) else {
             return;
         };
-        let steps = self.tell_membership(now, membership::MembershipInput::Heard(link));
+        let steps = self.send_to_membership(now, membership::MembershipInput::Heard(link));
         self.route(now, steps, out);
         if !latest {
             return;
         }
         if summary.serving {
-            let steps = self.tell_quorum(now, quorum::QuorumInput::PeerServing);
+            let steps = self.send_to_quorum(now, quorum::QuorumInput::PeerServing);
             self.route(now, steps, out);
         }
         if let Some(echo) = echo.filter(|_| summary.backing) {
-            let steps = self.tell_quorum(now, quorum::QuorumInput::Backed(echo.sent));
+            let steps = self.send_to_quorum(now, quorum::QuorumInput::Backed(echo.sent));
             self.route(now, steps, out);
         }
-        let steps = self.tell_mirror(now, mirror::MirrorInput::Beat(summary));
+        let steps = self.send_to_mirror(now, mirror::MirrorInput::Summary(summary));
         self.route(now, steps, out);
     }
 }
@@ -354,7 +363,7 @@ impl CheckedModule for MirrorModule {
 
     fn told(&mut self, now: Instant, told: ChecksRequest, out: &mut Out<Effect>) {
         self.expire(now, out);
-        let steps = self.tell_mirror(now, mirror::MirrorInput::Told(told));
+        let steps = self.send_to_mirror(now, mirror::MirrorInput::Told(told));
         self.route(now, steps, out);
         self.watchdog(now, out);
     }
@@ -372,33 +381,35 @@ impl Machine for MirrorModule {
                 Vec::new()
             }
             ModuleInput::Booted { start, running } => {
-                self.tell_mirror(now, mirror::MirrorInput::Booted { start, running })
+                self.send_to_mirror(now, mirror::MirrorInput::Booted { start, running })
             }
-            ModuleInput::Started => self.tell_mirror(now, mirror::MirrorInput::Started),
+            ModuleInput::Started => self.send_to_mirror(now, mirror::MirrorInput::Started),
             ModuleInput::Claimed(claim) => {
-                self.tell_mirror(now, mirror::MirrorInput::Claimed(claim))
+                self.send_to_mirror(now, mirror::MirrorInput::Claimed(claim))
             }
             ModuleInput::ClaimAnswered { nonce, verdict } => {
-                self.tell_quorum(now, quorum::QuorumInput::ClaimAnswered { nonce, verdict })
+                self.send_to_quorum(now, quorum::QuorumInput::ClaimAnswered { nonce, verdict })
             }
             ModuleInput::WitnessAnswered(reply) => {
-                self.tell_quorum(now, quorum::QuorumInput::WitnessAnswered(reply))
+                self.send_to_quorum(now, quorum::QuorumInput::WitnessAnswered(reply))
             }
             ModuleInput::Commanded(request, command) => {
-                self.tell_mirror(now, mirror::MirrorInput::Commanded(request, command))
+                self.send_to_mirror(now, mirror::MirrorInput::Commanded(request, command))
             }
             ModuleInput::Completed(op, outcome) if self.ping == Some(op) => {
                 self.ping = None;
-                self.tell_quorum(
+                self.send_to_quorum(
                     now,
                     quorum::QuorumInput::Pinged(outcome == Outcome::Reached(true)),
                 )
             }
             ModuleInput::Completed(op, outcome) => {
-                self.tell_mirror(now, mirror::MirrorInput::Completed(op, outcome))
+                self.send_to_mirror(now, mirror::MirrorInput::Completed(op, outcome))
             }
-            ModuleInput::Volume(event) => self.tell_mirror(now, mirror::MirrorInput::Volume(event)),
-            // Only for farms, or handled by the checks.
+            ModuleInput::Volume(event) => {
+                self.send_to_mirror(now, mirror::MirrorInput::Volume(event))
+            }
+            // These inputs concern only farms, or are handled by the checks.
             ModuleInput::Filter(_)
             | ModuleInput::HeardFarm { .. }
             | ModuleInput::OtherKey(_)
@@ -412,7 +423,7 @@ impl Machine for MirrorModule {
         let passed = self.deadline().is_some_and(|at| now >= at);
         self.expire(now, out);
         let due = |deadline: Option<Instant>| deadline.is_some_and(|at| now >= at);
-        // Losing the right comes first: everything else must see it.
+        // Handle the quorum first, so that the other state machines see a lost lease.
         if due(self.quorum.deadline()) {
             let mut actions = Out::new();
             self.quorum.handle_timeout(now, &mut actions);

@@ -1,5 +1,5 @@
-//! The steps of each transition of a mirror, in order, as data; [`runner`](super::runner) carries
-//! them out.
+//! The procedures of a mirror. A procedure is the list of steps for one state transition, and the
+//! [`runner`](super::runner) carries the steps out in order.
 
 use crate::{
     effect::{
@@ -24,24 +24,25 @@ use crate::{
 pub struct MirrorProcedureOptions {
     /// Whether files are replicated.
     pub replicated: bool,
-    /// Barriers return when the secondary has received their bytes, durable there or not.
+    /// Whether a barrier (such as `fsync`) returns as soon as the secondary has received the data,
+    /// even if the data are not yet durable there.
     pub on_receipt: bool,
 }
 
-/// What a stop leads to.
+/// The state in which a stop ends.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum StopGoal {
     Stop,
-    /// STOP, until the daemon starts again (`boot="auto"`).
+    /// Stay in STOP until the daemon starts again (`boot="auto"`).
     Shutdown,
-    /// STOP, then start.
+    /// Go to STOP, and then start again.
     StartAgain,
-    /// WAIT, the peer is to take over.
+    /// Go to WAIT so that the peer takes over, which is a switchover.
     Yield,
     Wait(WaitReason),
 }
 
-/// The generation in which a new primary writes, and when it begins.
+/// The generation in which a new primary writes, and when that generation begins.
 #[derive(Debug, Clone, Copy)]
 pub struct NextGeneration {
     pub generation: Generation,
@@ -49,7 +50,7 @@ pub struct NextGeneration {
 }
 
 impl StopGoal {
-    /// What is shown while the stop is under way.
+    /// Returns the reason that is shown while the stop is in progress.
     pub fn reason(&self) -> StateReason {
         match self {
             Self::Stop | Self::Shutdown => StateReason::Stop,
@@ -60,27 +61,29 @@ impl StopGoal {
     }
 }
 
-/// When the generation of a promotion is put on record.
+/// The point at which the generation of a promotion is recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GenerationStart {
     /// Before the data path opens.
     AtOnce,
-    /// When the application needs it; see `mirror/deferral.rs`.
+    /// When the application first needs the generation. See `mirror/deferral.rs`.
     Deferred,
 }
 
 pub(super) const CHANGING: RecordChange = RecordChange::Application(ApplicationCondition::Changing);
 
-/// What distinguishes a start from the usual one.
+/// The ways in which a start can differ from a normal start.
 #[derive(Debug, Clone, Copy)]
 pub struct StartOptions {
-    /// `stop_prim` has not succeeded since the application last ran.
+    /// Whether the stop scripts must run first, because `stop_prim` has not succeeded since the
+    /// application last ran.
     pub repeats_stop: bool,
-    /// The node only hands its data over, which no `prestart` may prevent.
+    /// Whether the node starts only to resynchronise its peer. `prestart` is then skipped, so that
+    /// it cannot prevent the failback.
     pub is_failback: bool,
 }
 
-/// STOP to WAIT.
+/// Returns the procedure from STOP to WAIT.
 pub fn start(procedure_options: MirrorProcedureOptions, options: StartOptions) -> RunningProcedure {
     let mut steps = vec![ProcedureStep::Record(vec![RecordChange::Started(true), CHANGING])];
     if options.repeats_stop {
@@ -94,26 +97,28 @@ pub fn start(procedure_options: MirrorProcedureOptions, options: StartOptions) -
     RunningProcedure::new(Goal::Started, State::Stop, State::Wait, ScriptAction::Start, steps)
 }
 
-/// Checks the replicated directories again while the module waits.
+/// Returns the procedure that checks the replicated directories again while the module waits.
 pub fn prepare() -> RunningProcedure {
     let steps = vec![ProcedureStep::Volume(VolumeRequest::Prepare)];
     RunningProcedure::new(Goal::Started, State::Wait, State::Wait, ScriptAction::Start, steps)
 }
 
-/// Checks again whether there is a network interface for each virtual address.
+/// Returns the procedure that checks again whether each virtual IP address has a network interface.
 pub fn look() -> RunningProcedure {
     let steps = vec![ProcedureStep::AddressLook];
     RunningProcedure::new(Goal::Started, State::Wait, State::Wait, ScriptAction::Start, steps)
 }
 
-/// WAIT or SECOND to ALONE, once the right to run is held. `handed`: the former primary says that
-/// it serves nothing any more, so its address can be taken with a short test.
+/// Returns the procedure from WAIT or SECOND to ALONE. This node must already hold the lease.
+///
+/// `is_handed_over` means that the former primary has reported that it no longer serves. A short
+/// test for duplicate addresses is then enough before this node adds the virtual IP.
 pub fn promote(
     procedure_options: MirrorProcedureOptions,
     from: State,
     before: Vec<RecordChange>,
     NextGeneration { generation, begins }: NextGeneration,
-    handed: bool,
+    is_handed_over: bool,
 ) -> RunningProcedure {
     let held = begins == GenerationStart::Deferred;
     let mut changes = before;
@@ -127,7 +132,7 @@ pub fn promote(
         && procedure_options.on_receipt
         && settles
     {
-        // What was received must be durable before the record calls this copy complete.
+        // The received data must be durable before the record declares this copy complete.
         steps.push(ProcedureStep::Volume(VolumeRequest::Settle));
     }
     if !held {
@@ -141,7 +146,7 @@ pub fn promote(
     if procedure_options.replicated {
         steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation, held }));
     }
-    steps.push(if handed { ProcedureStep::AddressTake } else { ProcedureStep::AddressAdd });
+    steps.push(if is_handed_over { ProcedureStep::AddressTake } else { ProcedureStep::AddressAdd });
     if from == State::Second {
         steps.push(ProcedureStep::Script(StartPrim));
     } else {
@@ -151,7 +156,8 @@ pub fn promote(
     RunningProcedure::new(Goal::Promoted, from, State::Alone, ScriptAction::Start, steps)
 }
 
-/// WAIT to the source of a failback: the data path is opened, and no application starts.
+/// Returns the procedure that opens the data path from WAIT without starting the application, so
+/// that this node can resynchronise its peer for a failback.
 pub fn offer_data(before: Vec<RecordChange>, generation: Generation) -> RunningProcedure {
     let mut changes = before;
     changes.push(RecordChange::Advance(generation));
@@ -164,7 +170,8 @@ pub fn offer_data(before: Vec<RecordChange>, generation: Generation) -> RunningP
     RunningProcedure::new(Goal::Vacated, State::Wait, State::Wait, ScriptAction::Start, steps)
 }
 
-/// Stops what a failed start has left, and keeps the data path open for a failback.
+/// Returns the procedure that cleans up after a failed start. It stops the application but keeps
+/// the data path open for a failback.
 pub fn vacate() -> RunningProcedure {
     let mut steps = vec![ProcedureStep::AwaitNote];
     steps.extend([StopSec, StopPrim, StopBoth].map(ProcedureStep::Script));
@@ -172,7 +179,8 @@ pub fn vacate() -> RunningProcedure {
     RunningProcedure::new(Goal::Vacated, State::Alone, State::Wait, ScriptAction::Stopwait, steps)
 }
 
-/// Goes on as primary after a restart of the daemon alone: the application never stopped.
+/// Returns the procedure that makes this node primary again after a restart of the daemon. The
+/// application has kept running in the meantime.
 pub fn resume(
     procedure_options: MirrorProcedureOptions,
     before: Vec<RecordChange>,
@@ -188,7 +196,8 @@ pub fn resume(
     RunningProcedure::new(Goal::Promoted, State::Alone, State::Alone, ScriptAction::Start, steps)
 }
 
-/// WAIT to SECOND. Before the first block is overwritten, the copy is durably inconsistent.
+/// Returns the procedure from WAIT to SECOND. The copy is durably recorded as inconsistent before
+/// the first block is overwritten.
 pub fn follow(
     procedure_options: MirrorProcedureOptions,
     source: NodeId,
@@ -206,13 +215,15 @@ pub fn follow(
     RunningProcedure::new(Goal::Following, State::Wait, State::Second, ScriptAction::Start, steps)
 }
 
-/// Calls `stop_prim force` once more, but not for long, because the pair is unprotected meanwhile.
+/// Adds another call of `stop_prim force` to the start of the procedure `then`. The call has a
+/// short timeout, because the mirror is unprotected while the script runs.
 pub fn after_repeated_stop(mut then: RunningProcedure) -> RunningProcedure {
     then.insert(ProcedureStep::Force(StopPrim));
     then.hurried()
 }
 
-/// SECOND again, after the data path was cut and the primary went on.
+/// Returns the procedure that reconnects a secondary after the replication stream was lost and the
+/// primary continued alone.
 pub fn follow_again(source: NodeId, generation: Generation, full: bool) -> RunningProcedure {
     let steps = vec![
         ProcedureStep::Record(vec![RecordChange::Inconsistent]),
@@ -226,7 +237,7 @@ pub fn follow_again(source: NodeId, generation: Generation, full: bool) -> Runni
     RunningProcedure::new(Goal::Following, State::Second, State::Second, ScriptAction::Start, steps)
 }
 
-/// Stops whatever runs.
+/// Returns the procedure that stops everything that is running.
 pub fn stop(
     procedure_options: MirrorProcedureOptions,
     from: State,
@@ -265,8 +276,11 @@ pub fn stop(
     RunningProcedure::new(goal, from, to, action, steps)
 }
 
-/// Stops without asking scripts first. Only the stop scripts can end an application that is not
-/// their descendant, such as a container, so they follow if it `may_run`.
+/// Returns the procedure that kills the application without running the stop scripts first.
+///
+/// The kill reaches only the child processes of the scripts. Anything else, such as a container,
+/// must be stopped by the stop scripts. If `may_run` indicates that the application may still be
+/// running, those scripts therefore run after the kill.
 pub fn force_stop(
     procedure_options: MirrorProcedureOptions,
     from: State,
@@ -291,19 +305,21 @@ pub fn force_stop(
     RunningProcedure::new(Goal::Stopped, from, State::Stop, ScriptAction::Stop, steps).hurried()
 }
 
-/// Ends what an earlier daemon may have left of the application, after all that can be killed is.
+/// Returns the procedure that stops what remains of the application from an earlier run of the
+/// daemon. The procedure runs after all killable processes have been killed.
 pub fn end_leftovers() -> RunningProcedure {
     let steps = [StopPrim, StopBoth].map(ProcedureStep::Force).to_vec();
     RunningProcedure::new(Goal::Cleaned, State::Alone, State::Stop, ScriptAction::Stop, steps)
 }
 
-/// What follows an emergency stop: address and application are gone already.
+/// Returns the procedure that follows fencing. By then, the virtual IP and the application are
+/// already gone.
 pub fn after_fence(
     procedure_options: MirrorProcedureOptions,
     from: State,
     goal: Goal,
 ) -> RunningProcedure {
-    // The lease goes first, because the stop scripts may wait for a disk that hangs.
+    // Release the lease first, because the stop scripts may block on a hanging disk.
     let mut steps = vec![ProcedureStep::Release];
     steps.extend([StopPrim, StopBoth].map(ProcedureStep::Force));
     steps.extend([ProcedureStep::Kill, ProcedureStep::AddressRemove]);
@@ -314,7 +330,7 @@ pub fn after_fence(
     RunningProcedure::new(goal, from, State::Wait, ScriptAction::Stopwait, steps)
 }
 
-/// Stops and starts the application in place.
+/// Returns the procedure that stops the application and starts it again on the same node.
 pub fn restart(state: State) -> RunningProcedure {
     let scripts: &[_] = match state {
         State::Prim => &[StopPrim, StopBoth, StartBoth, StartPrim],
@@ -326,7 +342,8 @@ pub fn restart(state: State) -> RunningProcedure {
     RunningProcedure::new(Goal::Restarted, state, state, ScriptAction::Start, steps)
 }
 
-/// ALONE to PRIM and back.
+/// Returns the procedure from ALONE to PRIM if `gained` is true, which means that a secondary is
+/// now in sync. Otherwise returns the procedure from PRIM to ALONE.
 pub fn peer_changed(gained: bool) -> RunningProcedure {
     let (from, to, scripts) = if gained {
         (State::Alone, State::Prim, [StopSec, Transition])

@@ -1,5 +1,7 @@
-//! Keeps a module's durable record. Changes are written one after the other, and each is reported
-//! once it is durable: nothing is believed before its fsync.
+//! Writes a module's record, which is the state that must survive a restart of the daemon.
+//!
+//! Changes are written one at a time. A change takes effect and is reported only after its fsync
+//! has completed.
 
 use std::collections::VecDeque;
 
@@ -10,10 +12,11 @@ use crate::{
     machine::Out,
 };
 
-/// Changes that may wait for an earlier one to become durable.
+/// The maximum number of writes that may be queued behind the write in progress.
 const QUEUE_MAX: usize = 32;
 
-/// Numbers the orders of one module, so that completions find their way back.
+/// Generates the ids of a module's commands. Each id contains the module's id, so that a completion
+/// can be routed back to the module.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct CommandNumbers {
     module: ModuleId,
@@ -21,12 +24,12 @@ pub struct CommandNumbers {
 }
 
 impl CommandNumbers {
-    /// The first order gets the number behind `last`.
+    /// Creates a generator whose first command gets the number `last + 1`.
     pub const fn new(module: ModuleId, last: u64) -> Self {
         Self { module, next: last }
     }
 
-    /// The module to which an order belongs.
+    /// Returns the module that issued the command `op`.
     pub const fn module_of(op: OpId) -> ModuleId {
         ModuleId((op.0 >> 48) as u16)
     }
@@ -37,38 +40,41 @@ impl CommandNumbers {
     }
 }
 
-/// A change of the record.
+/// A change to the record.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum RecordChange {
-    /// This node begins a generation, alone.
+    /// This node begins a generation without the peer.
     Advance(Generation),
-    /// The copy is being overwritten by a resynchronisation.
+    /// A resync is overwriting the local copy.
     Inconsistent,
-    /// The peer goes on without this copy.
+    /// The peer continues without the local copy.
     Outdated,
-    /// The directories hold another copy than the record describes: its history is forgotten.
+    /// The recorded history is discarded, because the directories do not hold the copy that the
+    /// record describes.
     Renounced,
-    /// From now on barriers of the primary return when this node has received their bytes.
+    /// From now on, the primary's barriers return as soon as this node has received the data, so
+    /// acknowledged writes may not be on the local disk yet.
     NotFlushed,
-    /// Everything that was received is durable.
+    /// All received data are durable.
     Settled,
-    /// The copy equals the source's, whose lineage this is.
+    /// The local copy now equals the primary's copy, and takes over the primary's lineage.
     Adopt(Lineage),
-    /// The peer holds every acknowledged write too.
+    /// The peer also holds every acknowledged write.
     PeerInSync,
-    /// The module was started, or stopped by an administrator.
+    /// The module was started (`true`), or was stopped by an administrator (`false`).
     Started(bool),
-    /// The last of the two to be primary was this node, or the other.
+    /// The most recent primary was this node (`true`) or the peer (`false`).
     WasPrimary(bool),
-    /// The right to run was held under this epoch.
+    /// This node held the lease in this epoch.
     Epoch(Epoch),
-    /// The witness has a generation on record that this node committed and did not yet begin.
+    /// This node had the witness record this generation, but never began the generation.
     Recorded(Generation),
-    /// Nothing was written in the generation that this node began: this history stands again.
+    /// The earlier lineage is restored, because nothing was written in the generation that this
+    /// node began.
     Retract(Lineage),
-    /// The editions of both nodes are at least these.
+    /// The recorded editions of both nodes are raised to at least these values.
     Editions(Editions),
-    /// The peer runs a release without editions, and has forgotten both numbers.
+    /// Both editions are reset, because the peer runs an older release that does not keep editions.
     ForgetEditions,
     Application(ApplicationCondition),
 }
@@ -125,14 +131,16 @@ struct RecordWrite<P> {
     purpose: P,
 }
 
-/// The record and what is on its way to the disk. `P` tells what a change was for.
+/// The durable record, together with the changes that are waiting to be written. `P` identifies the
+/// purpose of each change.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct RecordWriter<P> {
     module: ModuleId,
     durable: ModuleRecord,
     queue: VecDeque<(Vec<RecordChange>, P)>,
     flight: Option<RecordWrite<P>>,
-    /// Part of every write, so that the next one makes up for one that has failed.
+    /// Values that are included in every write. If one write fails, the next write still stores
+    /// them.
     reminders: (TakeoverFailure, UnfinishedWork),
 }
 
@@ -142,7 +150,8 @@ impl<P: Clone> RecordWriter<P> {
         Self { module, durable, queue: VecDeque::new(), flight: None, reminders }
     }
 
-    /// Sets what every later write says of these two. Returns whether that is news.
+    /// Sets the takeover failure and the unfinished work, which are included in every later write.
+    /// Returns whether either value changed.
     pub fn remind(&mut self, failure: &TakeoverFailure, unfinished: UnfinishedWork) -> bool {
         let is_new = (&self.reminders.0, self.reminders.1) != (failure, unfinished);
         if is_new {
@@ -155,12 +164,12 @@ impl<P: Clone> RecordWriter<P> {
         &self.durable
     }
 
-    /// What each change that is not durable yet is for.
+    /// Returns the purpose of each change that is not durable yet.
     pub fn pending(&self) -> impl Iterator<Item = &P> {
         self.flight.iter().map(|f| &f.purpose).chain(self.queue.iter().map(|(_, p)| p))
     }
 
-    /// Whether a change that is not durable yet moves the copy on to another generation.
+    /// Returns whether any pending change moves the copy to another generation.
     pub fn advances(&self) -> bool {
         let moves = |change: &RecordChange| {
             matches!(
@@ -176,7 +185,8 @@ impl<P: Clone> RecordWriter<P> {
             || self.queue.iter().any(|(changes, _)| changes.iter().any(moves))
     }
 
-    /// Orders a change. Told about by [`completed`](Self::completed).
+    /// Queues changes for writing. [`completed`](Self::completed) returns `purpose` when the write
+    /// has finished.
     pub fn submit(
         &mut self,
         changes: Vec<RecordChange>,
@@ -184,7 +194,9 @@ impl<P: Clone> RecordWriter<P> {
         ops: &mut CommandNumbers,
         out: &mut Out<impl From<Effect>>,
     ) {
-        // While the disk hangs, each `start` and `forcestop` adds changes that nobody waits for.
+        // If the queue is full, merge the changes into its last entry. The queue can fill up while
+        // the disk hangs, because each `start` and `forcestop` adds changes and no step waits for
+        // them.
         let full = self.queue.len() >= QUEUE_MAX;
         match self.queue.back_mut().filter(|_| full) {
             Some(last) => *last = ([std::mem::take(&mut last.0), changes].concat(), purpose),
@@ -209,8 +221,8 @@ impl<P: Clone> RecordWriter<P> {
         self.flight = Some(RecordWrite { op, record, purpose });
     }
 
-    /// Takes the end of a write. Returns what its change was for; `None`: the order was not one of
-    /// these.
+    /// Handles the completion of a write and returns the purpose of the write. Returns `None` if
+    /// `op` is not a write of this record.
     pub fn completed(
         &mut self,
         op: OpId,

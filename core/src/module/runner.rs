@@ -1,8 +1,11 @@
-//! Carries out procedures: one step of a sequence after the other, each when the one before has
-//! ended; what is ordered meanwhile waits. Mirrors, farms and light modules run theirs here.
+//! Carries out the procedures of mirrors, farms and light modules.
 //!
-//! Which steps a procedure takes is data ([`procedure`](super::procedure)). What only one kind of
-//! module knows - its own steps, and what the end of a sequence means - is its [`ModuleKind`].
+//! A procedure (also called a sequence) is the list of steps for one state transition. Each step
+//! begins when the previous step has finished. Commands that arrive in the meantime wait for the
+//! procedure to end.
+//!
+//! The lists of steps are built in [`procedure`](super::procedure). Each kind of module implements
+//! [`ModuleKind`] to carry out its own special steps and to react to the end of a procedure.
 
 use std::collections::VecDeque;
 
@@ -26,61 +29,63 @@ use crate::{
     time::Instant,
 };
 
-/// Attempts to remove what the operating system refuses to remove.
+/// The maximum number of attempts to remove a virtual IP address or a packet filter.
 const REMOVALS_MAX: u32 = 20;
-/// Sequences of notices that may wait for another one to end.
+/// The maximum number of notification procedures that may be queued behind the running procedure. A
+/// notification procedure only calls scripts to inform them of a change.
 const LATER_MAX: usize = 4;
 
-/// What waits for the sequence under way to end.
+/// A request that waits until the running procedure has ended.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub enum DeferredRequest {
-    /// An order, and who gave it.
+    /// A command and its originator.
     Command(ModuleCommand, Actor),
-    /// A repair that the checks ask for.
+    /// A repair that the checks requested.
     Call(ModuleCall),
 }
 
-/// The procedure of a module that is under way, what waits for it, and the module's record. `P`
-/// tells what a change of the record is for.
+/// The running procedure of a module, the requests that wait for that procedure, and the module's
+/// record. `P` identifies the purpose of a change to the record.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct ProcedureRunner<P> {
     pub(super) record_writer: RecordWriter<P>,
     pub(super) ops: CommandNumbers,
     pub(super) sequence: Option<RunningProcedure>,
-    /// Notices that wait for the sequence under way.
+    /// The notification procedures that are queued behind the running procedure.
     pub(super) later: VecDeque<RunningProcedure>,
     pub(super) pending: Option<DeferredRequest>,
-    /// When a start script that keeps a stop waiting is killed.
+    /// If a start script is still delaying a stop at this time, the script is killed.
     pub(super) grace_period: Option<Instant>,
-    /// Only these services are restarted at present.
+    /// If set, the current restart affects only these services.
     pub(super) services: Option<String>,
-    /// The start script that failed, until it is decided what follows.
+    /// The start script that failed. The procedure is halted until the checks have decided how to
+    /// react.
     #[serde(deserialize_with = "crate::image::words")]
     pub(super) halted: Option<StaticText>,
-    /// The start script that failed although the module goes on.
+    /// A start script that failed although the module kept running. The status shows this failure.
     #[serde(deserialize_with = "crate::image::words")]
     pub(super) start_failed: Option<StaticText>,
     /// Whether a started module stays in WAIT until the checks release it.
     pub(super) holds: bool,
-    /// Why the checks keep this module in WAIT.
+    /// The reason why the checks are keeping this module in WAIT.
     pub(super) held: Option<WaitReason>,
-    /// Whether to start once the leftovers of an earlier run of the daemon are removed; `None`:
-    /// they are.
+    /// Whether to start the module after cleaning up from an earlier run of the daemon. `None` when
+    /// the cleanup is complete.
     pub(super) start_after_cleaning: Option<bool>,
     pub(super) address_held: bool,
-    /// Attempts to remove the virtual addresses that failed.
+    /// The number of failed attempts to remove the virtual IPs.
     pub(super) removals: u32,
-    /// Why the stop that is under way was ordered.
+    /// The reason for the stop that is in progress.
     pub(super) ending: StateReason,
-    /// Why the module is in the state that it shows, and since when.
+    /// The reason for the module's current state. `since` is the time at which that state began.
     pub(super) reason: StateReason,
     pub(super) since: Instant,
-    /// What the record says of the application, or is about to.
+    /// The state of the application that is in the record or is being written to it.
     noted: ApplicationCondition,
 }
 
 impl<P: Clone> ProcedureRunner<P> {
-    /// Whether an order to stop waits for the sequence under way.
+    /// Returns whether a stop command is waiting for the running procedure.
     fn stop_waits(&self) -> bool {
         matches!(
             self.pending,
@@ -111,8 +116,9 @@ impl<P: Clone> ProcedureRunner<P> {
         }
     }
 
-    /// Whether the application that an earlier daemon has left may go on as it is. A failed
-    /// start stays known, under the name of `start`.
+    /// Returns whether this daemon may adopt the application that an earlier daemon left running.
+    /// If the record shows a failed start, the script in the argument `start` is reported as
+    /// failed.
     pub fn may_resume(&mut self, start: ScriptName) -> bool {
         if self.noted == ApplicationCondition::StartFailed {
             self.start_failed = Some(start.file_name());
@@ -121,8 +127,8 @@ impl<P: Clone> ProcedureRunner<P> {
             || mutant::active(Mutant::ResumesUnfinishedScripts)
     }
 
-    /// The change that tells the next daemon whether the application's start has ended; `None` if
-    /// the record says so already.
+    /// Returns a change to the record, which tells the next daemon whether the application has
+    /// finished starting. Returns `None` if the record is already correct.
     pub fn application_change(&mut self, is_started: bool) -> Option<RecordChange> {
         let condition = match (is_started, self.start_failed) {
             (true, None) => ApplicationCondition::Started,
@@ -133,24 +139,24 @@ impl<P: Clone> ProcedureRunner<P> {
         is_new.then_some(RecordChange::Application(condition))
     }
 
-    /// Whether a sequence is under way that must end first.
+    /// Returns whether a new procedure must wait for the running procedure to end.
     pub fn is_busy(&self) -> bool {
         self.sequence.is_some() && self.halted.is_none()
     }
 
-    /// Where the sequence under way leads.
+    /// Returns the goal of the running procedure.
     pub fn goal(&self) -> Option<&Goal> {
         self.sequence.as_ref().map(|sequence| &sequence.goal)
     }
 }
 
-/// What the runner must know of one kind of module, mirror or farm.
+/// The behaviour that differs between mirrors and farms. The provided methods implement the runner.
 pub trait ModuleKind {
-    /// What a change of its record is for.
+    /// The type that identifies the purpose of a change to the record.
     type Purpose: Clone;
-    /// Its orders.
+    /// The type of the module's outputs.
     type Action: From<Effect>;
-    /// The purpose of a change that is a step.
+    /// The purpose to use when a step of a procedure changes the record.
     const STEP: Self::Purpose;
 
     fn runner(&mut self) -> &mut ProcedureRunner<Self::Purpose>;
@@ -158,21 +164,21 @@ pub trait ModuleKind {
     fn scripts(&self) -> &ScriptSettings;
     fn addresses(&self) -> Vec<VirtualIp>;
     fn shown(&self) -> (State, Phase);
-    /// Whether something is under way that must end before the next order.
+    /// Returns whether the next command must wait for an operation that is in progress.
     fn busy(&self) -> bool;
-    /// Why an order makes no sense now.
+    /// Returns the reason why `command` is not possible now, or `None` if it is possible.
     fn refusal(&self, command: ModuleCommand) -> Option<CommandRefusal>;
-    /// Whether a pending order waits for more than the sequence that has ended.
+    /// Returns whether a pending command must keep waiting although the procedure has ended.
     fn waits_on(&self, _: ModuleCommand) -> bool {
         false
     }
 
-    /// The refusal as text for people.
+    /// Returns the refusal of `command`, with its text for users.
     fn refusal_of(&self, command: ModuleCommand) -> Option<Refusal> {
         Some(self.refusal(command)?.refusal(self.name()))
     }
 
-    /// Carries out an order, now or after what is under way.
+    /// Carries out a command, either immediately or after the running procedure.
     fn obey(
         &mut self,
         now: Instant,
@@ -180,16 +186,18 @@ pub trait ModuleKind {
         by: Actor,
         out: &mut Out<Self::Action>,
     );
-    /// The checks ask it to wait.
+    /// Handles a request from the checks to go to WAIT.
     fn wait(&mut self, now: Instant, call: ModuleCall, out: &mut Out<Self::Action>);
-    /// Gives the orders of a step that only this kind has; says what it waits for.
+    /// Begins a step that is specific to this kind of module. Returns what the step waits for, or
+    /// `None` if the step is already finished.
     fn perform_own(
         &mut self,
         now: Instant,
         step: &ProcedureStep,
         out: &mut Out<Self::Action>,
     ) -> Option<Awaited>;
-    /// Such a step has ended; says whether the sequence goes on.
+    /// Handles the end of a step that the runner does not handle itself. Returns whether the
+    /// procedure continues.
     fn own_step_ended(
         &mut self,
         now: Instant,
@@ -197,15 +205,15 @@ pub trait ModuleKind {
         outcome: Outcome,
         out: &mut Out<Self::Action>,
     ) -> bool;
-    /// A script is about to begin.
+    /// Called before a script starts.
     fn script_begins(&mut self, _: ScriptName) {}
-    /// A script has ended.
+    /// Called after a script has ended.
     fn script_ended(&mut self, _: ScriptName, _ok: bool) {}
-    /// The start under way is given up, because a start script failed or was killed.
+    /// Called when a start is abandoned because a start script failed or was killed.
     fn start_given_up(&mut self) {}
-    /// The virtual addresses cannot be set.
+    /// Called when the virtual IPs cannot be added.
     fn no_address(&mut self, now: Instant, error: String, out: &mut Out<Self::Action>);
-    /// A sequence has ended.
+    /// Called when a procedure has reached its goal.
     fn reached(&mut self, now: Instant, goal: Goal, out: &mut Out<Self::Action>);
 
     /// Emits an event of this module.
@@ -213,7 +221,7 @@ pub trait ModuleKind {
         out.push(Effect::Notify(Event { module: Some(self.scripts().module), kind }).into());
     }
 
-    /// Emits an event if the shown state is another one than `before`, and remembers the reason.
+    /// If the state that users see differs from `before`, emits an event and stores the reason.
     fn state_changed(
         &mut self,
         now: Instant,
@@ -230,7 +238,7 @@ pub trait ModuleKind {
         }
     }
 
-    /// Starts a sequence; whatever sequence was under way is abandoned.
+    /// Starts a procedure, and abandons any procedure that was running.
     fn begin(&mut self, now: Instant, sequence: RunningProcedure, out: &mut Out<Self::Action>) {
         let runner = self.runner();
         runner.sequence = Some(sequence);
@@ -238,7 +246,8 @@ pub trait ModuleKind {
         self.advance(now, out);
     }
 
-    /// Runs scripts that only tell of a change, now or after what is under way.
+    /// Runs a notification procedure, either immediately or after the running procedure. Such a
+    /// procedure only calls scripts to inform them of a change.
     fn notice(&mut self, now: Instant, sequence: RunningProcedure, out: &mut Out<Self::Action>) {
         let runner = self.runner();
         if runner.sequence.is_none() {
@@ -248,7 +257,7 @@ pub trait ModuleKind {
         }
     }
 
-    /// Starts the next step, and the ones after it that need no waiting.
+    /// Runs steps until a step has to wait or the procedure ends.
     fn advance(&mut self, now: Instant, out: &mut Out<Self::Action>) {
         while let Some(sequence) = self.runner().sequence.as_mut() {
             let Some(step) = sequence.take_next() else { break };
@@ -271,7 +280,7 @@ pub trait ModuleKind {
         }
     }
 
-    /// Gives the orders of one step. `None`: nothing to wait for.
+    /// Begins one step. Returns what the step waits for, or `None` if the step is already finished.
     fn perform(
         &mut self,
         now: Instant,
@@ -285,7 +294,7 @@ pub trait ModuleKind {
             ProcedureStep::AddressAdd
             | ProcedureStep::AddressTake
             | ProcedureStep::AddressRemove
-            | ProcedureStep::AddressLook => self.order_addresses(step, out)?,
+            | ProcedureStep::AddressLook => self.request_addresses(step, out)?,
             ProcedureStep::Record(changes) => {
                 self.persist(changes.clone(), Self::STEP, out);
                 return Some(Awaited::Record);
@@ -300,7 +309,7 @@ pub trait ModuleKind {
         Some(Awaited::Command(op))
     }
 
-    /// Changes the record.
+    /// Queues a write of the record.
     fn persist(
         &mut self,
         changes: Vec<RecordChange>,
@@ -311,7 +320,7 @@ pub trait ModuleKind {
         runner.record_writer.submit(changes, purpose, &mut runner.ops, out);
     }
 
-    /// Orders a script with the arguments of the sequence under way.
+    /// Starts a script with the arguments of the running procedure.
     fn script(
         &mut self,
         name: ScriptName,
@@ -328,8 +337,8 @@ pub trait ModuleKind {
         Some(op)
     }
 
-    /// Sets, removes or looks for the virtual addresses, if there are any.
-    fn order_addresses(
+    /// Adds, removes or checks the virtual IPs. Returns `None` if the module has no virtual IPs.
+    fn request_addresses(
         &mut self,
         step: &ProcedureStep,
         out: &mut Out<Self::Action>,
@@ -339,8 +348,8 @@ pub trait ModuleKind {
             return None;
         }
         let runner = self.runner();
-        // The address counts as held from the order on: heartbeats must not deny it while it is
-        // being set.
+        // The address counts as held as soon as it is requested. Otherwise heartbeats would report
+        // the address as free while it is being added.
         runner.address_held |=
             matches!(step, ProcedureStep::AddressAdd | ProcedureStep::AddressTake);
         let request = match step {
@@ -354,7 +363,7 @@ pub trait ModuleKind {
         Some(op)
     }
 
-    /// Goes on if the step under way has waited for this.
+    /// Continues the procedure if the current step was waiting for `awaited`.
     fn awaited(
         &mut self,
         now: Instant,
@@ -392,16 +401,17 @@ pub trait ModuleKind {
         }
     }
 
-    /// The virtual addresses are not here any more.
+    /// Records that the virtual IPs have been removed from this node.
     fn address_gone(&mut self, out: &mut Out<Self::Action>) {
         if std::mem::take(&mut self.runner().address_held) {
             self.notify(EventKind::AddressChanged { held: false }, out);
         }
     }
 
-    /// Reports the failure, and tries again: an address that stays here would soon be on two nodes.
+    /// Logs a failed removal and retries it. If the address stayed on this node, two nodes would
+    /// soon have the same address.
     fn remove_again(&mut self, step: ProcedureStep, error: &str, out: &mut Out<Self::Action>) {
-        self.notify(EventKind::Failure(format!("virtual address: {error}")), out);
+        self.notify(EventKind::Failure(format!("virtual IP address: {error}")), out);
         let runner = self.runner();
         runner.removals += 1;
         if runner.removals < REMOVALS_MAX
@@ -411,7 +421,7 @@ pub trait ModuleKind {
         }
     }
 
-    /// A script of the sequence under way has ended.
+    /// Handles the end of a script of the running procedure.
     fn script_done(
         &mut self,
         name: ScriptName,
@@ -425,7 +435,8 @@ pub trait ModuleKind {
         let counts = self.scripts().start_failures_count;
         let runner = self.runner();
         runner.start_failed = script::failed(runner.start_failed, name, ok);
-        // What a stop script did not stop must not outlive it: another node may be about to start.
+        // If a stop script fails, escalate. The application must not keep running, because another
+        // node may be about to start it.
         if !ok
             && script::is_stop(name)
             && let Some(sequence) = runner.sequence.as_mut()
@@ -433,13 +444,13 @@ pub trait ModuleKind {
             sequence.insert(if force { ProcedureStep::Kill } else { ProcedureStep::Force(name) });
         }
         if !ok && script::is_start(name) && counts {
-            // The checks count it, and say what follows: nothing more is started meanwhile.
+            // Halt the procedure. The checks count the failure and decide how to react.
             runner.halted = Some(name.file_name());
         }
         self.script_ended(name, ok);
     }
 
-    /// An administrator orders something: it is answered, and carried out if it makes sense.
+    /// Replies to an administrator's command, and carries the command out unless it is refused.
     fn commanded(
         &mut self,
         now: Instant,
@@ -447,7 +458,7 @@ pub trait ModuleKind {
         command: ModuleCommand,
         out: &mut Out<Self::Action>,
     ) {
-        // A stop that has not begun yet is carried out first.
+        // Accept a start while a stop is pending. The stop runs first.
         let follows = command == ModuleCommand::Start && self.runner().stop_waits();
         let refusal = self.refusal_of(command).filter(|_| !follows);
         let accepted = refusal.is_none();
@@ -458,8 +469,8 @@ pub trait ModuleKind {
         }
     }
 
-    /// Keeps an order until the sequence under way has ended.
-    fn put_off(&mut self, now: Instant, command: ModuleCommand, by: Actor) {
+    /// Stores a command until the running procedure has ended.
+    fn defer_command(&mut self, now: Instant, command: ModuleCommand, by: Actor) {
         let limit = self.scripts().nice_stop_timeout;
         let runner = self.runner();
         let follows = command == ModuleCommand::Start && runner.stop_waits();
@@ -469,7 +480,7 @@ pub trait ModuleKind {
             runner.grace_period.or(script::is_stopped_by(command).then_some(now + limit));
     }
 
-    /// Carries out the order that waited, if no sequence is under way any more.
+    /// Carries out the pending request if no procedure is running.
     fn obey_pending(&mut self, now: Instant, out: &mut Out<Self::Action>) {
         let runner = self.runner();
         if runner.sequence.is_some() {
@@ -490,7 +501,8 @@ pub trait ModuleKind {
         }
     }
 
-    /// Gives up a start whose script failed, now that something else is to follow.
+    /// Abandons a start procedure that was halted by a failed script, so that another procedure can
+    /// run.
     fn abandon_start(&mut self) {
         let runner = self.runner();
         if runner.halted.take().is_some() {
@@ -499,8 +511,8 @@ pub trait ModuleKind {
         }
     }
 
-    /// A start script keeps a stop waiting for too long: it is killed, with all that scripts have
-    /// started, before the stop scripts run.
+    /// Kills a start script that has delayed a stop for too long. Before the stop scripts run, all
+    /// other processes started by scripts are killed too.
     fn end_grace_period(&mut self, now: Instant, out: &mut Out<Self::Action>) {
         let scripts = *self.scripts();
         let runner = self.runner();
@@ -509,7 +521,7 @@ pub trait ModuleKind {
             Some(DeferredRequest::Command(command, _)) if script::is_stopped_by(command) => {}
             _ => return,
         }
-        let Some((script, killed)) = scripts.outstayed(runner.sequence.as_ref()) else {
+        let Some((script, killed)) = scripts.overdue_start_script(runner.sequence.as_ref()) else {
             runner.grace_period = Some(now + scripts.nice_stop_timeout);
             return;
         };
@@ -518,14 +530,14 @@ pub trait ModuleKind {
         self.notify(killed, out);
         self.abandon_start();
         if notice {
-            // The script only told of a change, and the application runs: the stop scripts come
-            // first, and the end of the stop kills what is left.
+            // The script was only a notification, and the application is running. Run the stop
+            // scripts first. The last step of the stop kills any remaining processes.
             return self.obey_pending(now, out);
         }
         self.begin(now, RunningProcedure::kill(), out);
     }
 
-    /// Carries out what the checks ask for, if it makes sense now.
+    /// Carries out a request from the checks, if it is possible now.
     fn called(&mut self, now: Instant, mut call: ModuleCall, out: &mut Out<Self::Action>) {
         let busy = self.busy();
         let runner = self.runner();
@@ -533,7 +545,7 @@ pub trait ModuleKind {
             call.verb = ModuleAction::StopStart;
         }
         if busy {
-            // An administrator's order takes precedence.
+            // An administrator's command takes precedence.
             if !matches!(runner.pending, Some(DeferredRequest::Command(..))) {
                 runner.pending = Some(DeferredRequest::Call(call));
             }

@@ -1,4 +1,4 @@
-//! Scripts of a module, of either kind: how one is ordered, and what its end means.
+//! Builds the calls of a module's scripts and interprets their results, for both mirrors and farms.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{
     module::sequence::{ProcedureStep, RunningProcedure},
 };
 
-/// Limit of stop scripts unless `<user>` says otherwise.
+/// The default timeout for stop scripts. The element `<user>` can override it.
 const STOP_LIMIT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -19,13 +19,13 @@ pub struct ScriptSettings {
     pub module: ModuleId,
     /// Whether scripts run at all (`<user>`).
     pub enabled: bool,
-    /// Limit of stop scripts.
+    /// The timeout for stop scripts.
     pub nice_stop_timeout: Duration,
-    /// Limit of forced stop scripts.
+    /// The timeout for stop scripts that are called with `force`.
     pub force_stop_timeout: Duration,
-    /// Limit of what runs on the way to a role; `None`: none.
+    /// The timeout for the scripts that run while the module takes a role. `None` means no timeout.
     pub start_timeout: Option<Duration>,
-    /// Whether a failed start script has consequences (`onstartfailure`).
+    /// Whether the module reacts to a failed start script (`onstartfailure`).
     pub start_failures_count: bool,
 }
 
@@ -42,20 +42,21 @@ impl ScriptSettings {
         }
     }
 
-    /// The start script under way, which has kept a stop waiting for too long and is to be killed,
-    /// and the event that reports it.
-    pub fn outstayed(
+    /// Returns the name of the running start script, and an event for the log. The event says that
+    /// the script was killed for delaying a stop. Returns `None` if no start script is running.
+    pub fn overdue_start_script(
         &self,
         sequence: Option<&RunningProcedure>,
     ) -> Option<(&'static str, EventKind)> {
         let script = starting(sequence)?;
         let limit = self.nice_stop_timeout.as_secs();
-        let text = format!("{script} kept the stop waiting for {limit} s: killed");
+        let text = format!("{script} was killed because it kept the stop waiting for {limit} s");
         Some((script, EventKind::Failure(text)))
     }
 
-    /// Makes the order for a script with the arguments of a sequence, and the event that reports
-    /// it. `services`: only these are meant. `None`: scripts do not run.
+    /// Builds the effect that runs a script with the arguments of `sequence`, and the event that
+    /// reports the call. If `services` is set, the call affects only those services. Returns `None`
+    /// if scripts are disabled.
     pub fn command(
         &self,
         sequence: &RunningProcedure,
@@ -91,7 +92,7 @@ impl ScriptSettings {
     }
 }
 
-/// Whether a script stops something.
+/// Returns whether `name` is a stop script.
 pub const fn is_stop(name: ScriptName) -> bool {
     matches!(
         name,
@@ -99,12 +100,14 @@ pub const fn is_stop(name: ScriptName) -> bool {
     )
 }
 
-/// Whether an order stops everything: no start script may keep it waiting for ever.
+/// Returns whether `command` stops the whole module. A start script may delay such a command only
+/// for a limited time.
 pub const fn is_stopped_by(command: ModuleCommand) -> bool {
     matches!(command, ModuleCommand::Stop | ModuleCommand::Shutdown | ModuleCommand::StopStart)
 }
 
-/// The start script under way, if any: a stop waits for its end only for a limited time.
+/// Returns the name of the running start script, if there is one. A stop waits for that script only
+/// for a limited time.
 fn starting(sequence: Option<&RunningProcedure>) -> Option<&'static str> {
     let sequence = sequence.filter(|sequence| sequence.action == ScriptAction::Start)?;
     match sequence.current() {
@@ -113,8 +116,8 @@ fn starting(sequence: Option<&RunningProcedure>) -> Option<&'static str> {
     }
 }
 
-/// Whether a script starts something, or clears the way for it: after its failure nothing may be
-/// started beside what it left.
+/// Returns whether `name` is a start script or `prestart`. If such a script fails, whatever it
+/// started must be stopped before anything else is started.
 pub const fn is_start(name: ScriptName) -> bool {
     matches!(
         name,
@@ -126,18 +129,19 @@ pub const fn is_start(name: ScriptName) -> bool {
     )
 }
 
-/// Returns the start script whose failure is shown, after the script `name` has ended. `known`: the
-/// one that was shown before.
+/// Returns the start script to report as failed, now that the script `name` has ended. `known` is
+/// the script that was reported as failed before.
 pub fn failed(known: Option<StaticText>, name: ScriptName, ok: bool) -> Option<StaticText> {
     use ScriptName::{StartBoth, StartPrim, StartSec, StartSecond};
     let is = |script: ScriptName| known == Some(script.file_name());
     let is_over = match name {
-        // These stop scripts have removed what their start scripts left.
+        // A stop script clears the failure of its matching start script.
         ScriptName::StopSec => is(StartSec),
         ScriptName::StopSecond => is(StartSecond),
         ScriptName::StopPrim => is(StartPrim),
         ScriptName::StopBoth => is(StartBoth) || is(ScriptName::Prestart),
-        // The failure of `start_sec` ends first, so it must not hide another one.
+        // `stop_sec` runs before the other stop scripts, so a failure of `start_sec` is cleared
+        // first. It must therefore not replace the failure of another script.
         StartSec if !ok => return known.or(Some(name.file_name())),
         _ if !ok && is_start(name) => return Some(name.file_name()),
         _ => is(name),
@@ -145,16 +149,17 @@ pub fn failed(known: Option<StaticText>, name: ScriptName, ok: bool) -> Option<S
     known.filter(|_| !is_over)
 }
 
-/// The problem that status shows while a start script has failed and the module goes on.
+/// Returns the problem to show in the status while the module keeps running after a failed start
+/// script.
 pub fn problem(failed: Option<StaticText>) -> Option<String> {
     let script = failed?;
     Some(format!(
-        "{script} failed, so the application may not run: `havre log` shows what it said; repair \
-         the cause, then `havre restart`"
+        "{script} failed, so the application may not be running; read the script's output with \
+         `havre log`, fix the cause, then run `havre restart`"
     ))
 }
 
-/// Whether a script succeeded, and how it ended, in words.
+/// Returns whether a script succeeded, and a description of how it ended.
 pub fn outcome(end: &ScriptEnd) -> (bool, String) {
     match end {
         ScriptEnd::Absent => (true, "absent".to_owned()),

@@ -1,7 +1,8 @@
-//! A list of steps carried out one after the other: scripts, address, data path, record.
+//! The steps of a procedure, and the progress of a running procedure. Steps run scripts, change the
+//! virtual IP addresses, control the data path and write the module's record.
 //!
-//! Which steps a transition takes is data, built by [`procedure`](super::procedure); this part
-//! only remembers where it stands and which order it waits for.
+//! [`procedure`](super::procedure) builds the list of steps for each transition. This file only
+//! tracks the current step and what that step is waiting for.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -19,87 +20,90 @@ pub enum ProcedureStep {
     Script(ScriptName),
     /// Run a stop script with `force`.
     Force(ScriptName),
-    /// Order the data path.
+    /// Send a request to the data path.
     Volume(VolumeRequest),
-    /// Set the virtual addresses.
+    /// Add the virtual IPs.
     AddressAdd,
-    /// Set the virtual addresses that the peer has just given up.
+    /// Add the virtual IPs that the peer has just released.
     AddressTake,
-    /// Remove the virtual addresses.
+    /// Remove the virtual IPs.
     AddressRemove,
-    /// Look whether the virtual addresses can be set.
+    /// Check whether the virtual IPs can be added.
     AddressLook,
-    /// Make a change of the record durable.
+    /// Write changes to the record and wait until they are durable.
     Record(Vec<RecordChange>),
-    /// Have the quorum record that this node alone holds the generation.
+    /// Ask the quorum to record that this node alone holds the generation.
     Commit(Generation),
-    /// Give the right to run back.
+    /// Release the lease.
     Release,
-    /// Kill what scripts left running.
+    /// Kill the processes that scripts left running.
     Kill,
-    /// Wait until it is on record that the application is being stopped, unless the disk is sick.
+    /// Wait until the record shows that the application is stopping. The step does not wait if the
+    /// state disk is unhealthy.
     AwaitNote,
-    /// Farm: tell the packet filter what it is to do.
+    /// Install the table of a farm's packet filter.
     Filter,
-    /// Farm: take the packet filter away.
+    /// Remove a farm's packet filter.
     FilterClear,
-    /// Farm: new clients may come.
+    /// Start accepting new clients in a farm.
     Open,
-    /// Farm: new clients go elsewhere, and the filter has let go.
+    /// Stop accepting new clients in a farm, and wait until the packet filter leaves new clients to
+    /// the other members.
     Close,
 }
 
-/// Where a sequence leads.
+/// The state that a procedure reaches.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Goal {
-    /// What an earlier daemon has left of the application is ended.
+    /// The remains of the application from an earlier run of the daemon have been stopped.
     Cleaned,
-    /// From STOP to WAIT.
+    /// The module has gone from STOP to WAIT.
     Started,
-    /// The application runs here.
+    /// The application is running on this node.
     Promoted,
-    /// This node is the source of the data for a failback, and runs no application.
+    /// This node runs no application, but its data path is open for a failback.
     Vacated,
-    /// This node follows the primary.
+    /// This node is secondary and replicates from the primary.
     Following,
-    /// The application was stopped and started in place.
+    /// The application was stopped and started again on this node.
     Restarted,
-    /// A script that changes nothing else.
+    /// Notification scripts have run, and the mode is unchanged.
     Notice,
-    /// Everything is stopped; wait for this reason.
+    /// Everything is stopped, and the module waits for the given reason.
     Waiting(WaitReason),
-    /// Everything is stopped; the peer is to take over.
+    /// Everything is stopped, so that the peer can take over.
     Yielded,
-    /// Everything is stopped, and is started again.
+    /// Everything is stopped, and the module starts again.
     StartAgain,
-    /// STOP.
+    /// The module is in STOP.
     Stopped,
 }
 
 /// What a step waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Awaited {
-    /// An order that was given for it alone.
+    /// The completion of the command that the step issued.
     Command(OpId),
-    /// The change of the record, behind which others may stand in the queue.
+    /// The completion of the step's write of the record, which may be queued with other writes.
     Record,
-    /// The quorum has the generation on record.
+    /// The quorum's confirmation that it has recorded the generation.
     Commit,
-    /// The condition of the application is on record.
+    /// The completion of the write that records the state of the application.
     Note,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct RunningProcedure {
-    /// Where it leads.
+    /// The state that the procedure reaches.
     pub goal: Goal,
-    /// First script argument: the state it starts from.
+    /// The state before the transition, which is the first argument of the scripts.
     pub from: State,
-    /// Second script argument: the state it leads to.
+    /// The state after the transition, which is the second argument of the scripts.
     pub to: State,
-    /// Third script argument.
+    /// The third argument of the scripts.
     pub action: ScriptAction,
-    /// Limit of its forced stop scripts, if it is shorter than the configured one.
+    /// If set, forced stop scripts may run at most this long, even if their configured timeout is
+    /// longer.
     pub force_limit: Option<Duration>,
     steps: VecDeque<ProcedureStep>,
     waiting: Option<(Awaited, ProcedureStep)>,
@@ -116,12 +120,12 @@ impl RunningProcedure {
         Self { goal, from, to, action, force_limit: None, steps: steps.into(), waiting: None }
     }
 
-    /// Gives its forced stop scripts only the time that it takes to send a signal.
+    /// Limits the forced stop scripts to five seconds, which is enough to send a signal.
     pub fn hurried(self) -> Self {
         Self { force_limit: Some(Duration::from_secs(5)), ..self }
     }
 
-    /// Kills what scripts have started, and changes nothing else.
+    /// Returns a procedure whose only step kills the processes started by scripts.
     pub fn kill() -> Self {
         Self::new(
             Goal::Notice,
@@ -132,12 +136,12 @@ impl RunningProcedure {
         )
     }
 
-    /// Takes the next step, if no step is under way.
+    /// Removes and returns the next step. Returns `None` while a step is in progress.
     pub fn take_next(&mut self) -> Option<ProcedureStep> {
         if self.waiting.is_some() { None } else { self.steps.pop_front() }
     }
 
-    /// Puts a step in front of the others.
+    /// Inserts a step so that it runs next.
     pub fn insert(&mut self, step: ProcedureStep) {
         self.steps.push_front(step);
     }
@@ -146,27 +150,27 @@ impl RunningProcedure {
         self.waiting = Some((awaited, step));
     }
 
-    /// The step that waited for this, if any did.
+    /// Finishes and returns the current step if it was waiting for `awaited`.
     pub fn completed(&mut self, awaited: Awaited) -> Option<ProcedureStep> {
         self.waiting.take_if(|(waiting, _)| *waiting == awaited).map(|(_, step)| step)
     }
 
-    /// Stops waiting for the step under way, and returns it.
+    /// Stops waiting for the current step, and returns that step.
     pub fn abandon(&mut self) -> Option<ProcedureStep> {
         self.waiting.take().map(|(_, step)| step)
     }
 
-    /// The step under way.
+    /// Returns the step that is in progress.
     pub fn current(&self) -> Option<&ProcedureStep> {
         self.waiting.as_ref().map(|(_, step)| step)
     }
 
-    /// What the step under way waits for.
+    /// Returns what the current step is waiting for.
     pub fn awaited(&self) -> Option<Awaited> {
         self.waiting.as_ref().map(|(awaited, _)| *awaited)
     }
 
-    /// Whether every step has ended.
+    /// Returns whether every step has finished.
     pub fn done(&self) -> bool {
         self.waiting.is_none() && self.steps.is_empty()
     }

@@ -1,8 +1,9 @@
-//! Connects a module (mirror or farm) with its checks, and decides nothing itself.
+//! Connects a mirror or a farm to its checks, which monitor the application and request repairs.
+//! The code in this file makes no decisions.
 //!
-//! After each step the state of the module is read ([`CheckedModule::facts`]), and the checks are
-//! told what has changed. What they ask for goes back to the module ([`ChecksRequest`]). The loop
-//! between the two is bounded.
+//! After each input, the state of the module is read ([`CheckedModule::facts`]) and the changes are
+//! passed to the checks. The requests of the checks are passed back to the module
+//! ([`ChecksRequest`]). This exchange repeats until nothing changes, up to a fixed limit.
 
 use super::{ModuleSetup, ModuleStart};
 use crate::{
@@ -20,43 +21,46 @@ use crate::{
     time::Instant,
 };
 
-/// Rounds of facts and calls that one step may cause before it is a bug of ours.
+/// The maximum number of exchanges between a module and its checks for one input. Exceeding it
+/// indicates a bug in Havre.
 const ROUNDS_MAX: u32 = 100;
-/// Heartbeat networks that have a resource.
+/// The state of a heartbeat network is available as a resource for at most this many networks.
 pub const LINKS_MAX: usize = 64;
 
-/// What the checks must know of a module.
+/// The facts about a module that its checks need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct ModuleFacts {
-    /// Which classes run.
+    /// The classes of checkers that should run.
     pub classes: RunningClasses,
-    /// Whether it has a role: anything but STOP and WAIT.
+    /// Whether the module has a role, which is true in every state except STOP and WAIT.
     pub running: bool,
-    /// Repairs that it would refuse now.
+    /// The repairs that the module would refuse now.
     pub refused: RefusedRepairs,
-    /// Whether a disk does not answer, so that the application cannot answer its checkers either.
+    /// Whether a disk is not responding. If so, the application cannot respond to its checkers
+    /// either.
     pub disk_stalls: bool,
-    /// Whether another node is heard.
+    /// Whether heartbeats arrive from another node.
     pub peer_heard: bool,
-    /// Whether the copy is up to date; `None` if nothing is replicated.
+    /// Whether the local copy is up to date, or `None` if nothing is replicated.
     pub up_to_date: Option<bool>,
-    /// Which heartbeat networks carry heartbeats, a bit each.
+    /// One bit for each heartbeat network. A bit is set while heartbeats arrive on its network.
     pub links_up: u64,
-    /// The start script that failed, until it is decided what follows.
+    /// The start script that failed. The field stays set until the checks have decided how to
+    /// react.
     #[serde(deserialize_with = "crate::image::words")]
     pub start_failed: Option<crate::image::StaticText>,
 }
 
-/// What the checks tell a module.
+/// A request from the checks to their module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChecksRequest {
-    /// Do this, unless it makes no sense now.
+    /// Carry out this action, if it is possible now.
     Called(ModuleCall),
-    /// Stay in WAIT for this reason; `None`: the checks do not object to leaving it.
+    /// Stay in WAIT for this reason. `None` allows the module to leave WAIT.
     Held(Option<WaitReason>),
-    /// Position of the switch `failover`.
+    /// Enable or disable automatic failover.
     Failover(bool),
-    /// Whether a started module stays in WAIT until the checks release it.
+    /// Set whether a started module stays in WAIT until the checks release it.
     Holds(bool),
 }
 
@@ -66,20 +70,21 @@ pub trait CheckedModule {
     fn told(&mut self, now: Instant, told: ChecksRequest, out: &mut Out<Effect>);
 }
 
-/// What reaches the checks from outside.
+/// The inputs that reach the checks from outside their own module.
 #[derive(Debug, Clone)]
 pub enum ModuleChecksInput {
-    /// A checker reports.
+    /// A checker reported a result.
     Checked(CheckerId, crate::probe::Finding),
-    /// An administrator or a script asks for something about checks.
+    /// An administrator or a script sent a command to the checks.
     Asked(RequestId, ChecksCommand),
-    /// A detector outside of Havre orders something; the text is its name.
+    /// A detector outside Havre sent a command. The text is the detector's name.
     Detected(RequestId, ModuleCommand, String),
-    /// Another module on this node: its name, whether it serves, and how often it was started.
+    /// The state of another module on this node: its name, whether it is serving, and how many
+    /// times its application was started.
     Neighbour(String, bool, u64),
 }
 
-/// The checks of a module, and what they were last told of it.
+/// The checks of a module, together with the facts that were last passed to them.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct ModuleChecks {
     checks: Checks,
@@ -89,7 +94,7 @@ pub struct ModuleChecks {
 }
 
 impl ModuleChecks {
-    /// Makes the checks of a module; `links` are the labels of its heartbeat networks.
+    /// Creates the checks of a module. `links` holds the labels of the module's heartbeat networks.
     pub fn new(
         NumberedModule { id, setup }: NumberedModule<'_>,
         links: &[String],
@@ -105,8 +110,9 @@ impl ModuleChecks {
         Self { checks, links, told: ModuleFacts::default(), starts: 0 }
     }
 
-    /// Tells a module with new settings what the checks remember beyond them, such as a switch that
-    /// an administrator has set.
+    /// Passes settings from the checks to a module that was just created or reconfigured. An
+    /// example is the `failover` switch, which an administrator may have set to override the
+    /// configuration.
     pub fn introduce(&self, now: Instant, kind: &mut impl CheckedModule, out: &mut Out<Effect>) {
         kind.told(now, ChecksRequest::Holds(self.checks.holds()), out);
         if let Some(on) = self.checks.record().switches.failover {
@@ -114,12 +120,12 @@ impl ModuleChecks {
         }
     }
 
-    /// Whether everything that the checks remember is durable.
+    /// Returns whether the record of the checks is fully durable.
     pub fn is_durable(&self) -> bool {
         self.checks.is_durable()
     }
 
-    /// Takes new settings while the module runs.
+    /// Applies new settings while the module runs.
     pub fn configure(
         &mut self,
         now: Instant,
@@ -134,24 +140,25 @@ impl ModuleChecks {
         let links = links.iter().take(LINKS_MAX);
         self.links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
         self.introduce(now, kind, out);
-        // The new checks are told the whole state again, but the application was not started again.
+        // Pass the whole state to the reconfigured checks, without counting that as another start
+        // of the application.
         let starts = self.starts;
         self.told = ModuleFacts::default();
         self.settle(now, kind, out);
         self.starts = starts;
     }
 
-    /// States of the resources that heartbeats carry to the peer.
+    /// Returns the resource states to send to the peer in heartbeats.
     pub fn exported(&self) -> Vec<ResourceState> {
         self.checks.exported()
     }
 
-    /// Names of the modules on this node that a checker watches.
+    /// Returns the names of the other local modules that are watched by a checker.
     pub fn neighbours(&self) -> impl Iterator<Item = &str> {
         self.checks.neighbours()
     }
 
-    /// How often the application was started in this run of the daemon.
+    /// Returns how many times the application was started in this run of the daemon.
     pub fn starts(&self) -> u64 {
         self.starts
     }
@@ -161,7 +168,7 @@ impl ModuleChecks {
         status.checks = self.checks.status(now);
     }
 
-    /// Whether an order was given by the checks.
+    /// Returns whether the command `op` was issued by the checks.
     pub fn owns(op: OpId) -> bool {
         Checks::owns(op)
     }
@@ -185,7 +192,7 @@ impl ModuleChecks {
                 let accepted = detected(command).and_then(|action| {
                     let refused = kind.facts().refused.has(action);
                     let text =
-                        format!("{action} is not possible: no synchronised secondary is there");
+                        format!("{action} is not possible: there is no synchronised secondary");
                     if refused {
                         Err(Refusal::new(RefusalCode::SecondaryNotInSync, text))
                     } else {
@@ -202,7 +209,7 @@ impl ModuleChecks {
         self.settle(now, kind, out);
     }
 
-    /// An order of the checks was carried out.
+    /// Handles the completion of a command that the checks issued.
     pub fn completed(
         &mut self,
         now: Instant,
@@ -215,8 +222,8 @@ impl ModuleChecks {
         self.settle(now, kind, out);
     }
 
-    /// Takes the states of resources that the peer sent.
-    pub fn peer_says(
+    /// Processes the resource states that the peer sent.
+    pub fn peer_resources_received(
         &mut self,
         now: Instant,
         states: Vec<ResourceState>,
@@ -228,7 +235,7 @@ impl ModuleChecks {
         }
     }
 
-    /// An administrator ordered something.
+    /// Informs the checks that an administrator gave a command to the module.
     pub fn administered(
         &mut self,
         now: Instant,
@@ -256,7 +263,7 @@ impl ModuleChecks {
         self.checks.deadline()
     }
 
-    /// Tells the checks what has changed in the module, until nothing changes any more.
+    /// Passes the changes in the module's state to the checks, until nothing changes any more.
     pub fn settle(&mut self, now: Instant, kind: &mut impl CheckedModule, out: &mut Out<Effect>) {
         let mut rounds = 0;
         loop {
@@ -266,34 +273,37 @@ impl ModuleChecks {
                 return;
             }
             rounds += 1;
-            assert!(rounds <= ROUNDS_MAX, "a module and its checks settle after few rounds");
-            for input in self.event(told, facts) {
+            assert!(
+                rounds <= ROUNDS_MAX,
+                "a module and its checks did not settle within the limit of rounds"
+            );
+            for input in self.changes(told, facts) {
                 self.tell(now, input, kind, out);
             }
         }
     }
 
-    fn event(&mut self, before: ModuleFacts, after: ModuleFacts) -> Vec<checks::ChecksInput> {
-        let mut event = Vec::new();
+    fn changes(&mut self, before: ModuleFacts, after: ModuleFacts) -> Vec<checks::ChecksInput> {
+        let mut changes = Vec::new();
         let state = |up: bool| if up { ResourceState::Up } else { ResourceState::Down };
         if before.refused != after.refused {
-            event.push(checks::ChecksInput::Refused(after.refused));
+            changes.push(checks::ChecksInput::Refused(after.refused));
         }
         if before.disk_stalls != after.disk_stalls {
-            event.push(checks::ChecksInput::DiskStalls(after.disk_stalls));
+            changes.push(checks::ChecksInput::DiskStalls(after.disk_stalls));
         }
         if before.peer_heard != after.peer_heard {
-            event.push(checks::ChecksInput::PeerHeard(after.peer_heard));
+            changes.push(checks::ChecksInput::PeerHeard(after.peer_heard));
         }
         for (bit, name) in self.links.iter().enumerate() {
             let up = |facts: ModuleFacts| facts.links_up >> bit & 1 == 1;
             if up(before) != up(after) {
-                event.push(checks::ChecksInput::Component(name.clone(), state(up(after))));
+                changes.push(checks::ChecksInput::Component(name.clone(), state(up(after))));
             }
         }
         if let Some(up) = after.up_to_date.filter(|_| before.up_to_date != after.up_to_date) {
             let name = ResourceName::new("rfs", "uptodate");
-            event.push(checks::ChecksInput::Component(name, state(up)));
+            changes.push(checks::ChecksInput::Component(name, state(up)));
         }
         let started = |classes: RunningClasses| classes.prim || classes.both;
         if started(after.classes) && !started(before.classes) {
@@ -301,12 +311,12 @@ impl ModuleChecks {
         }
         if (before.classes, before.running) != (after.classes, after.running) {
             let (classes, running) = (after.classes, after.running);
-            event.push(checks::ChecksInput::Posture { classes, running });
+            changes.push(checks::ChecksInput::Posture { classes, running });
         }
         if let Some(script) = after.start_failed.filter(|_| before.start_failed.is_none()) {
-            event.push(checks::ChecksInput::StartFailed(script));
+            changes.push(checks::ChecksInput::StartFailed(script));
         }
-        event
+        changes
     }
 
     fn tell(
@@ -345,7 +355,8 @@ impl ModuleChecks {
     }
 }
 
-/// The orders that a detector outside of Havre may give.
+/// Converts a command from a detector outside Havre into an action, or refuses the command if
+/// detectors may not use it.
 fn detected(command: ModuleCommand) -> Result<RuleAction, Refusal> {
     match command {
         ModuleCommand::Restart => Ok(RuleAction::Restart),
@@ -354,7 +365,7 @@ fn detected(command: ModuleCommand) -> Result<RuleAction, Refusal> {
         ModuleCommand::Swap => Ok(RuleAction::Swap),
         _ => Err(Refusal::new(
             RefusalCode::InvalidRequest,
-            "-i goes with restart, stopstart, stop and swap",
+            "-i can be used only with restart, stopstart, stop and swap",
         )),
     }
 }

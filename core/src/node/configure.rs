@@ -1,8 +1,8 @@
-//! Adds, removes and configures modules while the node runs.
+//! Adds, removes and reconfigures modules while the node runs.
 //!
-//! Other modules are not concerned: only the heartbeats, which carry the state of all, are
-//! adjusted. A new module is stopped at first, and begins by removing what an earlier run may have
-//! left, as every module does when the daemon starts.
+//! All modules share the heartbeats, so the heartbeat intervals may change. Apart from that, the
+//! other modules are not affected. A new module begins in STOP. It first removes whatever an
+//! earlier run may have left behind, just as every module does when the daemon starts.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,12 +17,14 @@ use crate::{
     time::Instant,
 };
 
-/// How long a node keeps its shorter pulses after a change of the configuration: its peer may get
-/// the new time-outs later.
+/// If a change of the configuration makes the heartbeat intervals longer, the node keeps the old
+/// intervals for this long. The delay is needed because the peer may receive the longer timeouts
+/// later than this node.
 pub(super) const PULSE_GRACE: Duration = Duration::from_secs(30);
-/// A module that joins a running node numbers its orders from the time since boot, in units of 2^14
-/// ns. So they do not meet those of an earlier module with the same id, unless that one gave 60 000
-/// orders a second. The numbers fit into 46 bits for 36 years.
+/// When a module is installed on a running node, its first command number is the time since boot,
+/// in units of 2^14 ns. Its numbers therefore do not collide with the numbers of an earlier module
+/// with the same id, unless that module issued 60 000 commands a second. The numbers fit into 46
+/// bits for 36 years.
 const NUMBER_SHIFT: u32 = 14;
 
 pub(super) fn unknown_module(id: ModuleId) -> Answer {
@@ -33,12 +35,12 @@ pub(super) fn unknown_module(id: ModuleId) -> Answer {
 }
 
 impl Node {
-    /// The name of a module that this node runs.
+    /// Returns the name of a module that this node runs.
     pub fn name_of(&self, module: ModuleId) -> Option<&str> {
         self.config.modules.get(&module).map(|setup| setup.name.as_str())
     }
 
-    /// Changes the modules of this node, or refuses.
+    /// Installs, removes or reconfigures a module, or refuses the command.
     pub(super) fn change(
         &mut self,
         now: Instant,
@@ -57,12 +59,12 @@ impl Node {
             Command::Remove { module } => self.remove(now, module),
             other => Answer::refused(
                 RefusalCode::UnknownCommand,
-                format!("not a change of modules: {other:?}"),
+                format!("this command does not install, remove or configure a module: {other:?}"),
             ),
         }
     }
 
-    /// Takes a new configuration of a module, if it may change now.
+    /// Applies a new configuration to a module, if the change is allowed now.
     fn configure(
         &mut self,
         now: Instant,
@@ -75,13 +77,13 @@ impl Node {
         };
         let (Some(module), Some(old)) = (self.modules.get_mut(&id), self.config.modules.get(&id))
         else {
-            return refused("it is not run by this node");
+            return refused("this node does not run the module");
         };
         if needs_stop(&old.config, &setup.config) || old.name != setup.name {
             return refused("such a change needs a stop");
         }
         if let Some(why) = module.busy() {
-            return refused(&format!("{why}; try again when it does not, or stop it first"));
+            return refused(&format!("{why}; try again later, or stop it first"));
         }
         module.configure(
             now,
@@ -123,7 +125,7 @@ impl Node {
         module.handle(now, input, out);
         self.modules.insert(id, module);
         self.adjust_pulses(now);
-        self.meet_farms(now);
+        self.start_farm_sessions(now);
         Answer::Accepted
     }
 
@@ -141,11 +143,11 @@ impl Node {
         self.boots.remove(&id);
         self.config.modules.remove(&id);
         self.adjust_pulses(now);
-        self.meet_farms(now);
+        self.start_farm_sessions(now);
         Answer::Accepted
     }
 
-    /// Makes a configured module.
+    /// Creates the state machine of a configured module.
     pub(super) fn make(&mut self, now: Instant, id: ModuleId, beginning: &ModuleStart) -> Module {
         let rng = self.rng.split(u64::from(id.0));
         let setup = self.config.modules.get(&id).expect("only configured modules are made");
@@ -159,18 +161,19 @@ impl Node {
         )
     }
 
-    /// Begins a heartbeat session with every node that shares a farm.
-    pub(super) fn meet_farms(&mut self, now: Instant) {
+    /// Starts a heartbeat session with every node that is in a farm with this node.
+    pub(super) fn start_farm_sessions(&mut self, now: Instant) {
         let shared = |id: &NodeId| self.modules.values().any(|module| module.has_member(*id));
         self.farm_members = self.peers.keys().copied().filter(shared).collect();
-        // A session that exists is kept, so that its numbers go on.
+        // Keep an existing session, so that its heartbeat numbers continue.
         for id in &self.farm_members {
             let new = || PeerHeartbeats::new(self.incarnation, &self.farm_pulses, now);
             self.farm_peers.entry(*id).or_insert_with(new);
         }
     }
 
-    /// Takes over the configured pulses: shorter ones at once, longer ones after [`PULSE_GRACE`].
+    /// Applies the configured heartbeat intervals. Shorter intervals apply immediately, and longer
+    /// intervals apply after [`PULSE_GRACE`].
     fn adjust_pulses(&mut self, now: Instant) {
         let faster = |now: &BTreeMap<LinkId, Duration>, wanted: BTreeMap<LinkId, Duration>| {
             let least = |(link, pulse): (LinkId, Duration)| {
@@ -189,7 +192,8 @@ impl Node {
         self.slower_at = Some(now + PULSE_GRACE);
     }
 
-    /// Takes over longer pulses, once the peers must have the new configuration, too.
+    /// Applies the longer heartbeat intervals if the peers have had enough time to receive the new
+    /// configuration.
     pub(super) fn slow_down(&mut self, now: Instant) {
         if self.slower_at.take_if(|at| now >= *at).is_some() {
             self.pulses = pulses_of(&self.config, false);

@@ -1,7 +1,7 @@
-//! Decides when heartbeats to one peer are due: periodically, and at once when their content has
-//! changed.
+//! Decides when heartbeats to one peer are due. They are sent at a regular interval (the *pulse*),
+//! and immediately when their content has changed.
 //!
-//! Mirrors and farms have pulses of their own, so a node may have two sessions with the same peer.
+//! Mirrors and farms have separate intervals, so a node may have two sessions with the same peer.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,20 +13,21 @@ use crate::{
     time::Instant,
 };
 
-/// Shortest pause between two heartbeats that are sent before their time.
-const EVENT_PAUSE: Duration = Duration::from_millis(2);
+/// Even a heartbeat that is sent ahead of schedule waits at least this long after the previous
+/// heartbeat.
+const HEARTBEAT_GAP_MIN: Duration = Duration::from_millis(2);
 
-/// The heartbeats to one peer. `B`: what they say of one module.
+/// The schedule of the heartbeats to one peer. `B` is the type of the summary of one module.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct PeerHeartbeats<B> {
     pub(super) session: HeartbeatSession,
     next: BTreeMap<LinkId, Instant>,
-    told: Vec<B>,
-    /// What the last heartbeat said has changed since.
-    event: bool,
-    /// The peer waits for an acknowledgement.
+    last_sent: Vec<B>,
+    /// Whether the summaries have changed since the last heartbeat.
+    changed: bool,
+    /// Whether the peer is waiting for an acknowledgement.
     owed: bool,
-    told_at: Instant,
+    last_sent_at: Instant,
 }
 
 /// A heartbeat that is due.
@@ -34,7 +35,7 @@ pub(super) struct DueHeartbeat<B> {
     pub(super) number: u64,
     pub(super) heard: Option<(Incarnation, u64)>,
     pub(super) links: Vec<LinkId>,
-    pub(super) beats: Vec<B>,
+    pub(super) summaries: Vec<B>,
 }
 
 impl<B: Clone + PartialEq> PeerHeartbeats<B> {
@@ -46,14 +47,14 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
         Self {
             session: HeartbeatSession::new(incarnation),
             next: pulses.keys().map(|link| (*link, now)).collect(),
-            told: Vec::new(),
-            event: false,
+            last_sent: Vec::new(),
+            changed: false,
             owed: false,
-            told_at: now,
+            last_sent_at: now,
         }
     }
 
-    /// Uses these networks from now on.
+    /// Sends heartbeats on the networks in `pulses` from now on.
     pub(super) fn use_links(&mut self, pulses: &BTreeMap<LinkId, Duration>, now: Instant) {
         self.next.retain(|link, _| pulses.contains_key(link));
         for link in pulses.keys() {
@@ -61,8 +62,9 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
         }
     }
 
-    /// Takes a heartbeat of the peer. The first one of a run is answered at once: before that, the
-    /// peer believes nothing that it is told.
+    /// Processes a heartbeat from the peer. If the peer's daemon has restarted, its first heartbeat
+    /// is acknowledged immediately. The new daemon ignores this node's heartbeats until it has
+    /// received such an acknowledgement.
     pub(super) fn hears(
         &mut self,
         link: LinkId,
@@ -76,25 +78,26 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
         heard
     }
 
-    /// The peer waits for an acknowledgement: the next heartbeat is sent at once.
+    /// Makes the next heartbeat due immediately, because the peer is waiting for an
+    /// acknowledgement.
     pub(super) fn owes_answer(&mut self) {
         self.owed = true;
     }
 
-    /// The heartbeat that is due now, if any, and its networks. `beats`: the present state of the
-    /// modules.
+    /// Returns the heartbeat that is due now and the networks to send it on, or `None` if no
+    /// heartbeat is due. `summaries` is the current state of the modules.
     pub(super) fn due<'b>(
         &mut self,
         now: Instant,
-        beats: impl Iterator<Item = &'b B> + Clone,
+        summaries: impl Iterator<Item = &'b B> + Clone,
         pulses: &BTreeMap<LinkId, Duration>,
     ) -> Option<DueHeartbeat<B>>
     where
         B: 'b,
     {
-        self.event = !self.told.iter().eq(beats.clone());
-        let event = (self.event || self.owed) && now >= self.told_at + EVENT_PAUSE;
-        let due = |(link, at): (&LinkId, &Instant)| (event || now >= *at).then_some(*link);
+        self.changed = !self.last_sent.iter().eq(summaries.clone());
+        let changed = (self.changed || self.owed) && now >= self.last_sent_at + HEARTBEAT_GAP_MIN;
+        let due = |(link, at): (&LinkId, &Instant)| (changed || now >= *at).then_some(*link);
         let links: Vec<LinkId> = self.next.iter().filter_map(due).collect();
         if links.is_empty() {
             return None;
@@ -104,34 +107,36 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
                 *next = now + *pulse;
             }
         }
-        self.told_at = now;
+        self.last_sent_at = now;
         self.owed = false;
-        if std::mem::take(&mut self.event) {
-            self.told = beats.cloned().collect();
+        if std::mem::take(&mut self.changed) {
+            self.last_sent = summaries.cloned().collect();
         }
         let heard = self.session.heard();
         Some(DueHeartbeat {
             number: self.session.sending(now),
             heard,
             links,
-            beats: self.told.clone(),
+            summaries: self.last_sent.clone(),
         })
     }
 
-    /// When the last heartbeat was sent.
-    pub(super) fn told_at(&self) -> Instant {
-        self.told_at
+    /// Returns the time at which the last heartbeat was sent.
+    pub(super) fn last_sent_at(&self) -> Instant {
+        self.last_sent_at
     }
 
-    /// When the next heartbeat is due, as far as was known at the last call of [`due`](Self::due).
+    /// Returns the time at which the next heartbeat is due, as of the last call of
+    /// [`due`](Self::due).
     pub(super) fn deadline(&self) -> Option<Instant> {
         let pulse = self.next.values().copied().min();
-        let soon = self.event || self.owed;
-        crate::machine::earliest(pulse, soon.then_some(self.told_at + EVENT_PAUSE))
+        let soon = self.changed || self.owed;
+        crate::machine::earliest(pulse, soon.then_some(self.last_sent_at + HEARTBEAT_GAP_MIN))
     }
 }
 
-/// The shortest pulse of each network among the mirrors, or among the farms.
+/// Returns the shortest heartbeat interval for each network. If `farms` is true, only the farms are
+/// considered. Otherwise only the mirrors are considered.
 pub(super) fn pulses_of(config: &NodeConfig, farms: bool) -> BTreeMap<LinkId, Duration> {
     let mut pulses: BTreeMap<LinkId, Duration> = BTreeMap::new();
     let setups = config.modules.values();

@@ -1,4 +1,4 @@
-//! Nodes of one cluster that mirror different modules.
+//! Tests for a cluster in which different pairs of nodes mirror different modules.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ const MODULE: &str = r#"<safe><service mode="mirror" quorum="lease">
 const M: ModuleId = ModuleId(1);
 const RUN: Incarnation = Incarnation(5);
 
-/// Node a, which mirrors module 1 with b.
+/// Returns node a, which mirrors module 1 with node b.
 fn node() -> Node {
     let file = Path::new("test.xml");
     let cluster = config::cluster::parse(file, CLUSTER).expect("the cluster is correct").value;
@@ -33,8 +33,9 @@ fn now(ms: u64) -> Instant {
     Instant::from_millis(60_000 + ms)
 }
 
-/// Tells the node what another one says of its own module with the same number.
-fn hear(node: &mut Node, from: NodeId, at: Instant) -> Vec<Effect> {
+/// Delivers heartbeats in which the node `from` reports that it serves a module with the same
+/// number.
+fn receive_heartbeats(node: &mut Node, from: NodeId, at: Instant) -> Vec<Effect> {
     let summary = MirrorSummary { serving: true, ..node.modules[&M].summary().expect("a mirror") };
     let mut out = Out::new();
     for number in 1..3 {
@@ -48,13 +49,13 @@ fn hear(node: &mut Node, from: NodeId, at: Instant) -> Vec<Effect> {
 }
 
 #[test]
-fn only_the_peer_of_a_mirror_is_believed_about_it() {
+fn a_mirror_ignores_heartbeats_and_claims_from_other_pairs() {
     let mut node = node();
-    let commands = hear(&mut node, NodeId(2), now(10));
+    let effects = receive_heartbeats(&mut node, NodeId(2), now(10));
     let peer = |node: &Node| node.status(now(20)).modules[0].peers[0].clone();
-    assert!(!peer(&node).alive, "a node of another pair is taken for the peer");
+    assert!(!peer(&node).alive, "a node of another pair was mistaken for the peer");
     let warned = |effect: &Effect| format!("{effect:?}").contains("the same number");
-    assert_eq!(commands.iter().filter(|effect| warned(effect)).count(), 1);
+    assert_eq!(effects.iter().filter(|effect| warned(effect)).count(), 1);
 
     let claim = Claim {
         nonce: 1,
@@ -71,9 +72,12 @@ fn only_the_peer_of_a_mirror_is_believed_about_it() {
     let message = Message::Claim { module: M, claim };
     let claimed = NodeInput::Received { from: NodeId(2), link: LinkId(0), message };
     node.handle(now(30), claimed, &mut out);
-    let answers = |effect: &Effect| matches!(effect, Effect::Persist { .. });
-    assert!(!out.drain().any(|effect| answers(&effect)), "a foreign claim outdates this copy");
+    let is_persist = |effect: &Effect| matches!(effect, Effect::Persist { .. });
+    assert!(
+        !out.drain().any(|effect| is_persist(&effect)),
+        "a claim from another pair made this copy outdated"
+    );
 
-    hear(&mut node, NodeId(1), now(40));
+    receive_heartbeats(&mut node, NodeId(1), now(40));
     assert!(peer(&node).alive);
 }

@@ -1,4 +1,5 @@
-//! Watches whether the witness answers, if a module of this node depends on it.
+//! Monitors whether the witness responds. The monitor runs only while a module on this node depends
+//! on the witness.
 
 use super::Node;
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
 };
 
 impl Node {
-    /// Whether the witness answers; `None` if no module depends on one.
+    /// Returns whether the witness responds, or `None` if no module depends on a witness.
     pub(super) fn witness_answers(&self) -> Option<bool> {
         self.asks_witness().then(|| self.witness.as_ref().is_some_and(WitnessMonitor::answers))
     }
@@ -41,12 +42,13 @@ impl Node {
         if let Some(monitor) = &mut self.witness {
             monitor.handle(now, WitnessMonitorInput::Answered, &mut actions);
         }
-        carry(actions, out);
+        push_effects(actions, out);
     }
 
-    /// Asks the witness for a sign of life, if that is due.
-    pub(super) fn look_at_witness(&mut self, now: Instant, out: &mut Out<Effect>) {
-        // The monitor outlives its modules: the witness ignores questions with numbers it has seen.
+    /// Sends a status request to the witness if one is due.
+    pub(super) fn poll_witness(&mut self, now: Instant, out: &mut Out<Effect>) {
+        // Keep the monitor even if no module needs the witness any more. A new monitor would reuse
+        // request numbers, and the witness ignores numbers that it has already seen.
         if !self.asks_witness() {
             return;
         }
@@ -55,12 +57,12 @@ impl Node {
         if monitor.deadline().is_some_and(|at| now >= at) {
             let mut actions = Out::new();
             monitor.handle_timeout(now, &mut actions);
-            carry(actions, out);
+            push_effects(actions, out);
         }
     }
 }
 
-fn carry(mut actions: Out<WitnessMonitorAction>, out: &mut Out<Effect>) {
+fn push_effects(mut actions: Out<WitnessMonitorAction>, out: &mut Out<Effect>) {
     for action in actions.drain() {
         out.push(match action {
             WitnessMonitorAction::Ask(request) => {
@@ -72,9 +74,9 @@ fn carry(mut actions: Out<WitnessMonitorAction>, out: &mut Out<Effect>) {
                 Effect::Notify(Event { module: None, kind: EventKind::Message(text) })
             }
             WitnessMonitorAction::Changed { answers: false } => {
-                let text = "the witness does not answer: without it no node can take over once \
-                            the other is lost; see that `havre witness` runs there, and that its \
-                            UDP port is open"
+                let text = "the witness does not answer, so no failover is possible if a node is \
+                    lost; check that `havre witness` is running on the witness host and that \
+                    its UDP port is open"
                     .to_owned();
                 Effect::Notify(Event { module: None, kind: EventKind::Warning(text) })
             }

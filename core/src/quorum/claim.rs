@@ -1,4 +1,7 @@
-//! Asks the peer for its consent whenever it is heard. A consent counts from the moment of asking.
+//! Asks a responding peer for its consent before this node begins a generation alone.
+//!
+//! The request is called a *claim*. A consent is valid for one lease length, measured from the time
+//! at which the claim was first sent.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +13,8 @@ use crate::{
     wire::message::{Claim, ClaimDecision},
 };
 
-/// A generation to be agreed with the peer or recorded by the witness.
+/// A pending request to begin a generation. Either the peer must consent to the generation, or the
+/// witness must record it.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct ConsentRequest {
     pub(super) generation: Generation,
@@ -45,7 +49,8 @@ impl Quorum {
     pub(super) fn pursue_claim(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
         let Some(mut consent) = self.consent.take() else { return };
         if self.peer_alive && now >= consent.resend {
-            // A consent counts from the moment of the first sending: ask anew before it is old.
+            // A consent is valid for a limited time from the first transmission of the claim. If
+            // half of that time has passed, start a new claim.
             if now.since(consent.first_sent) >= self.config.lease / 2 {
                 consent.nonce = self.next_nonce();
                 consent.first_sent = now;
@@ -84,7 +89,7 @@ impl Quorum {
                     QuorumStage::Held | QuorumStage::Idle => {}
                 }
             }
-            // The consent is too old to count: the next repetition asks anew.
+            // The consent has expired. The next retransmission will be a new claim.
             ClaimDecision::Granted => {}
             refused => {
                 if let QuorumStage::Acquiring(_) = self.stage {

@@ -1,7 +1,9 @@
-//! The holder's side of a lease: until when it may run, and what to ask the witness next.
+//! The lease holder's side of a lease. It tracks how long this node may still run the application,
+//! and which request to send to the witness next.
 //!
-//! All moments are on the holder's clock and count from the *sending* of the question or of the
-//! heartbeat that was answered; spans are shortened by the tolerated drift of clocks.
+//! All times use the holder's clock. The witness's grant answers a request, and the peer's promise
+//! answers a heartbeat. Each is measured from the time at which this node *sent* that request or
+//! heartbeat, and is shortened to allow for clock drift.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -17,23 +19,23 @@ use crate::{
     wire::message::WitnessVerb,
 };
 
-/// Questions whose time of sending is remembered.
-const ASKED_MAX: usize = 32;
+/// The send times of this many requests to the witness are remembered.
+const REQUESTS_MAX: usize = 32;
 
 type InSyncRecord = (Generation, BTreeSet<NodeId>);
 
-/// A question to the witness that may still be answered.
+/// A request that was sent to the witness. Its reply may still arrive.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-struct SentQuestion {
+struct SentRequest {
     nonce: u64,
     sent: Instant,
-    /// The epoch that it named.
+    /// The epoch in the request.
     epoch: Option<Epoch>,
-    /// What it asked to have recorded.
+    /// The generation and the in-sync nodes that the request asked the witness to record.
     record: Option<InSyncRecord>,
 }
 
-/// State of the right under policy `lease`.
+/// The state of this node's lease under the policy `lease`.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Lease {
     length: Duration,
@@ -44,15 +46,15 @@ pub struct Lease {
     peer_until: Instant,
     began: Instant,
     consented: bool,
-    asked: VecDeque<SentQuestion>,
+    asked: VecDeque<SentRequest>,
     next_acquire: Instant,
     next_renew: Instant,
     next_record: Instant,
-    /// What the witness's record is to say.
+    /// The generation and the in-sync nodes that the witness should have in its record.
     wanted: Option<InSyncRecord>,
-    /// The generation that the witness had on record when it granted the lease.
+    /// The generation that was in the witness's record when the lease was granted.
     recorded: Option<RecordedGeneration>,
-    /// What the witness's record says, as far as is known.
+    /// The last known content of the witness's record.
     written: Option<InSyncRecord>,
 }
 
@@ -77,13 +79,15 @@ impl Lease {
         }
     }
 
-    /// When the right ends: the later of the witness's and the peer's promise.
+    /// Returns the end of the lease. The lease lasts until both the witness's grant and the peer's
+    /// promise have expired.
     pub fn until(&self) -> Instant {
         let until = self.witness_until.max(self.peer_until);
         if mutant::active(Mutant::LeaseOutlivesPromise) { until + self.length } else { until }
     }
 
-    /// When to give up, so that address and application are gone before the right ends.
+    /// Returns the time at which this node must start fencing, so that the virtual IP address and
+    /// the application are gone before the lease ends.
     pub fn fence_at(&self) -> Instant {
         self.until().before(self.length / 8)
     }
@@ -92,35 +96,38 @@ impl Lease {
         self.epoch
     }
 
-    /// The generation on the witness's record at the time of the grant.
+    /// Returns the generation that was in the witness's record when the lease was granted.
     pub fn recorded(&self) -> Option<RecordedGeneration> {
         self.recorded
     }
 
-    /// The right was obtained now; earlier heartbeats of this node do not count as backed.
+    /// Records that the lease was obtained at `now`. Acknowledgements of heartbeats that were sent
+    /// earlier do not extend the lease.
     pub fn begin(&mut self, now: Instant) {
         self.began = now;
         self.next_renew = now + self.length / 3;
         self.next_record = now;
     }
 
-    /// The peer consented to a claim that was sent at `sent`: it is bound for one lease length, and
-    /// the witness may be told to ignore whom it has on record as in sync.
+    /// Records the peer's consent to a claim that was sent at `sent`. The consent binds the peer
+    /// for one lease length. It also allows this node to obtain the witness's lease even if the
+    /// witness has not recorded this node as in sync.
     pub fn consented(&mut self, sent: Instant) {
         self.consented = true;
         self.peer_until = sent + shortened_by_drift(self.length);
     }
 
-    /// The peer backs this node, as the answer to a heartbeat that was sent at `sent`.
+    /// Extends the lease, because the peer has promised again not to take over. The promise came in
+    /// reply to a heartbeat that was sent at `sent`.
     pub fn backed(&mut self, sent: Instant) {
         if sent >= self.began {
             self.peer_until = self.peer_until.max(sent + shortened_by_drift(self.length));
         }
     }
 
-    /// Remembers when a question was sent.
+    /// Remembers a request and its send time.
     pub fn asked(&mut self, nonce: u64, now: Instant, verb: &WitnessVerb) {
-        if self.asked.len() == ASKED_MAX {
+        if self.asked.len() == REQUESTS_MAX {
             self.asked.pop_front();
         }
         let (epoch, record) = match verb {
@@ -132,19 +139,20 @@ impl Lease {
             }
             WitnessVerb::Acquire { .. } => (None, None),
         };
-        self.asked.push_back(SentQuestion { nonce, sent: now, epoch, record });
+        self.asked.push_back(SentRequest { nonce, sent: now, epoch, record });
     }
 
-    /// When the answered question was sent.
+    /// Returns the send time of the request with this number, if the request is still remembered.
     pub fn answered(&self, nonce: u64) -> Option<Instant> {
-        self.question(nonce).map(|question| question.sent)
+        self.request(nonce).map(|request| request.sent)
     }
 
-    fn question(&self, nonce: u64) -> Option<&SentQuestion> {
-        self.asked.iter().find(|question| question.nonce == nonce)
+    fn request(&self, nonce: u64) -> Option<&SentRequest> {
+        self.asked.iter().find(|request| request.nonce == nonce)
     }
 
-    /// The witness granted or renewed the lease, asked for at `sent`.
+    /// Records that the witness granted or renewed the lease, in reply to a request that was sent
+    /// at `sent`.
     pub fn granted(
         &mut self,
         epoch: Epoch,
@@ -156,59 +164,61 @@ impl Lease {
         let shared = in_sync.len() > 1;
         self.recorded = generation.map(|generation| RecordedGeneration { generation, shared });
         let found = generation.map(|g| (g, in_sync.iter().copied().collect()));
-        // Only the answer to a commit ends the wait for it. If it was lost, the commit is
-        // repeated.
+        // A *commit* is a request to update the witness's record. It completes only when the reply
+        // to that same request arrives. If the reply was lost, leave `written` unchanged so that
+        // the commit is sent again.
         if found != self.wanted {
             self.written = found;
         }
         self.witness_until = self.witness_until.max(sent + shortened_by_drift(self.length));
     }
 
-    /// The witness made a record durable. Returns that record, if it was asked for under the
-    /// present epoch.
+    /// Handles the witness's confirmation that an update of its record is durable. Returns the new
+    /// content of the record, or `None` if the request is unknown or belongs to another epoch.
     pub fn committed(&mut self, nonce: u64, epoch: Epoch) -> Option<InSyncRecord> {
         if self.epoch != Some(epoch) {
             return None;
         }
-        let record = self.question(nonce)?.record.clone()?;
+        let record = self.request(nonce)?.record.clone()?;
         self.written = Some(record.clone());
         Some(record)
     }
 
-    /// The witness does not know the epoch that a question named. If it is the present one, the
-    /// witness's lease is gone.
+    /// Handles the witness's refusal of the epoch in a request. If that epoch is the current epoch,
+    /// this node no longer has the witness's lease.
     pub fn epoch_refused(&mut self, nonce: u64) {
-        if self.question(nonce).is_some_and(|question| question.epoch == self.epoch) {
+        if self.request(nonce).is_some_and(|request| request.epoch == self.epoch) {
             self.epoch = None;
             self.witness_until = Instant::ZERO;
         }
     }
 
-    /// Do not ask for the lease again before `span` has passed.
+    /// Delays the next request for the lease by `span`, but by no more than one lease length.
     pub fn retry_after(&mut self, now: Instant, span: Duration) {
         self.next_acquire = now + span.clamp(Duration::from_millis(1), self.length);
     }
 
-    /// Sets what the record of the witness is to say.
+    /// Sets the generation and the in-sync nodes that the witness should record.
     pub fn record(&mut self, generation: Generation, in_sync: BTreeSet<NodeId>) {
         self.wanted = Some((generation, in_sync));
         self.next_record = Instant::ZERO;
     }
 
-    /// Whether the witness has confirmed what its record is to say.
+    /// Returns whether the witness has confirmed that its record is up to date.
     pub fn is_on_record(&self) -> bool {
         self.epoch.is_some() && self.wanted == self.written
     }
 
-    /// Gives up everything. Returns what to tell the witness, if its lease still runs.
+    /// Resets the lease. Returns the request that releases it at the witness, if the witness's
+    /// grant has not expired.
     pub fn release(&mut self, now: Instant) -> Option<WitnessVerb> {
-        let told = self.epoch.filter(|_| self.witness_until > now);
+        let held_epoch = self.epoch.filter(|_| self.witness_until > now);
         *self = Self::new(self.length, self.resend, self.node);
-        told.map(|epoch| WitnessVerb::Release { epoch })
+        held_epoch.map(|epoch| WitnessVerb::Release { epoch })
     }
 
-    /// The question that asks for the lease, if it is due.
-    pub fn question_acquire(&mut self, now: Instant, forced: bool) -> Option<WitnessVerb> {
+    /// Returns the request that acquires the lease, if that request is due.
+    pub fn acquire_request(&mut self, now: Instant, forced: bool) -> Option<WitnessVerb> {
         if now < self.next_acquire {
             return None;
         }
@@ -216,20 +226,22 @@ impl Lease {
         Some(WitnessVerb::Acquire { lease_ms: self.lease_ms(), forced: forced || self.consented })
     }
 
-    /// The question that keeps (or, after an acquisition by consent, obtains) the lease.
-    pub fn question_held(&mut self, now: Instant) -> Option<WitnessVerb> {
-        let Some(epoch) = self.epoch else { return self.question_acquire(now, true) };
+    /// Returns the request that renews the lease, if that request is due. If this node has only the
+    /// peer's consent so far, the request acquires the witness's lease instead.
+    pub fn renew_request(&mut self, now: Instant) -> Option<WitnessVerb> {
+        let Some(epoch) = self.epoch else { return self.acquire_request(now, true) };
         if now < self.next_renew {
             return None;
         }
-        // A renewal is due every third of a lease, and is repeated faster near the end.
+        // The lease is renewed every third of its length, and more often when it is about to
+        // expire.
         let urgent = self.witness_until.since(now) < self.length / 2;
         self.next_renew = now + if urgent { self.resend } else { self.length / 3 };
         Some(WitnessVerb::Renew { lease_ms: self.lease_ms(), epoch })
     }
 
-    /// The question that brings the witness's record up to date, if it is due.
-    pub fn question_record(&mut self, now: Instant) -> Option<WitnessVerb> {
+    /// Returns the request that updates the witness's record, if that request is due.
+    pub fn record_request(&mut self, now: Instant) -> Option<WitnessVerb> {
         let epoch = self.epoch?;
         if self.wanted == self.written || now < self.next_record {
             return None;
@@ -243,12 +255,12 @@ impl Lease {
         })
     }
 
-    /// When the lease is to be asked for next.
+    /// Returns the time of the next request to acquire the lease.
     pub fn next_acquire(&self) -> Instant {
         self.next_acquire
     }
 
-    /// When something is to be asked next while the right is held.
+    /// Returns the time of the next request while the lease is held.
     pub fn next_held(&self) -> Instant {
         let lease = if self.epoch.is_some() { self.next_renew } else { self.next_acquire };
         if self.epoch.is_some() && self.wanted.is_some() && self.wanted != self.written {

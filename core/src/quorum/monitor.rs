@@ -1,9 +1,9 @@
-//! Checks now and then whether the witness answers, so that a closed port or a dead witness is
-//! known before a takeover depends on it.
+//! Periodically checks whether the witness responds, so that a blocked port or a dead witness is
+//! noticed before a failover depends on the witness.
 //!
-//! The question changes nothing on the witness: it asks to renew a lease that nobody has, for a
-//! module that does not exist. While the modules of this node ask for themselves, their answers
-//! count, and nothing is asked here.
+//! The test request changes nothing on the witness, because it asks to renew a lease for a module
+//! that does not exist. No test requests are sent while the modules of this node receive replies to
+//! their own requests.
 
 use std::time::Duration;
 
@@ -14,37 +14,37 @@ use crate::{
     wire::message::{WitnessRequest, WitnessVerb},
 };
 
-/// Module named in the question. No module has this number.
+/// The module id in the test request. No real module has this id.
 pub const NO_MODULE: ModuleId = ModuleId(u16::MAX);
 
-/// Time without any answer after which the witness is asked.
+/// If the witness has not replied to anything for this long, a test request is sent.
 const PERIOD: Duration = Duration::from_secs(10);
-/// Time in which an answer is expected.
+/// The time to wait for the reply to a test request.
 const WAIT_LIMIT: Duration = Duration::from_secs(1);
-/// Questions without an answer after which the witness counts as silent.
+/// If this many test requests get no reply, the witness counts as not responding.
 const TRIES: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WitnessMonitorInput {
-    /// The witness answered whatever it was asked.
+    /// The witness replied to a request of any kind.
     Answered,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WitnessMonitorAction {
     Ask(WitnessRequest),
-    /// The witness began or ceased to answer.
+    /// The witness started or stopped responding.
     Changed {
         answers: bool,
     },
 }
 
-/// What a node knows of its witness.
+/// Tracks whether the witness responds to this node.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct WitnessMonitor {
     incarnation: Incarnation,
     nonce: u64,
-    /// Whether it answers, as last reported; `None`: not known yet.
+    /// Whether the witness responds, as last reported. `None` if that is not known yet.
     answers: Option<bool>,
     unanswered: u32,
     next: Instant,
@@ -104,7 +104,7 @@ impl Machine for WitnessMonitor {
 mod tests {
     use super::*;
 
-    /// Lets time pass until `until`; what was ordered, questions as "ask".
+    /// Advances the time to `until`, and returns a word for each action of the monitor.
     fn pass(monitor: &mut WitnessMonitor, until: Instant) -> Vec<&'static str> {
         let mut out = Out::new();
         while let Some(at) = monitor.deadline().filter(|at| *at <= until) {
@@ -128,23 +128,27 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_that_falls_silent_is_told_once_and_so_is_its_return() {
+    fn an_outage_of_the_witness_and_its_end_are_each_reported_once() {
         let mut monitor = WitnessMonitor::new(Incarnation(1), at(0));
         let mut out = Out::new();
         assert_eq!(pass(&mut monitor, at(0)), ["ask"]);
         monitor.handle(at(0), WitnessMonitorInput::Answered, &mut out);
-        assert!(monitor.answers() && out.is_empty(), "that all is well is no news");
+        assert!(monitor.answers() && out.is_empty(), "the first reply is not reported");
         assert_eq!(pass(&mut monitor, at(9)), [""; 0]);
         assert_eq!(pass(&mut monitor, at(13)), ["ask", "ask", "ask", "silent", "ask"]);
         assert!(!monitor.answers());
-        assert_eq!(pass(&mut monitor, at(73)), ["ask"; 6], "said once, asked now and then");
+        assert_eq!(
+            pass(&mut monitor, at(73)),
+            ["ask"; 6],
+            "the outage is reported once, and the tests continue"
+        );
         monitor.handle(at(73), WitnessMonitorInput::Answered, &mut out);
         assert_eq!(words(&mut out), ["answers"]);
         assert!(monitor.answers());
     }
 
     #[test]
-    fn nothing_is_asked_while_modules_hear_the_witness() {
+    fn no_test_request_is_sent_while_modules_receive_replies() {
         let mut monitor = WitnessMonitor::new(Incarnation(1), at(0));
         for second in 0..60 {
             monitor.handle(at(second), WitnessMonitorInput::Answered, &mut Out::new());

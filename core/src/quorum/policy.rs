@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use crate::config::module::QuorumPolicy;
 
-/// The policy without its hosts.
+/// The quorum policy, without the list of hosts that `ping` uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum PolicyKind {
-    /// Heartbeats only.
+    /// Only heartbeats decide which node runs.
     None,
     Ping,
-    /// Lease of the witness.
+    /// A node needs a lease, for which a witness is the third voter.
     Lease,
 }
 
@@ -24,13 +24,15 @@ impl From<&QuorumPolicy> for PolicyKind {
     }
 }
 
-/// Longest lease, so that a site with a generous heartbeat time-out still restarts quickly.
+/// The maximum length of a lease. The limit keeps restarts quick even if the heartbeat timeout is
+/// long.
 pub const LEASE_MAX: Duration = Duration::from_secs(10);
-/// Shortest lease.
+/// The minimum length of a lease.
 pub const LEASE_MIN: Duration = Duration::from_millis(60);
 
-/// Length of a lease for a module with this heartbeat time-out: three quarters of it, so that a
-/// lease has always run out when the secondary gives its primary up.
+/// Returns the length of the lease for a module with this heartbeat timeout. The length is three
+/// quarters of the timeout, so that the lease has expired by the time the secondary declares its
+/// primary lost.
 pub fn lease_length(timeout: Duration) -> Duration {
     (timeout * 3 / 4).clamp(LEASE_MIN, LEASE_MAX)
 }

@@ -1,12 +1,12 @@
-//! What the quorum of a module takes over from an earlier one, if the module was removed from this
-//! node and joins it again in the same run of the daemon.
+//! Carries state over from an earlier quorum, when a module is removed from this node and installed
+//! again during the same run of the daemon.
 
 use super::Quorum;
 use crate::time::Instant;
 
 impl Quorum {
-    /// Continues after an earlier quorum of the same run, which asked questions up to the number
-    /// `last` and promised not to ask the witness before `bound_until`.
+    /// Continues from an earlier quorum of the same run. That quorum used request numbers up to
+    /// `last`, and promised not to ask the witness before `bound_until`.
     #[must_use]
     pub fn after(mut self, last: u64, bound_until: Instant) -> Self {
         self.nonce = last;
@@ -14,7 +14,7 @@ impl Quorum {
         self
     }
 
-    /// The witness must not be asked before this moment.
+    /// Returns the earliest time at which this node may ask the witness for the lease.
     pub fn bound_until(&self) -> Instant {
         self.bound_until
     }

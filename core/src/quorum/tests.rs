@@ -1,4 +1,4 @@
-//! Answers count only for the run that asked.
+//! Tests that a reply counts only for the run of the daemon that sent the request.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ fn at(ms: u64) -> Instant {
     Instant::from_millis(ms)
 }
 
-/// A node that asks its peer, in this run of its daemon: the machine and the number it asks with.
+/// Returns a quorum that has sent a claim to its peer in the run `run`, and the number of that
+/// claim.
 fn asking(run: u64) -> (Quorum, u64) {
     let config = QuorumSettings {
         kind: PolicyKind::Lease,
@@ -35,11 +36,11 @@ fn asking(run: u64) -> (Quorum, u64) {
         QuorumAction::Claim(claim) => Some(claim.nonce),
         _ => None,
     });
-    (quorum, asked.expect("a peer that is heard is asked"))
+    (quorum, asked.expect("a responding peer is sent a claim"))
 }
 
 #[test]
-fn a_consent_to_an_earlier_run_is_none_to_this_one() {
+fn a_consent_for_an_earlier_run_is_ignored() {
     let (_, earlier) = asking(0x5eed_0001);
     let (mut quorum, present) = asking(0xfeed_0002);
     let mut out = Out::new();
@@ -51,7 +52,7 @@ fn a_consent_to_an_earlier_run_is_none_to_this_one() {
 }
 
 #[test]
-fn a_grant_to_an_earlier_run_is_none_to_this_one() {
+fn a_grant_for_an_earlier_run_is_ignored() {
     let ask = |run| {
         let (mut quorum, _) = asking(run);
         let mut out = Out::new();
@@ -61,7 +62,7 @@ fn a_grant_to_an_earlier_run_is_none_to_this_one() {
             QuorumAction::Ask(request) => Some(request.nonce),
             _ => None,
         });
-        (quorum, asked.expect("without its peer it asks the witness"))
+        (quorum, asked.expect("a node without a peer asks the witness"))
     };
     let (_, earlier) = ask(0x5eed_0001);
     let (mut quorum, present) = ask(0xfeed_0002);

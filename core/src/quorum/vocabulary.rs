@@ -1,4 +1,5 @@
-//! Configuration, inputs and outputs of the quorum.
+//! The configuration, inputs and outputs of the quorum, which decides whether this node may run the
+//! application.
 
 use std::time::Duration;
 
@@ -15,11 +16,11 @@ pub struct QuorumSettings {
     pub kind: PolicyKind,
     pub node: NodeId,
     pub peer: NodeId,
-    /// Length of a lease and of a secondary's promise.
+    /// The length of a lease and of a secondary's promise.
     pub lease: Duration,
-    /// How long one attempt to obtain the right may take.
+    /// The time limit for one attempt to obtain the permission to run.
     pub attempt: Duration,
-    /// Period of repeated questions.
+    /// The interval at which unanswered requests are sent again.
     pub resend: Duration,
 }
 
@@ -28,32 +29,33 @@ pub enum QuorumInput {
     /// This node wants to become primary and begin this generation.
     Acquire {
         generation: Generation,
-        /// An administrator forced it.
+        /// Whether an administrator forced the promotion.
         forced: bool,
     },
-    /// The primary wants to begin this generation, held by itself alone.
+    /// The primary wants to begin this generation without its peer.
     CommitStandalone(Generation),
-    /// The peer holds every acknowledged write of this generation too.
+    /// The peer also holds every acknowledged write of this generation.
     RecordBoth(Generation),
-    /// This node was primary until now, so it has promised nothing.
+    /// This node was primary until its daemon restarted, so it cannot have promised anything to the
+    /// peer.
     Unbound,
-    /// This node runs nothing any more.
+    /// This node no longer runs the application, and gives up its permission.
     Release,
-    /// Whether heartbeats of the peer arrive.
+    /// The peer's heartbeats started (`true`) or stopped (`false`) arriving.
     PeerAlive(bool),
-    /// A heartbeat of a serving peer was heard: it relies on the promise of this node not to take
-    /// over for one lease length.
+    /// A heartbeat arrived from a peer that is serving. That peer relies on this node's promise not
+    /// to take over for one lease length.
     PeerServing,
-    /// The peer backs this node, as the answer to a heartbeat sent at this moment.
+    /// The peer promised not to take over, in reply to a heartbeat that was sent at this time.
     Backed(Instant),
-    /// The peer answered a claim.
+    /// The peer replied to a claim.
     ClaimAnswered {
-        /// Number of the claim.
+        /// The number of the claim.
         nonce: u64,
         verdict: ClaimDecision,
     },
     WitnessAnswered(WitnessReply),
-    /// Whether any host of policy `ping` answered.
+    /// The ping finished. The value is true if any of the configured hosts answered.
     Pinged(bool),
 }
 
@@ -61,46 +63,47 @@ pub enum QuorumInput {
 pub enum QuorumAction {
     Claim(Claim),
     Ask(WitnessRequest),
-    /// Ping the hosts of the policy.
+    /// Ping the hosts that are configured for the policy `ping`.
     Ping,
-    /// The right is held.
+    /// This node may now run the application.
     Acquired {
-        /// Under this epoch, if the witness granted it.
+        /// The epoch of the lease, if the witness granted it.
         epoch: Option<Epoch>,
-        /// The generation that the witness has on record, if any.
+        /// The generation in the witness's record, if any.
         recorded: Option<RecordedGeneration>,
     },
-    /// The right was not obtained.
+    /// The permission to run the application was refused.
     Refused(QuorumRefusal),
-    /// It is on record that this node alone holds every acknowledged write of the generation.
+    /// The quorum has accepted that this node alone holds every acknowledged write of the
+    /// generation.
     Committed(Generation),
-    /// The right has ended: stop at once.
+    /// The permission has ended, so the application must be stopped immediately.
     Lost,
 }
 
-/// What the witness had on record when it granted the lease.
+/// The content of the witness's record at the time when the lease was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RecordedGeneration {
     pub generation: Generation,
-    /// Both nodes were recorded as in sync.
+    /// Whether both nodes were recorded as in sync.
     pub shared: bool,
 }
 
-/// Why the right was not obtained.
+/// The reason why the permission to run the application was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum QuorumRefusal {
-    /// Nobody who could agree answered.
+    /// Neither the peer nor an arbiter (the witness or a pinged host) replied.
     NoAnswer,
-    /// The peer serves, or is about to.
+    /// The peer is serving, or is about to serve.
     PeerServing,
     /// The peer's copy is newer or unrelated.
     PeerLineage,
     /// The peer's configuration differs.
     PeerConfiguration,
-    /// The witness says that the other node holds the lease.
+    /// The witness reports that this other node holds the lease.
     Held(NodeId),
-    /// The witness says that this copy misses acknowledged writes.
+    /// The witness reports that the local copy lacks acknowledged writes.
     NotInSync,
-    /// A promise made before the last restart may still bind this node.
+    /// A promise that this node made before its last restart may still apply.
     BootHold,
 }

@@ -1,17 +1,19 @@
-//! The arbiter: grants each module of each cluster to one node at a time, and remembers which
-//! nodes hold every acknowledged write.
+//! The witness, which is the third voter of a mirror. For each module of each cluster, the witness
+//! grants the lease to one node at a time. It also remembers which nodes hold every acknowledged
+//! write.
 //!
 //! ```text
 //!   free --Acquire--> granting (record being made durable) --durable--> held --expiry--> free
 //! ```
 //!
-//! Everything that the witness promises is durable before the answer leaves. After its own
-//! restart it lets the longest lease it may have granted run out before it grants to another
-//! node. Leases run on the witness's own clock.
+//! The witness makes every promise durable before it sends the reply. Leases are timed on the
+//! witness's own clock. After a restart, the witness does not grant the lease to a different node
+//! immediately. It first waits until its longest possible lease has expired.
 //!
-//! After a restart the witness cannot tell a question of the holder from a delayed repetition. It
-//! answers with a new epoch. A holder that names this epoch next has shown that it lives, and keeps
-//! its lease; any other loses it with the end of that first lease.
+//! A restarted witness cannot tell whether a request in the name of the lease holder is current or
+//! is a delayed duplicate. The witness therefore replies with a new *epoch* (lease number). If the
+//! holder uses the new epoch in its next request, it has proved that it is alive, and keeps the
+//! lease. Otherwise the lease ends when the grant of the new epoch expires.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,37 +26,37 @@ use crate::{
     wire::message::{WitnessAnswer, WitnessReply, WitnessRequest, WitnessVerb},
 };
 
-/// Longest lease that is granted, whatever is asked, in milliseconds.
+/// The maximum length of a lease in milliseconds, regardless of the length requested.
 const LEASE_MS_MAX: u32 = 60_000;
-/// Grants in a row to a holder that never shows that it heard one, before another node that asks
-/// goes first.
-const UNHEARD_MAX: u32 = 30;
-/// Runs of nodes, per module, whose last question number is remembered.
+/// If the holder leaves this many consecutive grants unconfirmed, another node that asks for the
+/// lease gets priority.
+const UNCONFIRMED_GRANTS_MAX: u32 = 30;
+/// For each module, the witness remembers the last request number from this many daemon runs.
 const RUNS_MAX: usize = 8;
 
-/// Inputs. `K` names a module of a cluster.
+/// The inputs of the witness. `K` identifies a module of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WitnessInput<K> {
-    /// A node asks.
+    /// A node sent a request.
     Asked {
         /// The module.
         key: K,
         from: NodeId,
         request: WitnessRequest,
     },
-    /// A record is durable, or could not be made so.
+    /// The write of a record has finished or failed.
     Persisted {
         op: OpId,
-        /// Whether it is durable.
+        /// Whether the record is durable.
         ok: bool,
     },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WitnessAction<K> {
-    /// Make a record durable.
+    /// Write a record durably.
     Persist {
-        /// Reported by [`WitnessInput::Persisted`].
+        /// The id under which [`WitnessInput::Persisted`] reports the result.
         op: OpId,
         key: K,
         record: WitnessRecord,
@@ -72,13 +74,15 @@ struct WitnessEntry {
     record: WitnessRecord,
     until: Option<Instant>,
     pending: Option<PendingAnswer>,
-    /// Grants to the present holder since it last showed that it heard one.
+    /// The number of consecutive grants that the current holder has not confirmed. The holder
+    /// confirms a grant by using the grant's epoch in a request.
     unheard: u32,
-    /// When another node was last refused only because of the present holder.
+    /// When another node last asked for the lease and was refused only because the lease was taken.
     rival: Option<Instant>,
     runs: Vec<(NodeId, Incarnation, u64)>,
-    /// The epoch of a lease that was granted before this witness started, until its holder shows
-    /// that it hears this witness. A question that names this epoch may be a delayed repetition.
+    /// The epoch of a lease that was granted before this witness started. A request with this epoch
+    /// may be a delayed duplicate. The field is cleared once the holder has shown that it receives
+    /// this witness's replies.
     before: Option<Epoch>,
 }
 
@@ -92,7 +96,7 @@ struct PendingAnswer {
     lease: Option<Duration>,
 }
 
-/// The arbiter of any number of modules.
+/// The state machine of a witness, which serves any number of modules.
 #[derive(Debug, Clone)]
 pub struct Witness<K> {
     entries: BTreeMap<K, WitnessEntry>,
@@ -101,7 +105,7 @@ pub struct Witness<K> {
 }
 
 impl<K: Ord + Clone> Witness<K> {
-    /// Starts at `now` with what was durable.
+    /// Creates a witness that starts at `now` with the saved records.
     pub fn new(now: Instant, saved: BTreeMap<K, WitnessRecord>) -> Self {
         let entries = saved
             .into_iter()
@@ -113,7 +117,7 @@ impl<K: Ord + Clone> Witness<K> {
         Self { entries, started: now, next_op: OpId(1) }
     }
 
-    /// What is on record for a module.
+    /// Returns the record of a module.
     pub fn record(&self, key: &K) -> Option<&WitnessRecord> {
         self.entries.get(key).map(|e| &e.record)
     }
@@ -128,7 +132,7 @@ impl<K: Ord + Clone> Witness<K> {
     ) {
         let started = self.started;
         let entry = self.entries.entry(key.clone()).or_default();
-        // One record at a time; whoever is not answered asks again.
+        // Only one record is written at a time. A node whose request is dropped will send it again.
         if entry.pending.is_some() || !entry.is_new(from, &request) {
             return;
         }
@@ -168,9 +172,9 @@ impl<K: Ord + Clone> Witness<K> {
         let found =
             self.entries.iter_mut().find(|(_, e)| e.pending.as_ref().is_some_and(|p| p.op == op));
         let Some((key, entry)) = found else { return };
-        let pending = entry.pending.take().expect("the entry was found by its pending order");
+        let pending = entry.pending.take().expect("the entry was found by its pending write");
         if !ok {
-            // Nothing was promised; the node asks again.
+            // Send no reply, so nothing has been promised. The node will repeat its request.
             return;
         }
         if matches!(pending.verdict, WitnessAnswer::Granted { .. }) {
@@ -199,7 +203,8 @@ enum Judgement {
 }
 
 impl WitnessEntry {
-    /// Whether a question is new. Numbers of one run only grow: a late repetition is dropped.
+    /// Returns whether a request is new. The request numbers of one run always increase, so a lower
+    /// or equal number is a late duplicate.
     fn is_new(&mut self, from: NodeId, request: &WitnessRequest) -> bool {
         let run = self.runs.iter_mut().find(|(n, i, _)| *n == from && *i == request.incarnation);
         match run {
@@ -218,7 +223,8 @@ impl WitnessEntry {
         }
     }
 
-    /// Notes whether the holder hears this witness, and whether another node waits for it.
+    /// Tracks whether the holder receives this witness's replies, and whether another node is
+    /// waiting for the lease.
     fn note(&mut self, now: Instant, started: Instant, from: NodeId, verb: &WitnessVerb) {
         match verb {
             WitnessVerb::Renew { epoch, .. } | WitnessVerb::Commit { epoch, .. }
@@ -238,17 +244,18 @@ impl WitnessEntry {
         }
     }
 
-    /// Whether the holder must let another node go first that waits: it asks again and again
-    /// without showing that it hears the answers, or has not shown itself since this witness
-    /// started.
+    /// Returns whether the holder must yield to another node that is waiting for the lease. The
+    /// holder must yield if it has left too many grants unconfirmed, or if it has confirmed no
+    /// grant since this witness started.
     fn must_yield(&self, now: Instant, from: NodeId) -> bool {
         let span = Duration::from_millis(self.record.lease_ms_max.into()) * 2;
         self.record.holder == Some(from)
-            && (self.unheard >= UNHEARD_MAX || self.before.is_some())
+            && (self.unheard >= UNCONFIRMED_GRANTS_MAX || self.before.is_some())
             && self.rival.is_some_and(|at| now.since(at) < span)
     }
 
-    /// How long another node than the holder must wait; zero if the lease is free.
+    /// Returns how long other nodes must still wait for the holder's lease to expire. The time is
+    /// zero if the lease is free.
     fn remaining(&self, now: Instant, started: Instant) -> Duration {
         let boot_end = if mutant::active(Mutant::WitnessForgetsLeases) {
             started
@@ -281,7 +288,7 @@ impl WitnessEntry {
                     old == Some(*generation) && record.in_sync.iter().all(|n| in_sync.contains(n));
                 let follows = old.is_none_or(|g| generation.number > g.number);
                 if !(grows || follows || record.forced) {
-                    // A late repetition: the record has moved on.
+                    // The request is a late duplicate, because the record is already newer.
                     return Judgement::Silence;
                 }
                 let record = WitnessRecord {
@@ -314,7 +321,7 @@ impl WitnessEntry {
     ) -> Judgement {
         let record = &self.record;
         let remaining = self.remaining(now, started);
-        // The holder of record may come back at any time: the old lease was its own.
+        // The recorded holder never has to wait, because the old lease is its own.
         if !remaining.is_zero()
             && let Some(holder) = record.holder.filter(|h| *h != from)
         {
@@ -362,7 +369,8 @@ impl WitnessEntry {
         if !self.holds(from, epoch) {
             return self.wrong_epoch();
         }
-        // Holder and epoch are durable already; a longer lease than any before would not be.
+        // No write is needed, because the holder and the epoch are already durable. The lease is
+        // limited to `lease_ms_max`, because a longer lease would have to be recorded first.
         let lease = Duration::from_millis(lease_ms.min(self.record.lease_ms_max).into());
         let verdict = WitnessAnswer::Granted {
             epoch,
@@ -372,8 +380,9 @@ impl WitnessEntry {
         Judgement::Extend { verdict, lease }
     }
 
-    /// A question under an epoch from before this witness's start. A holder that lives asks several
-    /// times within one lease, and then knows the new epoch.
+    /// Grants a new epoch in reply to a request whose epoch dates from before this witness started.
+    /// The old epoch is accepted for only one lease length. A live holder sends several requests in
+    /// that time, and so learns the new epoch.
     fn judge_earlier(&self, now: Instant, started: Instant, lease_ms: u32) -> Judgement {
         let record = &self.record;
         if now >= started + Duration::from_millis(record.lease_ms_max.into()) {

@@ -1,12 +1,16 @@
-//! Write intent: which parts of the local copy may differ from the peer's.
+//! Tracks the dirty regions, which are the parts of the local copy that may differ from the peer's
+//! copy.
 //!
-//! The unit is a mark, an opaque number that the data path gives to a region of a file, to the
-//! entries of a directory or to a region of blocks. Invariant: **before any byte under a mark
-//! changes locally, the mark is durable in the local mark log.** A mark is cleared, lazily and in
-//! batches, only when both copies are known to hold durably everything under it.
+//! A dirty region is identified by an opaque number. The data path assigns such numbers to regions
+//! of a file, to the entries of a directory and to ranges of blocks. The invariant is: **before any
+//! byte of a region changes locally, the region is durably marked as dirty in the local
+//! write-intent log.** A region is cleared only when all its data are known to be durable in both
+//! copies. Regions are cleared lazily and in batches.
 //!
-//! This file keeps the table in memory and says what must be written; the mark log itself
-//! belongs to the data path. Sources: DRBD user guide, "activity log" and "quick-sync bitmap".
+//! This file keeps the table of dirty regions in memory, and decides what must be written. The data
+//! path writes the write-intent log.
+//!
+//! Sources: DRBD user guide, "activity log" and "quick-sync bitmap".
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,31 +18,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Seq;
 
-/// A part of the copy that is marked, compared and copied as a whole.
+/// The id of a dirty region. A region is a part of the copy that is marked as dirty, compared and
+/// copied as one unit.
 ///
-/// What it stands for is known to the data path only; both ends of a stream translate it to
-/// and from the bytes of [`super::stream::ItemKey`].
+/// Only the data path knows which data an id stands for. The two ends of a stream convert their ids
+/// to and from [`super::stream::ItemKey`].
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct DirtyRegionId(pub u64);
 
 impl DirtyRegionId {
-    /// Stands for the whole copy: set when single marks can no longer be counted.
+    /// The region that covers the whole copy. It is used when individual regions can no longer be
+    /// tracked.
     pub const EVERYTHING: Self = Self(u64::MAX);
 }
 
-/// Number of a batch of marks that is made durable together.
+/// The id of a batch. The dirty regions of a batch are made durable together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchId(pub u64);
 
-/// Marks that one change may carry.
+/// The maximum number of regions that one change may make dirty.
 pub const DIRTY_REGIONS_PER_CHANGE_MAX: usize = 7;
 
-/// Marks remembered one by one; beyond it the whole copy is marked.
+/// The maximum number of individual dirty regions. Beyond this number, the whole copy is marked as
+/// dirty.
 pub const DIRTY_REGIONS_MAX: usize = 1 << 20;
 
-/// The marks of one change, without allocation.
+/// The dirty regions of one change, stored without a heap allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DirtyRegionSet {
     ids: [DirtyRegionId; DIRTY_REGIONS_PER_CHANGE_MAX],
@@ -46,15 +53,18 @@ pub struct DirtyRegionSet {
 }
 
 impl DirtyRegionSet {
-    /// A change under one mark.
+    /// Returns the set for a change that affects one region.
     pub fn one(dirty_region: DirtyRegionId) -> Self {
         Self::of(&[dirty_region])
     }
 
-    /// A change under several marks, at most [`DIRTY_REGIONS_PER_CHANGE_MAX`]. A change that covers more
-    /// must be given a coarser mark by the data path.
+    /// Returns the set for a change that affects up to [`DIRTY_REGIONS_PER_CHANGE_MAX`] regions. If
+    /// a change affects more regions, the data path must use a coarser region instead.
     pub fn of(dirty_regions: &[DirtyRegionId]) -> Self {
-        assert!(dirty_regions.len() <= DIRTY_REGIONS_PER_CHANGE_MAX, "a change carries few marks");
+        assert!(
+            dirty_regions.len() <= DIRTY_REGIONS_PER_CHANGE_MAX,
+            "a change has too many dirty regions"
+        );
         let mut set = Self::default();
         for dirty_region in dirty_regions {
             set.ids[usize::from(set.count)] = *dirty_region;
@@ -69,31 +79,33 @@ impl DirtyRegionSet {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Mark {
-    /// Batch that makes it durable; `None` once it is.
+struct RegionState {
+    /// The batch that will make the region durable in the log, or `None` if it is already durable.
     pending: Option<BatchId>,
-    /// Admitted changes under it whose local application has not ended.
+    /// The number of admitted changes in this region that have not finished locally.
     changes: u32,
-    /// Position of the stream from which on, once durable at the target, both copies are equal
-    /// under this mark; `None` if they may differ whatever the target says.
+    /// A position in the stream. Once the target has made it durable, the two copies of this region
+    /// are equal. `None` if the copies may differ regardless of what the target acknowledges.
     settled: Option<Seq>,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct Intent {
-    dirty_regions: BTreeMap<DirtyRegionId, Mark>,
+    dirty_regions: BTreeMap<DirtyRegionId, RegionState>,
     next: Vec<DirtyRegionId>,
     writing: Option<(BatchId, Vec<DirtyRegionId>)>,
     last_batch: BatchId,
 }
 
 impl Intent {
-    /// Makes the table from what the mark log held. A log that cannot be read counts as
-    /// [`DirtyRegionId::EVERYTHING`]. The caller first syncs the log that it has read: after a crash of
-    /// the process a mark may be in the page cache only, and the peer forgets its own mark when
-    /// this table says that it is durable here.
+    /// Creates the table from the content of the write-intent log. An unreadable log counts as
+    /// [`DirtyRegionId::EVERYTHING`].
+    ///
+    /// The caller must first sync the log that it has read. After a crash of the process, an entry
+    /// may exist only in the page cache. Without that sync, this table would report the region as
+    /// durable, and the peer would then clear its own entry.
     pub fn recovered(dirty_regions: impl IntoIterator<Item = DirtyRegionId>) -> Self {
-        let known = Mark { pending: None, changes: 0, settled: None };
+        let known = RegionState { pending: None, changes: 0, settled: None };
         Self {
             dirty_regions: dirty_regions
                 .into_iter()
@@ -107,23 +119,24 @@ impl Intent {
         self.dirty_regions.len()
     }
 
-    /// Whether `mark` is in the table, durable or not.
+    /// Returns whether `dirty_region` is in the table, even if it is not durable yet.
     pub fn has(&self, dirty_region: DirtyRegionId) -> bool {
         self.dirty_regions.contains_key(&dirty_region)
     }
 
-    /// Whether the whole copy is marked.
+    /// Returns whether the whole copy is marked as dirty.
     pub fn everything(&self) -> bool {
         self.dirty_regions.contains_key(&DirtyRegionId::EVERYTHING)
     }
 
-    /// Every mark, in order.
+    /// Returns all dirty regions in the order of their ids.
     pub fn dirty_regions(&self) -> impl Iterator<Item = DirtyRegionId> + '_ {
         self.dirty_regions.keys().copied()
     }
 
-    /// Announces a change under `mark`. Returns the batch that the change must wait for, or
-    /// `None` if the mark is durable. `settled`: see [`Intent::applied`].
+    /// Registers the start of a change in `dirty_region`. Returns the batch that the change must
+    /// wait for, or `None` if the region is already durable in the log. See [`Intent::applied`] for
+    /// `settled`.
     pub fn touch(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) -> Option<BatchId> {
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.changes += 1;
@@ -134,8 +147,8 @@ impl Intent {
         batch
     }
 
-    /// Marks without announcing a change, because the peer's copy is marked there.
-    /// Returns the batch to wait for, or `None` if the mark is durable already.
+    /// Marks a region as dirty without a local change, because the region is dirty on the peer.
+    /// Returns the batch to wait for, or `None` if the region is already durable in the log.
     pub fn add(&mut self, dirty_region: DirtyRegionId) -> Option<BatchId> {
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.settled = None;
@@ -151,7 +164,8 @@ impl Intent {
             self.add(DirtyRegionId::EVERYTHING);
         }
         let batch = self.following();
-        self.dirty_regions.insert(dirty_region, Mark { pending: Some(batch), changes: 0, settled });
+        self.dirty_regions
+            .insert(dirty_region, RegionState { pending: Some(batch), changes: 0, settled });
         self.next.push(dirty_region);
         Some(batch)
     }
@@ -160,47 +174,51 @@ impl Intent {
         BatchId(self.last_batch.0 + 1)
     }
 
-    /// Ends a change under `mark`. `settled`: the position of the stream at which the change
-    /// was shipped, or `None` if it was not shipped or may have changed something unknown.
+    /// Registers the end of a change in `dirty_region`. `settled` is the stream position at which
+    /// the change was shipped. It is `None` if the change was not shipped or its effect is unknown.
     pub fn applied(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) {
-        let known = self.dirty_regions.get_mut(&dirty_region).expect("a mark outlives its changes");
+        let known =
+            self.dirty_regions.get_mut(&dirty_region).expect("a dirty region outlives its changes");
         known.changes = known.changes.checked_sub(1).expect("each change ends once");
         known.settled = match (known.settled, settled) {
             (Some(_), Some(seq)) => Some(seq),
-            // An earlier difference is not healed by a later change.
+            // A later change does not repair an earlier difference.
             _ => None,
         };
     }
 
-    /// Ends a change under `mark` that changed nothing.
+    /// Registers the end of a change in `dirty_region` that modified nothing.
     pub fn unchanged(&mut self, dirty_region: DirtyRegionId) {
-        let known = self.dirty_regions.get_mut(&dirty_region).expect("a mark outlives its changes");
+        let known =
+            self.dirty_regions.get_mut(&dirty_region).expect("a dirty region outlives its changes");
         known.changes = known.changes.checked_sub(1).expect("each change ends once");
     }
 
-    /// Records that everything under `mark` was copied up to this position of the stream.
+    /// Records that all data of `dirty_region` were copied, at or before the stream position `seq`.
     pub fn copied(&mut self, dirty_region: DirtyRegionId, seq: Seq) {
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.settled = Some(seq);
         }
     }
 
-    /// Records that both copies are equal everywhere as of this position of the stream, once the
-    /// target holds it durably.
+    /// Records that the two copies will be equal in every region when the stream position `seq` is
+    /// durable on the target.
     pub fn settle(&mut self, seq: Seq) {
         for dirty_region in self.dirty_regions.values_mut() {
             dirty_region.settled = Some(dirty_region.settled.unwrap_or(seq));
         }
     }
 
-    /// Forgets what was shipped: under every mark the copies may differ from now on.
+    /// Discards the stream positions of all regions, so that the copies count as possibly different
+    /// in every dirty region.
     pub fn unsettle(&mut self) {
         for dirty_region in self.dirty_regions.values_mut() {
             dirty_region.settled = None;
         }
     }
 
-    /// Takes the next batch to be made durable, unless one is being written.
+    /// Returns the next batch to write to the log. Returns `None` if there is nothing to write or a
+    /// batch is still being written.
     pub fn take_batch(&mut self) -> Option<(BatchId, Vec<DirtyRegionId>)> {
         if self.writing.is_some() || self.next.is_empty() {
             return None;
@@ -214,16 +232,16 @@ impl Intent {
     /// Records that a batch is durable.
     pub fn durable(&mut self, batch: BatchId) {
         let (writing, dirty_regions) = self.writing.take().expect("a batch becomes durable once");
-        assert_eq!(writing, batch, "batches become durable one by one");
+        assert_eq!(writing, batch, "batches must become durable in order");
         for dirty_region in dirty_regions {
             self.dirty_regions
                 .get_mut(&dirty_region)
-                .expect("a pending mark is not cleared")
+                .expect("a pending dirty region is not cleared")
                 .pending = None;
         }
     }
 
-    /// The last batch that is durable.
+    /// Returns the last batch that is durable.
     pub fn durable_batch(&self) -> BatchId {
         match &self.writing {
             Some((batch, _)) => BatchId(batch.0 - 1),
@@ -231,10 +249,12 @@ impl Intent {
         }
     }
 
-    /// Removes and returns the marks that no change is using and that are settled at or before
-    /// `upto`: both copies hold everything under them durably. The marks in `kept` stay: changes
-    /// that are held back name them without having announced themselves, and the data path forgets
-    /// what the number of a cleared mark stands for.
+    /// Removes and returns the regions that are durably equal in both copies. A region qualifies if
+    /// no change is in progress in it and its stream position is at most `upto`.
+    ///
+    /// The regions in `kept` are not removed. Their ids are still needed by changes that were held
+    /// back and are not in this table yet. If such a region were cleared, the data path would
+    /// forget what its id stands for.
     pub fn clear(&mut self, upto: Seq, kept: &BTreeSet<DirtyRegionId>) -> Vec<DirtyRegionId> {
         let cleared: Vec<DirtyRegionId> = self
             .dirty_regions
@@ -250,20 +270,20 @@ impl Intent {
         cleared
     }
 
-    /// Whether any mark is settled at or before `upto`. Marks in use count too, so that
-    /// [`Intent::clear`] may still find nothing to clear.
+    /// Returns whether any region has a stream position of at most `upto`. Regions with changes in
+    /// progress count too, so [`Intent::clear`] may still find nothing to clear.
     pub fn clearable(&self, upto: Seq) -> bool {
         self.dirty_regions
             .values()
             .any(|dirty_region| dirty_region.settled.is_some_and(|seq| seq <= upto))
     }
 
-    /// Changes announced under `mark` and not ended.
+    /// Returns the number of changes in progress in `dirty_region`.
     pub fn changes(&self, dirty_region: DirtyRegionId) -> u32 {
         self.dirty_regions.get(&dirty_region).map_or(0, |known| known.changes)
     }
 
-    /// Whether `mark` is in the table and durable.
+    /// Returns whether `dirty_region` is in the table and is durable in the log.
     pub fn is_durable(&self, dirty_region: DirtyRegionId) -> bool {
         self.dirty_regions.get(&dirty_region).is_some_and(|known| known.pending.is_none())
     }

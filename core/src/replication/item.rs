@@ -1,19 +1,23 @@
-//! What a resynchronisation compares and copies, and the steps in which it does so.
+//! The messages for a resync of directories, and the units in which the data are compared and
+//! copied.
 //!
-//! A [`DirtyItem`] is what a mark stands for. The source reads it and sends [`ResyncStep`]s; the
-//! target carries each out in its turn and gives a [`StepAnswer`] to those that ask. Items cover
-//! each other so that few marks suffice:
+//! A [`DirtyItem`] is the data that a dirty region stands for. The source reads each dirty item and
+//! sends [`ResyncStep`]s. The target carries the steps out in order, and replies with a
+//! [`StepAnswer`] to the steps that need a reply. Larger items include smaller items, so that few
+//! dirty regions are needed:
 //!
-//! * `Entries` of a directory: names, kinds, attributes of all entries, the first region of each
-//!   regular file directly in it. Hence what is created under an active mark of its directory
-//!   needs no mark of its own. A target that lacks more marks that itself before it asks for it.
-//! * `Tree`: the same for everything below, and all regions of all files.
-//! * `Region`: one stretch of [`REGION_BYTES`] of a file, with the file's size and attributes.
-//! * `File`: all regions.
-//! * `Attributes`: owner, mode, times, extended attributes of one entry.
+//! - `Entries` covers the names, kinds and attributes of all entries of a directory, and the first
+//!   region of each regular file directly in that directory. A file that is created in a dirty
+//!   directory therefore needs no dirty region of its own. If the target lacks data that the item
+//!   does not cover, it marks those data as dirty before it requests them.
+//! - `Tree` covers the entries of a directory and of all its subdirectories, and all regions of all
+//!   their files.
+//! - `Region` covers [`REGION_BYTES`] of a file, and the file's size and attributes.
+//! - `File` covers all regions of a file.
+//! - `Attributes` covers the owner, mode, times and extended attributes of one entry.
 //!
-//! Bytes from the peer are checked like those of a change: no path leads out of the replicated
-//! directory.
+//! Messages from the peer are validated in the same way as replicated changes, so that no path can
+//! lead outside the replicated directory.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,17 +27,18 @@ use super::record::{FileTime, LINK_BYTES_MAX, Location, NAME_BYTES_MAX, RecordEr
 mod tests;
 
 pub const REGION_BYTES: u64 = 4 << 20;
-/// Length of the blocks that are compared by digest and copied whole.
+/// The size of the blocks that are compared by digest and copied as a whole.
 pub const BLOCK_BYTES: u64 = 64 << 10;
-/// Longest encoding of a step or answer.
+/// The maximum encoded size of a step or a reply.
 pub const STEP_BYTES_MAX: usize = 192 << 10;
-/// Encoded entries after which a listing is cut into another step.
+/// When the encoded entries of a directory listing reach this size, the listing continues in
+/// another step.
 pub const LISTING_BYTES: usize = 96 << 10;
 
 /// The first half of a BLAKE3 hash.
 pub type Digest = [u8; 16];
 
-/// What a mark stands for.
+/// The data that a dirty region stands for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DirtyItem {
     Region { file: Location, index: u32 },
@@ -43,25 +48,25 @@ pub enum DirtyItem {
     Tree { directory: Location },
 }
 
-/// Attributes that are compared and set. Access times are not compared.
+/// The attributes that a resync compares and sets. Access times are not compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparedAttributes {
-    /// Permission bits.
+    /// The permission bits.
     pub mode: u16,
     pub uid: u32,
     pub gid: u32,
-    /// Modification time; not compared for directories.
+    /// The modification time, which is not compared for directories.
     pub modified: FileTime,
 }
 
-/// Kind of an entry, with what cannot be changed in place.
+/// The kind of a directory entry, with the details that are specific to that kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryKind {
     File {
         size: u64,
-        /// Equal for all names of one file, if it has several.
+        /// If the file has several hard links, a number that is the same for all of them.
         identity: Option<u64>,
-        /// Of the whole content, if it is at most [`BLOCK_BYTES`].
+        /// The digest of the whole content, if the file has at most [`BLOCK_BYTES`] bytes.
         digest: Option<Digest>,
     },
     Directory,
@@ -78,122 +83,132 @@ pub enum EntryKind {
 /// One entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedEntry {
-    /// Empty in [`ResyncStep::Inspect`], which names the place itself.
+    /// The entry's name. It is empty in [`ResyncStep::Inspect`], because that step contains the
+    /// full path.
     #[serde(with = "crate::replication::record::bytes")]
     pub name: Vec<u8>,
     pub kind: EntryKind,
     pub attributes: ComparedAttributes,
-    /// Digest of all its extended attributes.
+    /// The digest of all the entry's extended attributes.
     pub xattrs: Digest,
 }
 
-/// One order of the source to the target during a resynchronisation.
+/// One command from the source to the target during a resync.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResyncStep {
-    /// A hint, before everything else: if `from` is there and `to` is not, rename it, so that it
-    /// need not be copied.
+    /// A hint that is sent before all other steps. If `from` exists and `to` does not, the target
+    /// renames the entry, so that its data need not be copied.
     Renamed {
-        /// The old place.
+        /// The old path.
         from: Location,
-        /// The new place.
+        /// The new path.
         to: Location,
     },
-    /// A hint: if `from` is there and `to` is not, make it another name of it.
+    /// A hint. If `from` exists and `to` does not, the target creates `to` as a hard link to
+    /// `from`.
     Linked {
-        /// A name.
+        /// An existing name of the file.
         from: Location,
         /// The new name.
         to: Location,
     },
-    /// Entries of a directory in the order of their names, beginning after the name `after`. Asks:
+    /// Lists entries of a directory in name order, starting after the name `after`. The reply is
     /// [`StepAnswer::Wanted`] or [`StepAnswer::Absent`].
     List {
         directory: Location,
-        /// Last name of the previous list; empty in a directory's first list.
+        /// The last name of the previous list. It is empty in a directory's first list.
         #[serde(with = "crate::replication::record::bytes")]
         after: Vec<u8>,
         /// Whether this is the directory's last list.
         ends: bool,
         entries: Vec<ListedEntry>,
     },
-    /// One entry, to be there with this kind and these attributes. Asks: [`StepAnswer::Wanted`] or
-    /// [`StepAnswer::Absent`].
+    /// Describes one entry. The target must make its own entry match in kind and attributes. The
+    /// reply is [`StepAnswer::Wanted`] or [`StepAnswer::Absent`].
     Inspect {
         at: Location,
-        /// What it is; its name is empty.
+        /// The description of the entry, with an empty name.
         entry: ListedEntry,
     },
-    /// Digests of a region's blocks. Asks: [`StepAnswer::Blocks`] or [`StepAnswer::Absent`].
+    /// Sends the digests of a region's blocks. The reply is [`StepAnswer::Blocks`] or
+    /// [`StepAnswer::Absent`].
     Compare {
         file: Location,
         size: u64,
         index: u32,
-        /// Of each block up to the end of region or file.
+        /// The digest of each block, up to the end of the region or of the file.
         digests: Vec<Digest>,
     },
-    /// An empty regular file takes this place.
+    /// Creates an empty regular file at this path, replacing any existing entry.
     Create { file: Location },
-    /// Writes the payload that travels beside the step.
+    /// Writes the payload that accompanies the step.
     Write { file: Location, offset: u64 },
-    /// A range reads as zeros.
+    /// Makes a range of the file read as zeros.
     Zero {
         file: Location,
         offset: u64,
-        /// At most [`REGION_BYTES`].
+        /// The length of the range, which is at most [`REGION_BYTES`].
         len: u64,
     },
-    /// The payload holds all extended attributes of an entry.
+    /// Sets all extended attributes of an entry from the payload.
     Xattrs {
         /// The entry.
         at: Location,
     },
-    /// The content is complete: set size and attributes.
+    /// Sets the size and the attributes of a file whose content is complete.
     Finish { file: Location, size: u64, attributes: ComparedAttributes },
-    /// The source has nothing at this place. This step and the following ones exist from version 4
-    /// of the stream on. There the target leaves a listed file with several names alone, and does
-    /// not let `Compare` find one.
+    /// Removes an entry that does not exist on the source.
+    ///
+    /// This step and the following steps exist from version 4 of the stream. From that version, a
+    /// file with several hard links is handled only by these steps: the target does not change such
+    /// a file in `List`, and treats it as absent in `Compare`.
     Remove { at: Location },
-    /// Names that a file with several names has, before the first `Link` of that file.
+    /// Lists the names of a file with several hard links. It is sent before the first `Link` for
+    /// that file.
     Names { identity: u64, names: Vec<Location> },
-    /// `at` is a name of that file, which is no directory; the payload holds its extended
-    /// attributes. Asks: [`StepAnswer::Wanted`], where a comparison is that of all regions, or
-    /// [`StepAnswer::Absent`].
+    /// Declares that `at` is a name of the hard-linked file `identity`. The file may be of any kind
+    /// except a directory. The payload holds the file's extended attributes. The reply is
+    /// [`StepAnswer::Wanted`] or [`StepAnswer::Absent`]. If the target asks for a comparison, all
+    /// regions of the file are compared.
     Link { at: Location, identity: u64, entry: ListedEntry },
-    /// As `Compare`, for a name that `Link` has been sent for.
+    /// Like `Compare`, but for a hard-linked file. `Link` must already have been sent for this
+    /// name.
     CompareLinked { file: Location, size: u64, index: u32, digests: Vec<Digest> },
 }
 
-/// What the target says to a step that asks.
+/// The target's reply to a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepAnswer {
-    /// To [`ResyncStep::List`] and [`ResyncStep::Inspect`]: what to send, by position of the entry.
+    /// The parts that the source must send, each with the index of its entry. This is the reply to
+    /// [`ResyncStep::List`] and [`ResyncStep::Inspect`].
     Wanted(Vec<(u32, MissingPart)>),
-    /// To [`ResyncStep::Compare`]: positions of the blocks that differ.
+    /// The indices of the blocks that differ. This is the reply to [`ResyncStep::Compare`].
     Blocks(Vec<u16>),
-    /// There is no such directory or file.
+    /// The directory or file does not exist on the target.
     Absent,
 }
 
-/// What the target needs of an entry.
+/// The part of an entry that the target needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MissingPart {
-    /// A regular file's whole content: it is not there, or it is another one.
+    /// The whole content of a regular file, because the target lacks the file or has a different
+    /// file.
     Content,
     /// A comparison of the file's regions.
     Comparison,
-    /// The entries of a directory that was not there.
+    /// The entries of a directory that did not exist on the target.
     Entries,
     /// The extended attributes.
     Xattrs,
 }
 
-/// How the two copies differ at a place, as a verification has found.
+/// How the two copies of an entry differ, according to a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {
-    /// Also the length, the kind of the entry, or the target of a symbolic link.
+    /// The content, the length, the kind of the entry or the target of a symbolic link differs.
     Content,
-    /// Owner, mode, extended attributes or access control lists.
+    /// The owner, mode, extended attributes or access control lists differ.
     Attributes,
     HardLinks,
     OnlyOnPrimary,
@@ -217,22 +232,24 @@ impl std::fmt::Display for DifferenceKind {
 }
 
 impl DirtyItem {
-    /// The encoding, as an [`ItemKey`](super::stream) or a record of the mark log.
+    /// Encodes the item, for use as an [`ItemKey`](super::stream) or as a record of the
+    /// write-intent log.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// Decodes and checks.
+    /// Decodes and validates an item.
     ///
     /// # Errors
-    /// [`RecordError`]: the sender or the log is broken.
+    /// Returns a [`RecordError`] if the bytes are invalid, which means that the sender is faulty or
+    /// the log is corrupt.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let item: Self = decode(bytes)?;
         item.place().check()?;
         Ok(item)
     }
 
-    /// The same kind of item at another place.
+    /// Returns the same kind of item for another path.
     #[must_use]
     pub const fn at(&self, place: Location) -> Self {
         match *self {
@@ -254,12 +271,12 @@ impl DirtyItem {
 }
 
 impl ResyncStep {
-    /// The encoding, as the body of an element.
+    /// Encodes the step as the body of a stream element.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// Whether the target must send a [`StepAnswer`].
+    /// Returns whether the target must reply with a [`StepAnswer`].
     pub const fn asks(&self) -> bool {
         matches!(
             self,
@@ -271,10 +288,11 @@ impl ResyncStep {
         )
     }
 
-    /// Decodes and checks.
+    /// Decodes and validates a step.
     ///
     /// # Errors
-    /// [`RecordError`]: the sender is broken or hostile; close the connection.
+    /// Returns a [`RecordError`] if the bytes are invalid. The sender is then faulty or hostile,
+    /// and the caller must close the connection.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let step: Self = decode(bytes)?;
         for place in step.places().into_iter().flatten() {
@@ -332,22 +350,23 @@ impl ResyncStep {
 }
 
 impl StepAnswer {
-    /// The encoding, as the body of an answer.
+    /// Encodes the reply as the body of a message to the source.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// Decodes. Positions are checked where they are used.
+    /// Decodes a reply. The indices are validated where they are used.
     ///
     /// # Errors
-    /// [`RecordError`]: the sender is broken or hostile; close the connection.
+    /// Returns a [`RecordError`] if the bytes are invalid. The sender is then faulty or hostile,
+    /// and the caller must close the connection.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         decode(bytes)
     }
 }
 
 impl ListedEntry {
-    /// Bytes of the encoding, at most.
+    /// Returns an upper bound on the encoded size of the entry.
     pub fn encoded_len_max(&self) -> usize {
         let target = if let EntryKind::Symlink { target } = &self.kind { target.len() } else { 0 };
         self.name.len() + target + 128

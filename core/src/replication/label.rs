@@ -1,29 +1,33 @@
-//! Which copy lies in a replicated directory, and how new it is: decided from two texts. Pure.
+//! A pure function that decides whether a replicated directory still holds the copy of the data
+//! that this node expects.
 //!
-//! The durable record of a module tells what *this node's* copy holds, and nothing in it tells
-//! whether that copy is still there: a disk may be unmounted, replaced, formatted, or put back from
-//! a backup. So each copy carries a *label* beside its data: a name, drawn at random, and an
-//! *edition* that grows at each start and end of a data path and every few seconds while something
-//! is written. A *note*, kept with the record, says what the label said last. The label is written
-//! first, so it is never older than its note, unless somebody put it back.
+//! A module's record describes the state of *this node's* copy, but cannot show whether that copy
+//! is still present. The disk may have been unmounted, replaced, formatted or restored from a
+//! backup. Each copy therefore stores a *label* next to its data. The label has a random id and an
+//! *edition*. The edition increases whenever the data path starts or stops, and every few seconds
+//! while data are written.
+//!
+//! The node also stores the label's last value next to the module's record. That stored value is
+//! the *note*. The label is always written before the note. If the label is older than the note,
+//! the copy must therefore have been restored from a backup.
 
 use crate::mutant::{self, Mutant};
 
-/// The label that lies beside a copy's data.
+/// The label that is stored next to a copy's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CopyLabel {
-    /// Drawn at random when the copy is labelled first; never 0.
+    /// The id of the copy, chosen at random when the copy is first labelled. It is never 0.
     pub copy: u64,
-    /// The larger, the newer.
+    /// A counter that is higher for newer states of the copy.
     pub edition: u64,
 }
 
-/// What the node wrote down about the label of its copy.
+/// The node's note of the label that its copy last had.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotedLabel {
     pub label: CopyLabel,
-    /// The data path ended in order, and nothing was written since: the copy may have been moved to
-    /// another disk with its label.
+    /// Whether the data path shut down cleanly and nothing was written since. If so, the copy may
+    /// safely be moved to another disk together with its label.
     pub at_rest: bool,
 }
 
@@ -31,35 +35,37 @@ pub struct NotedLabel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundLabel {
     pub label: CopyLabel,
-    /// The label lies where the noted one lay. Otherwise it was copied together with the data.
+    /// Whether the label is still in the place where it was when the note was written. If not, the
+    /// label was copied to a new place together with the data.
     pub in_place: bool,
 }
 
-/// What a replicated directory holds, judged by the durable record of this node.
+/// The content of a replicated directory, compared with this node's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CopyIdentity {
-    /// The copy that the record tells of.
+    /// The copy that the record describes.
     Known,
-    /// Nothing is known of what was there: a first start, or one after an update.
+    /// The node has no note of a label. Either the module is starting for the first time, or Havre
+    /// has just been updated.
     Unlabelled,
-    /// Another copy.
+    /// A different copy.
     Other,
-    /// An earlier state of the copy.
+    /// An earlier state of the expected copy.
     Older,
-    /// A copy of the copy, made while it was in use.
+    /// A duplicate of the expected copy. The duplicate was made while the copy was in use.
     Moved,
-    /// No copy: the directory is empty, or nobody has labelled it.
+    /// No labelled copy. The directory is empty or has never been labelled.
     Missing,
 }
 
 impl CopyIdentity {
-    /// Whether the directory holds something else than the record tells of.
+    /// Returns whether the directory holds something other than the copy that the record describes.
     pub const fn is_foreign(self) -> bool {
         matches!(self, Self::Other | Self::Older | Self::Moved | Self::Missing)
     }
 }
 
-/// Compares what is there with what is noted.
+/// Compares the label that was found in the directory with the noted label.
 pub fn standing(noted: Option<NotedLabel>, found: Option<FoundLabel>) -> CopyIdentity {
     if mutant::active(Mutant::LabelIgnored) {
         return CopyIdentity::Known;
@@ -93,11 +99,15 @@ mod tests {
             assert_eq!(judged(at_rest, 7, 5, true), CopyIdentity::Known);
             assert_eq!(judged(at_rest, 7, 6, true), CopyIdentity::Known);
         }
-        assert_eq!(judged(true, 7, 5, false), CopyIdentity::Known, "moved in order");
+        assert_eq!(
+            judged(true, 7, 5, false),
+            CopyIdentity::Known,
+            "the copy was moved after a clean shutdown"
+        );
     }
 
     #[test]
-    fn whatever_else_lies_there_is_foreign() {
+    fn any_other_content_is_foreign() {
         let noted = Some(NotedLabel { label: LABEL, at_rest: true });
         assert_eq!(standing(noted, None), CopyIdentity::Missing);
         assert_eq!(judged(true, 8, 5, true), CopyIdentity::Other);
@@ -111,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_knows_nothing_takes_what_is_there() {
+    fn a_node_without_a_note_accepts_any_content() {
         let found = FoundLabel { label: LABEL, in_place: false };
         assert_eq!(standing(None, None), CopyIdentity::Unlabelled);
         assert_eq!(standing(None, Some(found)), CopyIdentity::Unlabelled);

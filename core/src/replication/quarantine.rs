@@ -1,65 +1,68 @@
-//! Decides whether an administrator must confirm before one copy replaces another. Pure.
+//! A pure function that decides whether an administrator must confirm before one copy replaces
+//! another.
 //!
-//! A resync that may meet data that Havre did not replicate quarantines every file that it would
-//! overwrite or delete. That loses nothing, but two cases still need a person: the primary is
-//! probably the wrong node, or the quarantine would fill the disk. The data paths and the set-up
-//! wizard all use this one rule.
+//! The copy that a resync replaces may contain data that Havre did not replicate. In that case the
+//! resync *quarantines* each file before overwriting or deleting it, which means that the file is
+//! saved in a separate folder. No data are lost that way, but two cases still need an
+//! administrator: the primary is probably the wrong node, or the quarantine would fill the disk.
+//! The data paths and the set-up wizard all use this rule.
 //!
 //! Source: docs/user/copies.md
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A copy with fewer bytes and fewer files than these is quarantined without a question.
+/// If a copy is below both of these limits, it is quarantined without confirmation.
 const SUBSTANTIAL_BYTES: u64 = 1 << 20;
 const SUBSTANTIAL_FILES: u64 = 20;
-/// A copy is "much smaller" if the other one is more than this many times its size.
+/// A copy is "much smaller" if the other copy is more than this many times its size.
 const MUCH_SMALLER_FACTOR: u64 = 4;
-/// Free space that a quarantine must leave on its file system.
+/// The free space that a quarantine must leave on its file system.
 const RESERVE_BYTES: u64 = 16 << 20;
 
 /// The size of one node's copy of a replicated directory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CopySize {
-    /// All entries except directories.
+    /// The number of entries other than directories.
     pub files: u64,
     pub bytes: u64,
-    /// Counting did not finish, so both numbers are lower bounds.
+    /// Whether counting was cut short, so that both numbers are lower bounds.
     pub is_partial: bool,
 }
 
 impl CopySize {
-    /// Whether the copy is known to hold no file.
+    /// Returns whether the copy is known to hold no files.
     pub const fn is_empty(self) -> bool {
         self.files == 0 && !self.is_partial
     }
 }
 
-/// Both sides of a resync that replaces a copy.
+/// The sizes of both copies in a resync that replaces a copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CopyReplacement {
-    /// The copy that is replaced: the secondary's.
+    /// The secondary's copy, which is replaced.
     pub replaced: CopySize,
-    /// The primary's copy; `None` if the primary's release does not report its size.
+    /// The primary's copy, or `None` if the primary's release does not report its size.
     pub incoming: Option<CopySize>,
-    /// Free space beside the replaced copy; `None` if it is not known.
+    /// The free space on the file system of the replaced copy, or `None` if it is unknown.
     pub free_bytes: Option<u64>,
-    /// The copies have a common history, so most files are probably equal and need no room.
+    /// Whether the copies have a common history. If so, most files are probably equal and need no
+    /// extra space.
     pub is_related: bool,
 }
 
-/// Why a replacement needs a confirmation.
+/// The reason why a replacement needs a confirmation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplacementConcern {
-    /// An empty or much smaller copy would replace a full one.
+    /// An empty or much smaller copy would replace a substantial copy.
     MuchSmaller,
     /// The quarantined files and the incoming copy may not both fit on the disk.
     TooLittleRoom,
 }
 
 impl CopyReplacement {
-    /// `None` if the resync may start without a confirmation.
+    /// Returns the reason to ask for a confirmation, or `None` if the resync may start without one.
     pub fn concern(&self) -> Option<ReplacementConcern> {
         let (replaced, incoming) = (self.replaced, self.incoming?);
         let dwarfs = |large: u64, small: u64| large > small.saturating_mul(MUCH_SMALLER_FACTOR);
@@ -71,14 +74,15 @@ impl CopyReplacement {
         if !incoming.is_partial && (by_bytes || by_files) {
             return Some(ReplacementConcern::MuchSmaller);
         }
-        let lacks_room = |free| is_room_short(replaced.bytes, incoming.bytes, free);
-        (!self.is_related && self.free_bytes.is_some_and(lacks_room))
+        let lacks_space = |free| is_room_short(replaced.bytes, incoming.bytes, free);
+        (!self.is_related && self.free_bytes.is_some_and(lacks_space))
             .then_some(ReplacementConcern::TooLittleRoom)
     }
 }
 
-/// Whether writing `needed_bytes` beside a quarantine would leave too little room. A tiny
-/// quarantine is never the reason for a full disk.
+/// Returns whether too little space would remain after writing `needed_bytes` in addition to the
+/// quarantine. Returns `false` if the quarantine is tiny, because such a quarantine cannot be the
+/// cause of a full disk.
 pub const fn is_room_short(quarantined_bytes: u64, needed_bytes: u64, free_bytes: u64) -> bool {
     quarantined_bytes >= SUBSTANTIAL_BYTES
         && needed_bytes.saturating_add(RESERVE_BYTES) > free_bytes

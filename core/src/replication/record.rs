@@ -1,36 +1,42 @@
-//! The record of one change to a replicated directory: what travels from source to target.
+//! The format in which one change to a replicated directory is sent from the source to the target.
 //!
-//! The source turns each operation of the application into [`ReplicatedChange`]s, in the one log
-//! order of the module, and the target performs them in that order. The bytes of a write travel raw
-//! beside the record; everything else is inside it.
+//! The source turns each operation of the application into [`ReplicatedChange`]s. All changes of a
+//! module have a single order, and the target applies them in that order. An encoded change is
+//! called a *record*. The data of a write are sent unencoded next to the record. Everything else is
+//! inside the record.
 //!
-//! # A change may be performed twice
+//! # A change may be applied twice
 //!
-//! After a lost connection, or when a resynchronisation has already copied the newer state, the
-//! target performs changes again. Every change therefore names a *resulting state* (absolute
-//! offset, size, owner, time; never "append" or "now"), and the target follows these rules:
+//! The target may apply a change again after a lost connection, or after a resync has already
+//! copied a newer state. Every change therefore describes a *resulting state*. It gives an absolute
+//! offset, size, owner or time, and never says "append" or "now". The target follows these rules:
 //!
-//! * `Create`, `MakeDirectory`, `MakeNode`, `Symlink` on a name that is taken by an entry of the
-//!   same kind: give that entry the recorded owner and mode (for a symlink: target) and succeed.
-//!   Of another kind: remove what is there (it is left over from a later moment), then create.
-//! * `Unlink`, `RemoveDirectory`, `RemoveXattr` of what is not there: success.
-//! * `Rename` whose `from` is not there: success (done already, and `to` was replaced then).
-//!   An exchange is the one change that undoes itself when repeated: senders number records, and
-//!   the target skips numbers it has performed; after a resynchronisation the source sends an
-//!   exchange as the two resulting trees' changes.
-//! * `Link`, `LinkOpen` onto a name that is taken: replace the name.
-//! * `Open` of an id that is bound, `Close` of one that is not: rebind, ignore.
-//! * A change with an id that could not be bound (the file has since been removed): ignore it
-//!   with its payload, because no name leads to that file any more.
+//! - If `Create`, `MakeDirectory`, `MakeNode` or `Symlink` finds an entry of the same kind, the
+//!   target gives that entry the recorded owner and mode (or link target) and succeeds. If the
+//!   entry is of another kind, it stems from a later state, so the target removes it and creates
+//!   the new entry.
+//! - `Unlink`, `RemoveDirectory` and `RemoveXattr` succeed if there is nothing to remove.
+//! - `Rename` succeeds if `from` does not exist, because the rename has already replaced `to`.
+//! - An exchange (a rename that swaps two names) is the only change that undoes itself when it is
+//!   repeated. Records are therefore numbered, and the target skips the numbers that it has already
+//!   applied. After a resync, the source sends an exchange as the changes to the two resulting
+//!   trees.
+//! - If an entry with the new name already exists, `Link` and `LinkOpen` replace that entry.
+//! - `Open` binds an id to a file, even if the id is already bound. `Close` ignores an id that is
+//!   not bound.
+//! - An id cannot be bound if its file has been removed in the meantime. The target then ignores
+//!   the changes with that id, including their payloads, because no name leads to that file any
+//!   more.
 //!
-//! # What is checked when decoding
+//! # Validation during decoding
 //!
-//! A decoded record never leads out of a replicated directory: paths are relative, without empty,
-//! `.` or `..` components and without NUL, and within the limits of Linux. The target still must
-//! not follow symbolic links when it walks a path.
+//! The paths in a decoded record never lead outside a replicated directory. They are relative, have
+//! no empty, `.` or `..` components, contain no NUL, and are within the limits of Linux. The target
+//! must still not follow symbolic links when it resolves a path.
 //!
-//! Left to others: numbering and framing (`stream`), marks (`intent`), resynchronisation
-//! (`source::resync`), performing (the operating-system crates).
+//! Related code: `stream` numbers and frames the records, `intent` tracks dirty regions, and
+//! `source::resync` controls resyncs. The crate `replication` and the crates for the operating
+//! systems apply the changes.
 
 use std::fmt;
 
@@ -39,28 +45,29 @@ use serde::{Deserialize, Serialize};
 #[cfg(test)]
 mod tests;
 
-/// Longest path inside a replicated directory, in bytes.
+/// The maximum length of a path inside a replicated directory, in bytes.
 ///
-/// Linux limits only what one call names: directories are made deeper step by step.
+/// It exceeds `PATH_MAX` because Linux limits only the path in a single system call, and deeper
+/// directories can be created one level at a time.
 pub const PATH_BYTES_MAX: usize = 32 << 10;
-/// Longest path that a peer accepts which speaks version 1 of the stream, in bytes.
+/// The maximum length of a path, in bytes, if the peer uses version 1 of the stream.
 pub const PATH_BYTES_MAX_BEFORE: usize = 4096;
-/// Longest target of a symbolic link, in bytes (PATH_MAX of Linux).
+/// The maximum length of a symbolic link's target, in bytes (`PATH_MAX` on Linux).
 pub const LINK_BYTES_MAX: usize = 4096;
-/// Longest name of a directory entry or of an extended attribute, in bytes (NAME_MAX).
+/// The maximum length of a file name or of an extended attribute's name, in bytes (`NAME_MAX`).
 pub const NAME_BYTES_MAX: usize = 255;
-/// Longest value of an extended attribute, in bytes (XATTR_SIZE_MAX).
+/// The maximum length of an extended attribute's value, in bytes (`XATTR_SIZE_MAX`).
 pub const XATTR_BYTES_MAX: usize = 65_536;
-/// Longest encoded change, without a write's payload, in bytes.
+/// The maximum encoded size of a change, excluding the payload of a write, in bytes.
 pub const CHANGE_BYTES_MAX: usize = 112 << 10;
-/// Longest payload of one [`ReplicatedChange::Write`], in bytes.
+/// The maximum payload of one [`ReplicatedChange::Write`], in bytes.
 pub const PAYLOAD_BYTES_MAX: u32 = 16 << 20;
 
-/// Names an open file within one connection of the data stream.
+/// Identifies an open file within one connection of the data stream.
 ///
-/// Bound by [`ReplicatedChange::Open`], [`ReplicatedChange::Create`] or
-/// [`ReplicatedChange::Temporary`], dropped by [`ReplicatedChange::Close`]. The source never binds
-/// one id to two files in one connection.
+/// [`ReplicatedChange::Open`], [`ReplicatedChange::Create`] and [`ReplicatedChange::Temporary`]
+/// bind an id to a file, and [`ReplicatedChange::Close`] releases the id. The source never binds
+/// the same id to two files within one connection.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -72,12 +79,13 @@ impl fmt::Display for FileId {
     }
 }
 
-/// A place below one of the module's replicated directories.
+/// A path inside one of the module's replicated directories.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Location {
-    /// Position of the replicated directory in the module's configuration.
+    /// The index of the replicated directory in the module's configuration.
     pub root: u8,
-    /// Path relative to it, without leading or trailing slash; empty: the directory itself.
+    /// The path relative to the replicated directory, without a leading or trailing slash. It is
+    /// empty for the replicated directory itself.
     #[serde(with = "bytes")]
     pub path: Vec<u8>,
 }
@@ -87,7 +95,7 @@ impl Location {
         Self { root, path: path.into() }
     }
 
-    /// The place called `name` in the directory at this location.
+    /// Returns the location of the entry `name` in the directory at this location.
     #[must_use]
     pub fn join(&self, name: &[u8]) -> Self {
         let mut path = Vec::with_capacity(self.path.len() + 1 + name.len());
@@ -99,7 +107,7 @@ impl Location {
         Self { root: self.root, path }
     }
 
-    /// The directory that holds this entry and the entry's name; `None` for the root.
+    /// Returns the parent directory and the name of this entry, or `None` for the root.
     pub fn split(&self) -> Option<(Self, &[u8])> {
         if self.path.is_empty() {
             return None;
@@ -112,7 +120,7 @@ impl Location {
         Some((Self::new(self.root, parent), name))
     }
 
-    /// Fails if the path could lead out of its replicated directory, or is too long.
+    /// Returns an error if the path is too long or could lead outside its replicated directory.
     pub fn check(&self) -> Result<(), RecordError> {
         if self.path.is_empty() {
             return Ok(());
@@ -142,28 +150,28 @@ impl fmt::Display for Location {
     }
 }
 
-/// What an attribute change applies to. Never follows a symbolic link.
+/// The file whose attributes are set by a change. Symbolic links are never followed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AttributeTarget {
-    /// The entry with this name.
+    /// The entry at this path.
     Path(Location),
-    /// An open file, which may have no name any more.
+    /// An open file, which may no longer have a name.
     Id(FileId),
 }
 
-/// Owner, group and permission bits.
+/// The owner, group and permission bits of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AccessRights {
-    /// Permission bits including set-user-id, set-group-id and sticky: 0 to 0o7777.
+    /// The permission bits from 0 to 0o7777, including set-user-id, set-group-id and sticky.
     pub mode: u16,
     pub uid: u32,
     pub gid: u32,
 }
 
-/// A moment of the file system's clock.
+/// A timestamp in a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FileTime {
-    /// Seconds since 1970, negative before.
+    /// The seconds since 1970. The value is negative for earlier times.
     pub seconds: i64,
     /// Nanoseconds within the second: 0 to 999 999 999.
     pub nanoseconds: u32,
@@ -172,19 +180,19 @@ pub struct FileTime {
 /// What `fallocate` does to a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AllocateMode {
-    /// Reserve blocks; grow the file if the range ends beyond it.
+    /// Reserve blocks, and extend the file if the range ends beyond its size.
     Reserve,
-    /// Reserve blocks, keep the size.
+    /// Reserve blocks without changing the size.
     ReserveKeepSize,
-    /// Give the blocks back; the range reads as zeros; the size stays.
+    /// Free the blocks so that the range reads as zeros, without changing the size.
     PunchHole,
-    /// The range reads as zeros; grow the file if the range ends beyond it.
+    /// Fill the range with zeros, and extend the file if the range ends beyond its size.
     ZeroRange,
-    /// The range reads as zeros; keep the size.
+    /// Fill the range with zeros without changing the size.
     ZeroRangeKeepSize,
 }
 
-/// What happens to an entry that already has a rename's new name.
+/// What a rename does if an entry with the new name already exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RenameMode {
     Replace,
@@ -194,14 +202,14 @@ pub enum RenameMode {
     Exchange,
 }
 
-/// Kind of a node made by [`ReplicatedChange::MakeNode`].
+/// The kind of node that [`ReplicatedChange::MakeNode`] creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum NodeKind {
-    /// A regular file (made by `mknod`).
+    /// A regular file that was created with `mknod`.
     File,
     /// A named pipe.
     Fifo,
-    /// A socket's name.
+    /// A Unix domain socket.
     Socket,
     /// A character device with this number (encoded as by the kernel's `new_encode_dev`).
     CharacterDevice(u32),
@@ -209,7 +217,8 @@ pub enum NodeKind {
     BlockDevice(u32),
 }
 
-/// One change. The order of variants is the wire format: append only.
+/// One change. The order of the variants is part of the wire format, so add new variants at the
+/// end.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ReplicatedChange {
     /// Binds `id` to the regular file at `location`.
@@ -217,11 +226,11 @@ pub enum ReplicatedChange {
         id: FileId,
         location: Location,
     },
-    /// Drops `id`; a file without a name is gone with it.
+    /// Releases `id`. If the file has no name, it is thereby deleted.
     Close {
         id: FileId,
     },
-    /// Writes the `len` payload bytes that travel beside this record.
+    /// Writes the `len` bytes of payload that accompany this record.
     Write {
         id: FileId,
         offset: u64,
@@ -231,15 +240,15 @@ pub enum ReplicatedChange {
         id: FileId,
         size: u64,
     },
-    /// `fallocate`.
+    /// Performs `fallocate` on a range of the file.
     Allocate {
         id: FileId,
         mode: AllocateMode,
         offset: u64,
         len: u64,
     },
-    /// Copies `len` bytes of one open file to another (or the same; the ranges never overlap)
-    /// as they are at this point of the log.
+    /// Copies `len` bytes from one open file to another, using the content at this point in the
+    /// stream. The two files may be the same, but the ranges never overlap.
     CopyRange {
         from: FileId,
         from_offset: u64,
@@ -247,19 +256,20 @@ pub enum ReplicatedChange {
         to_offset: u64,
         len: u64,
     },
-    /// Makes an empty regular file and binds `id` to it.
+    /// Creates an empty regular file and binds `id` to it.
     Create {
         location: Location,
         id: FileId,
         access: AccessRights,
     },
-    /// Makes a regular file without a name in a directory's file system (`O_TMPFILE`), binds `id`.
+    /// Creates an unnamed regular file in the file system of `directory` (`O_TMPFILE`), and binds
+    /// `id` to the file.
     Temporary {
         directory: Location,
         id: FileId,
         access: AccessRights,
     },
-    /// Gives an open file that may have no name the name `location`.
+    /// Links an open file, which may have no name, at `location`.
     LinkOpen {
         id: FileId,
         location: Location,
@@ -268,13 +278,13 @@ pub enum ReplicatedChange {
         location: Location,
         access: AccessRights,
     },
-    /// Makes a device, named pipe, socket name or file.
+    /// Creates a device, a named pipe, a socket or a regular file.
     MakeNode {
         location: Location,
         kind: NodeKind,
         access: AccessRights,
     },
-    /// Makes a symbolic link. Its permission bits have no meaning.
+    /// Creates a symbolic link. There is no mode, because permission bits mean nothing on a link.
     Symlink {
         location: Location,
         #[serde(with = "bytes")]
@@ -282,7 +292,7 @@ pub enum ReplicatedChange {
         uid: u32,
         gid: u32,
     },
-    /// Removes a name of anything but a directory.
+    /// Removes a name. The entry may be of any kind except a directory.
     Unlink {
         location: Location,
     },
@@ -295,7 +305,7 @@ pub enum ReplicatedChange {
         to: Location,
         mode: RenameMode,
     },
-    /// Gives the file at `from` another name.
+    /// Creates a hard link to the file at `from`.
     Link {
         from: Location,
         to: Location,
@@ -304,20 +314,20 @@ pub enum ReplicatedChange {
         target: AttributeTarget,
         mode: u16,
     },
-    /// Sets owner and group; `None` leaves as is. Performed before a `SetMode` that restores
-    /// set-id bits.
+    /// Sets the owner and the group. `None` leaves a value unchanged. If set-id bits must be
+    /// restored afterwards, a `SetMode` follows.
     SetOwner {
         target: AttributeTarget,
         uid: Option<u32>,
         gid: Option<u32>,
     },
-    /// Sets access and modification time; `None` leaves as is.
+    /// Sets the access and modification times. `None` leaves a value unchanged.
     SetTimes {
         target: AttributeTarget,
         accessed: Option<FileTime>,
         modified: Option<FileTime>,
     },
-    /// Sets an extended attribute, which includes access control lists.
+    /// Sets an extended attribute. Access control lists are also set in this way.
     SetXattr {
         target: AttributeTarget,
         #[serde(with = "bytes")]
@@ -330,41 +340,45 @@ pub enum ReplicatedChange {
         #[serde(with = "bytes")]
         name: Vec<u8>,
     },
-    /// The application waits here until everything before this point is safe (fsync, fdatasync,
-    /// fsync of a directory, syncfs). `target` is what it named; `None`: the whole file system.
+    /// A barrier (`fsync`, `fdatasync` or `syncfs`). The application waits here until all earlier
+    /// changes are safe. `target` is the file or directory that the application synced, or `None`
+    /// for the whole file system.
     Sync {
         target: Option<AttributeTarget>,
     },
 }
 
-/// Why bytes are not a change. Nothing has been performed; the connection cannot be trusted.
+/// The reason why received bytes are not a valid change. Nothing has been applied, and the
+/// connection can no longer be trusted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Not the encoding of a change, or longer than [`CHANGE_BYTES_MAX`].
+    /// The bytes do not encode a change, or are longer than [`CHANGE_BYTES_MAX`].
     #[error("the bytes are not a change record")]
     Malformed,
     /// A path that is absolute, too long, or has empty, `.` or `..` components.
     #[error("{path} is not a path inside a replicated directory")]
     Path {
-        /// The offending place.
+        /// The invalid path.
         path: Location,
     },
-    /// A name, value, mode, time or length out of its range.
+    /// A name, value, mode, time or length is out of range.
     #[error("a change record has a field out of range: {field}")]
     Range { field: &'static str },
 }
 
 impl ReplicatedChange {
-    /// Appends the encoding to `out`.
+    /// Appends the encoded change to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         bincode::serde::encode_into_std_write(self, out, format())
             .expect("a change has no type that bincode refuses, and a Vec takes every byte");
     }
 
-    /// Decodes and checks the change at the start of `bytes`; also says how long it was.
+    /// Decodes and validates the change at the start of `bytes`. Returns the change and its encoded
+    /// length.
     ///
     /// # Errors
-    /// [`RecordError`]: the sender is broken or hostile; close the connection.
+    /// Returns a [`RecordError`] if the bytes are invalid. The sender is then faulty or hostile,
+    /// and the caller must close the connection.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), RecordError> {
         let (change, len) = bincode::serde::decode_from_slice::<Self, _>(bytes, format())
             .map_err(|_| RecordError::Malformed)?;
@@ -372,7 +386,7 @@ impl ReplicatedChange {
         Ok((change, len))
     }
 
-    /// Bytes of payload that travel beside this record.
+    /// Returns the size of the payload that accompanies this record.
     pub const fn payload_len(&self) -> u32 {
         match self {
             Self::Write { len, .. } => *len,
@@ -380,12 +394,12 @@ impl ReplicatedChange {
         }
     }
 
-    /// Whether the application waits at this change until everything before it is safe.
+    /// Returns whether the application waits at this change until all earlier changes are safe.
     pub const fn is_barrier(&self) -> bool {
         matches!(self, Self::Sync { .. })
     }
 
-    /// What this change sets an attribute of, if it does.
+    /// Returns the file whose attributes this change modifies, or `None` for other changes.
     pub const fn attribute_target(&self) -> Option<&AttributeTarget> {
         match self {
             Self::SetMode { target, .. }
@@ -440,7 +454,7 @@ impl ReplicatedChange {
         }
     }
 
-    /// Every place that the change names.
+    /// Returns every path that the change refers to.
     pub fn locations(&self) -> [Option<&Location>; 2] {
         match self {
             Self::Open { location, .. }
@@ -471,7 +485,8 @@ impl ReplicatedChange {
         }
     }
 
-    /// Every file id that must be bound before this change; not those that it binds itself.
+    /// Returns the file ids that must already be bound before this change is applied. Ids that this
+    /// change binds are not included.
     pub const fn ids(&self) -> [Option<FileId>; 2] {
         match self {
             Self::Write { id, .. }
@@ -489,7 +504,8 @@ impl ReplicatedChange {
         }
     }
 
-    /// Whether the change needs entries with a name, which the replicated directory itself is not.
+    /// Returns whether the change needs a named entry. Such a change cannot apply to the replicated
+    /// directory itself.
     const fn names_an_entry(&self) -> bool {
         matches!(
             self,
@@ -507,7 +523,7 @@ impl ReplicatedChange {
     }
 }
 
-/// Whether a range lies within the largest file offset of Linux.
+/// Returns whether a range lies within the largest file offset that Linux supports.
 pub(super) const fn fits(offset: u64, len: u64) -> bool {
     match offset.checked_add(len) {
         Some(end) => end <= i64::MAX as u64,
@@ -523,7 +539,7 @@ fn format() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<CHANGE_BYTES_MAX>()
 }
 
-/// Bytes as one block; serde's own way encodes a `Vec<u8>` element by element.
+/// Serialises bytes as one block. By default, serde encodes a `Vec<u8>` element by element.
 pub(crate) mod bytes {
     use std::fmt;
 
@@ -550,7 +566,7 @@ pub(crate) mod bytes {
                 Ok(bytes)
             }
 
-            /// JSON has bytes as a list of numbers.
+            /// Accepts a list of numbers, which is how JSON represents bytes.
             fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<Vec<u8>, A::Error> {
                 std::iter::from_fn(|| list.next_element().transpose()).collect()
             }

@@ -1,26 +1,32 @@
-//! The source of a replicated module: decides, for the node where the application writes, when a
-//! change is applied, shipped and completed, and what is marked.
+//! The state machine of the replication *source*, which is the node where the application writes.
+//! It decides when a change is applied, shipped to the *target* and completed, and which regions
+//! are dirty. A *barrier* is a request that returns only when earlier changes are safe, such as
+//! `fsync`.
 //!
 //! ```text
-//!            target connects                last pass durable at the target
-//!   Solo ------------------------> Resyncing ------------------------------> Enlisted
-//!    ^  ^--- target lost (*) --------|  ^                                      |  ^
-//!    |                                  |--- target came back without memory --|  | stream
-//!    |                                  |                                      |  | resumed
-//!    |------ order Solo ------------ Orphaned <------- target lost ------------|--|
+//!                target connects              last pass durable at the target
+//!   Standalone ----------------------> Resyncing ----------------------------> InSync
+//!    ^  ^--- target lost (*) ------------|  ^                                   |  ^
+//!    |                                      |--- target cannot resume stream    |  | stream
+//!    |                                      |                                   |  | resumed
+//!    |------ command Standalone -------- PeerLost <------- target lost ---------|--|
 //! ```
-//! (*) A resynchronisation that began in Orphaned goes back to Orphaned: no barrier completes
-//! without the target before the order `Standalone`, which comes once the new generation is durable.
+//! (*) A resync that began in `PeerLost` returns to `PeerLost`. No barrier completes without the
+//! target until the command `Standalone` arrives. That command is sent when the new generation is
+//! durable.
 //!
-//! * Solo: marks only; barriers wait for the local disk.
-//! * Resyncing: the same, while marked items are copied in passes ([`resync`]).
-//! * Enlisted: each change is shipped in the one log order; barriers wait for the target too.
-//! * Orphaned: as Enlisted, without a connection: barriers stall, and other changes go on until
-//!   the window is full.
+//! - In `Standalone`, changes are only marked as dirty, and barriers wait only for the local disk.
+//! - `Resyncing` is like `Standalone`, except that the dirty items are copied in passes
+//!   ([`resync`]).
+//! - In `InSync`, every change is shipped in one ordered stream, and barriers also wait for the
+//!   target.
+//! - `PeerLost` is like `InSync` without a connection. Barriers block, and other changes continue
+//!   until the window of unacknowledged data is full.
 //!
-//! In every mode a change is applied only once its marks are durable ([`super::intent`]).
-//! Left to the data path: what changes and items are, their bytes, and that two changes which
-//! touch the same bytes or names are submitted one after the other.
+//! In every mode, a change is applied only after its dirty regions are durable ([`super::intent`]).
+//!
+//! This state machine does not know the content of changes or items. The data path handles the
+//! content, and must not submit two changes to the same bytes or names concurrently.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -53,16 +59,16 @@ use closing::{Closing, ClosingStep};
 use resync::Resync;
 pub use vocabulary::*;
 
-/// What a source does about its target, for display and tests.
+/// The mode of a source, for display and for tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SourceMode {
-    /// Marks only.
+    /// Changes are only marked as dirty.
     Standalone,
-    /// Copying marked items.
+    /// The dirty items are being copied to the target.
     Resyncing,
-    /// Ships, and barriers wait.
+    /// Changes are shipped, and barriers wait for the target.
     InSync,
-    /// Barriers stall.
+    /// The target is lost, and barriers block.
     PeerLost,
 }
 
@@ -78,7 +84,8 @@ enum SourceState {
 enum SourceHealth {
     Sound,
     Fenced,
-    /// The local disk or mark log failed: it is trusted again only after a new start.
+    /// The local disk or the write-intent log failed. The source stays unusable until it is
+    /// restarted.
     Poisoned,
 }
 
@@ -92,13 +99,13 @@ impl SourceHealth {
     }
 }
 
-/// Whether the generation of a new source is on record. Until it is, the peer may take over, so
-/// nothing may be acknowledged.
+/// Whether the generation of a new source has been recorded. While the generation is unrecorded,
+/// the peer may still take over, so no write may be acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GenerationRecord {
     Durable,
     Deferred,
-    /// A request waits for it, and the control loop has been told.
+    /// A request is waiting for the generation, and the module has been notified.
     Awaited,
 }
 
@@ -106,23 +113,24 @@ enum GenerationRecord {
 struct OpenRequest {
     change: SourceRequest,
     stage: RequestStage,
-    /// Room in the window is set aside for it.
+    /// Whether the request has reserved space in the window of unacknowledged data.
     reserved: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RequestStage {
-    /// Not admitted yet.
+    /// The request has not been admitted yet.
     Held,
-    /// Its marks are being made durable.
+    /// The request's dirty regions are being made durable.
     Marking,
-    /// Being applied to the local copy.
+    /// The change is being applied to the local copy.
     Applying,
-    /// Applied, unless it is a barrier, which has nothing to apply. Completes when both are true.
+    /// The change has been applied, or the request is a barrier without a change. The request
+    /// completes when both the local disk (`flushed`) and the target (`peer`) have confirmed it.
     Waiting { flushed: bool, peer: bool },
 }
 
-/// The deciding part of a source.
+/// The state machine of a source.
 #[derive(Debug, Clone)]
 pub struct ReplicationSource {
     config: SourceConfig,
@@ -135,25 +143,27 @@ pub struct ReplicationSource {
     closing: Option<Closing>,
     tickets: Vec<Option<OpenRequest>>,
     open: u32,
-    /// Admitted changes whose local application has not ended.
+    /// The number of admitted changes that have not finished locally.
     admitted: u32,
     held: VecDeque<RequestTicket>,
-    /// Of the changes that were admitted out of turn since the last one in its turn.
+    /// The total size of the changes that have overtaken held changes. It is reset whenever a
+    /// change is admitted in order.
     overtaking_bytes: u32,
     marking: VecDeque<(BatchId, RequestTicket)>,
     window: ShippingWindow,
     awaiting_receipt: VecDeque<(Seq, RequestTicket)>,
     awaiting_durable: VecDeque<(Seq, RequestTicket)>,
-    /// Position of the last element that makes the target sync.
+    /// The stream position of the last element that makes the target sync its disk.
     sync_shipped: Seq,
     checkpoint: Checkpoint,
     admission: Option<Admission>,
-    /// Why no target is admitted for now.
+    /// If set, the reason why no target is admitted at present.
     barred: Option<String>,
-    /// Changes go on without the target, but barriers still wait for the order `Standalone`.
+    /// Whether changes have been allowed to continue without the target. Barriers still wait for
+    /// the command `Standalone`.
     parted: bool,
     connected: bool,
-    /// The version of the stream that was agreed last.
+    /// The most recently negotiated version of the stream.
     protocol: u16,
     session: u64,
     caught_up_at: Seq,
@@ -167,7 +177,7 @@ struct Admission {
 }
 
 impl ReplicationSource {
-    /// Makes a source that goes on with the marks that the mark log held.
+    /// Creates a source with the dirty regions that were recovered from the write-intent log.
     pub fn new(config: SourceConfig, generation: Generation, intent: Intent, rng: Rng) -> Self {
         Self {
             checkpoint: Checkpoint::new(),
@@ -201,7 +211,8 @@ impl ReplicationSource {
         }
     }
 
-    /// If `held`, a new source acknowledges nothing before the order `Standalone`.
+    /// If `held` is true, the new source acknowledges nothing until it receives the command
+    /// `Standalone`.
     pub fn hold_barriers(&mut self, held: bool) {
         let held = held && !active(Mutant::BarrierBeforeGeneration);
         self.record = if held { GenerationRecord::Deferred } else { GenerationRecord::Durable };
@@ -216,12 +227,13 @@ impl ReplicationSource {
         }
     }
 
-    /// The version of the stream that was agreed last.
+    /// Returns the most recently negotiated version of the stream.
     pub const fn protocol(&self) -> u16 {
         self.protocol
     }
 
-    /// `None` unless the target holds every change that was applied, or is being sent it.
+    /// Returns the facts about the stream if the target is in sync, and `None` otherwise. "In sync"
+    /// means that every applied change has reached the target or is being sent.
     pub fn synchronised(&self) -> Option<SynchronisedStream> {
         let is_live = self.connected && self.closing.is_none() && !self.parted;
         let (generation, protocol, since) = (self.generation, self.protocol, self.caught_up_at);
@@ -236,35 +248,38 @@ impl ReplicationSource {
         &self.intent
     }
 
-    /// The target has received everything up to here: frames kept for a resumed stream may be
-    /// dropped.
+    /// Returns the position up to which the target has received the stream. Frames up to that
+    /// position need no longer be kept for retransmission.
     pub const fn received(&self) -> Seq {
         self.window.received()
     }
 
-    /// Whether more may be put into the stream before the target has received something.
+    /// Returns whether more data may be sent without waiting for an acknowledgement.
     pub fn has_room(&self, now: Instant) -> bool {
         self.window.has_room(0) && !self.window.is_busy(now)
     }
 
-    /// Whether changes wait for a target that is gone, until the order `Standalone`.
+    /// Returns whether changes are blocked because the target is lost. They wait for the command
+    /// `Standalone`.
     pub fn is_held_up(&self) -> bool {
         !self.held.is_empty() && (matches!(self.mode, SourceState::PeerLost) || self.is_stalled())
     }
 
-    /// Whether changes wait for room because the target receives slowly.
+    /// Returns whether changes are waiting for space in the window because the target receives
+    /// slowly.
     pub fn waits_for_slow_link(&self) -> bool {
         !self.held.is_empty() && self.window.is_slow() && matches!(self.mode, SourceState::InSync)
     }
 
-    /// Whether anything waits until the target has what was shipped.
+    /// Returns whether anything is waiting for the target to acknowledge shipped data. The result
+    /// is also `true` while changes are not being shipped, as in a resync.
     pub fn awaits_target(&self) -> bool {
         let barriers = !self.awaiting_receipt.is_empty() || !self.awaiting_durable.is_empty();
         barriers || !self.held.is_empty() || self.closing.is_some() || !self.ships()
     }
 
-    /// The answer to a probe. It is a failure from the moment at which the disk has failed, however
-    /// late the news of that reaches the control loop.
+    /// Returns the reply to a probe of the storage. If the disk has failed, the reply reports a
+    /// failure, even if the module has not yet received the event for that failure.
     pub fn probed(&self, now: Instant) -> Outcome {
         if self.health == SourceHealth::Poisoned {
             return Outcome::Failed("a write or a sync of the data has failed".into());
@@ -282,7 +297,7 @@ impl ReplicationSource {
         Outcome::Source(SourceActivity { position: self.window.last(), waited, unreceived })
     }
 
-    /// Number of the application's requests that are not completed.
+    /// Returns the number of the application's requests that have not completed.
     pub const fn open(&self) -> u32 {
         self.open
     }
@@ -311,7 +326,9 @@ impl ReplicationSource {
         let serving = matches!(command, SourceCommand::Serve { .. } | SourceCommand::Standalone(_));
         if serving && self.health == SourceHealth::Poisoned {
             return Outcome::Failed(
-                "the local disk failed: stop the module, repair the disk, start again".into(),
+                "the local disk failed: stop the module, repair the disk, then start the module \
+                 again"
+                    .into(),
             );
         }
         Outcome::Done
@@ -342,7 +359,7 @@ impl ReplicationSource {
         self.pump(now, out);
     }
 
-    /// Ends the stream and everything that depends on it; the marks stay.
+    /// Closes the stream and discards the state that depends on it. The dirty regions are kept.
     fn drop_stream(&mut self, out: &mut Out<SourceAction>) {
         if self.connected {
             self.connected = false;
@@ -361,7 +378,7 @@ impl ReplicationSource {
         self.checkpoint.abandon();
     }
 
-    /// Nothing completes as successful from here on.
+    /// Makes all further requests fail.
     fn fence(&mut self, health: SourceHealth, out: &mut Out<SourceAction>) {
         if self.health != SourceHealth::Poisoned {
             self.health = health;
@@ -379,7 +396,7 @@ impl ReplicationSource {
 
     fn synced(&mut self, now: Instant, ok: bool, out: &mut Out<SourceAction>) {
         if !ok {
-            self.poison("the local disk could not make everything durable".into(), out);
+            self.poison("the local disk failed to flush all pending writes".into(), out);
         }
         if self.closing.is_some_and(|closing| closing.step == ClosingStep::Syncing) {
             self.finish_close(ok, out);
@@ -458,7 +475,7 @@ impl ReplicationSource {
         seq
     }
 
-    /// Gives out the next position of the stream.
+    /// Allocates the next position in the stream.
     fn allot(&mut self, now: Instant, bytes: u32) -> Seq {
         if !self.window.is_waiting() {
             self.received_at = now;
@@ -469,7 +486,7 @@ impl ReplicationSource {
         self.window.ship(now, bytes)
     }
 
-    /// Makes the target sync everything shipped so far, unless it has been told to.
+    /// Makes the target sync everything shipped so far, unless that has already been requested.
     fn ship_sync_point(&mut self, now: Instant, out: &mut Out<SourceAction>) -> Seq {
         let last = self.window.last();
         if self.sync_shipped == last || self.window.durable() == last {

@@ -1,29 +1,31 @@
-//! The data stream between the two data paths of a module: its messages and frames.
+//! The messages and frames of the replication stream between the source (the primary) and the
+//! target (the secondary).
 //!
-//! The target connects and speaks first. One frame is `header length (u32 LE)`, `payload length
-//! (u32 LE)`, header (bincode), payload (raw bytes of a write or of a copied part).
+//! The target connects and sends the first message. A frame consists of the header length (u32 LE),
+//! the payload length (u32 LE), the header (bincode) and the payload (the raw bytes of a write or
+//! of resynchronised data).
 //!
 //! ```text
-//! target                                source
-//!   Hello            ------------------>        who, which generation, what it still holds
-//!                    <------------------        Accept, or Refused and the end
-//!   SizesWanted      ------------------>        only before a resync that may quarantine files
-//!                    <------------------        Sizes
-//!   Marks ...        ------------------>        only if the stream does not resume an earlier one
-//!                    <------------------        MarksHeld: the target may forget its own marks
-//!                    <------------------        Element(Item) ...: compare and copy
-//!   Answer, Ack      ------------------>
-//!                    <------------------        Element(CaughtUp)
-//!                    <------------------        Element(Change | SyncPoint) ...
-//!                    <------------------        Marked ...: marks that were set or cleared
-//!   Ack              ------------------>
-//!                    <------------------        Element(Verify) ...: describe this
-//!   Verified         ------------------>
+//! target                            source
+//!   Hello            ----------->     the module, the generation and the stream to resume
+//!                    <-----------     Accept, or Refused followed by a disconnect
+//!   SizesWanted      ----------->     only before a resync that may quarantine files
+//!                    <-----------     Sizes
+//!   DirtyRegions ... ----------->     only if no earlier stream is resumed
+//!                    <-----------     DirtyRegionsHeld: the target may clear its dirty regions
+//!                    <-----------     Element(Item) ...: compare and copy
+//!   Answer, Ack      ----------->
+//!                    <-----------     Element(CaughtUp)
+//!                    <-----------     Element(Change | SyncPoint) ...
+//!                    <-----------     Marked ...: dirty regions that were set or cleared
+//!   Ack              ----------->
+//!                    <-----------     Element(Verify) ...: a step of a verification
+//!   Verified         ----------->
 //! ```
 //!
-//! Everything that the target must carry out in order is a [`StreamElement`] with a [`Seq`]; the
-//! numbers of one stream have no gaps. Bytes from the wire are never trusted: every length is
-//! bounded before anything is allocated.
+//! Everything that the target must carry out in order is a [`StreamElement`] with a sequence number
+//! ([`Seq`]). The numbers within one stream have no gaps. Received bytes are never trusted, so
+//! every length is checked before memory is allocated.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,61 +36,64 @@ use crate::{
     status::ResyncProgress,
 };
 
-/// Newest version of this stream that this release speaks. From version 2 on paths may be longer:
-/// [`PATH_BYTES_MAX_BEFORE`](super::record::PATH_BYTES_MAX_BEFORE) is the limit of version 1.
+/// The newest version of the stream that this release supports. Version 1 limits paths to
+/// [`PATH_BYTES_MAX_BEFORE`](super::record::PATH_BYTES_MAX_BEFORE). Later versions allow longer
+/// paths.
 pub const STREAM_PROTOCOL: u16 = 5;
-/// First version that has [`ToSource::SizesWanted`] and [`ToTarget::Sizes`].
+/// The first version that has [`ToSource::SizesWanted`] and [`ToTarget::Sizes`].
 pub const STREAM_PROTOCOL_SIZES: u16 = 3;
-/// First version that has [`ToTarget::Marked`].
+/// The first version that has [`ToTarget::Marked`].
 pub const STREAM_PROTOCOL_DIRTY_REGIONS: u16 = 3;
-/// First version that has the resync steps `Remove`, `Names`, `Link` and `CompareLinked`.
+/// The first version that has the resync steps `Remove`, `Names`, `Link` and `CompareLinked`.
 pub const STREAM_PROTOCOL_LINKS: u16 = 4;
-/// First version in which the target of a block volume says which of its regions hold data.
+/// The first version in which the target of a block volume reports which of its regions hold data.
 pub const STREAM_PROTOCOL_HOLES: u16 = 4;
-/// First version that has [`StreamElement::Verify`] and [`ToSource::Verified`].
+/// The first version that has [`StreamElement::Verify`] and [`ToSource::Verified`].
 pub const STREAM_PROTOCOL_VERIFY: u16 = 5;
-/// Oldest version that it speaks.
+/// The oldest version of the stream that this release supports.
 pub const STREAM_PROTOCOL_OLDEST: u16 = 1;
-/// Longest header of a frame.
+/// The maximum size of a frame's header.
 pub const HEADER_BYTES_MAX: usize = 256 << 10;
-/// Longest payload of a frame.
+/// The maximum size of a frame's payload.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 20;
-/// Bytes of a frame before its header.
+/// The size of the two length fields that precede a frame's header.
 pub const PREFIX_BYTES: usize = 8;
 pub const ITEM_KEY_BYTES_MAX: usize = CHANGE_BYTES_MAX;
-/// Items in one [`ToSource::DirtyRegions`].
+/// The maximum number of items in one [`ToSource::DirtyRegions`].
 pub const DIRTY_REGIONS_PER_MESSAGE_MAX: usize = 1_024;
 
-/// What a mark stands for, in a form that both data paths understand.
+/// Identifies the data of a dirty region, in an encoding that both data paths understand.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct ItemKey(#[serde(with = "super::record::bytes")] pub Vec<u8>);
 
-/// The stream that a new connection continues.
+/// The earlier stream that a new connection asks to resume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumedStream {
-    /// The stream, as named by the source in [`ToTarget::Accept`].
+    /// The id of the stream, which the source sent in [`ToTarget::Accept`].
     pub session: u64,
-    /// The last element of it that the target received.
+    /// The last element of the stream that the target received.
     pub received: Seq,
 }
 
-/// The target's first words. They, [`ToTarget::Accept`] and [`ToTarget::Refused`] are the same in
-/// all versions, so that any two releases can tell each other which ones they speak.
+/// The target's first message. Its encoding is the same in all versions, and so are the encodings
+/// of [`ToTarget::Accept`] and [`ToTarget::Refused`]. Any two releases can therefore negotiate a
+/// version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamHello {
-    /// The newest version that the target speaks.
+    /// The newest version that the target supports.
     pub protocol: u16,
     pub module: ModuleId,
-    /// Digest of the module's configuration.
+    /// The digest of the module's configuration.
     pub signature: u64,
-    /// The source's generation, as the target was told.
+    /// The generation that the target expects the source to have.
     pub generation: Generation,
-    /// The stream that was cut, if the target was caught up in it.
+    /// The interrupted stream, if the target was in sync on that stream.
     pub resume: Option<ResumedStream>,
 }
 
-/// The text for two releases that have no version of the stream in common. `local`: the oldest or
-/// newest version of the node that shows the text; `remote`: the other node's.
+/// Returns the error message for two releases that have no version of the stream in common. `local`
+/// belongs to the node that shows the message, and `remote` belongs to the other node. Each is the
+/// supported version that comes closest to the other side's versions.
 pub(super) fn mismatch(local: u16, remote: u16) -> String {
     let older = if local < remote { "this" } else { "the other" };
     format!(
@@ -97,135 +102,139 @@ pub(super) fn mismatch(local: u16, remote: u16) -> String {
     )
 }
 
-/// From target to source.
+/// The messages from the target to the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToSource {
-    /// First message.
+    /// The first message of a connection.
     Hello(StreamHello),
-    /// Parts of the target's copy that may differ.
+    /// Lists parts of the target's copy that may differ from the source's copy.
     DirtyRegions {
         items: Vec<ItemKey>,
-        /// The whole copy may differ.
+        /// Whether the whole copy may differ.
         everything: bool,
-        /// No further `DirtyRegions` follow.
+        /// Whether this is the last `DirtyRegions` message.
         last: bool,
     },
-    /// Cumulative acknowledgement.
+    /// A cumulative acknowledgement.
     Ack {
-        /// Everything up to here was received.
+        /// The position up to which the target has received the stream.
         received: Seq,
-        /// Everything up to here is carried out and durable.
+        /// The position up to which the stream has been applied and is durable.
         durable: Seq,
     },
-    /// The answer to a [`StreamElement::Item`] that asked for a comparison.
+    /// The reply to a [`StreamElement::Item`] that asked for a comparison.
     Answer {
         item: ItemKey,
-        /// Defined by the data paths.
+        /// The content of the reply, in a format that the data paths define.
         #[serde(with = "super::record::bytes")]
         body: Vec<u8>,
     },
-    /// The target cannot go on.
+    /// The target has failed and cannot continue.
     Failed {
-        /// What its operating system said.
+        /// The error message from the target's operating system.
         reason: String,
     },
-    /// Asks for [`ToTarget::Sizes`]. The marks follow only if the target agrees to be replaced.
+    /// Requests [`ToTarget::Sizes`]. After the reply, the target decides whether its copy may be
+    /// replaced. It sends its dirty regions only if it agrees.
     SizesWanted,
-    /// An answer to a [`StreamElement::Verify`]; the data paths define its bytes.
+    /// The reply to a [`StreamElement::Verify`], in a format that the data paths define.
     Verified(#[serde(with = "super::record::bytes")] Vec<u8>),
 }
 
-/// From source to target.
+/// The messages from the source to the target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToTarget {
-    /// The target is let in.
+    /// The source accepts the connection.
     Accept {
-        /// The version spoken from here on: the newest that both ends speak.
+        /// The version used from now on, which is the newest version that both nodes support.
         protocol: u16,
-        /// Name of the stream.
+        /// The id of the stream.
         session: u64,
-        /// The next element carries the number after this one.
+        /// The position that precedes the next element.
         after: Seq,
-        /// The stream goes on where it was cut, without resynchronisation.
+        /// Whether an interrupted stream is resumed, so that no resync is needed.
         resumed: bool,
-        /// The whole copy is compared.
+        /// Whether the resync compares the whole copy.
         full: bool,
     },
-    /// The target is not let in.
+    /// The source refuses the connection.
     Refused {
-        /// Why, and what to do.
+        /// The reason and the remedy.
         reason: String,
     },
-    /// The source holds the target's marks durably: the target may forget them.
+    /// The source has durably recorded the target's dirty regions, so the target may clear them.
     DirtyRegionsHeld,
-    /// Something to carry out in order.
+    /// An element that the target must carry out in order.
     Element {
-        /// Its place in the order.
+        /// The element's position in the stream.
         seq: Seq,
         element: StreamElement,
     },
-    /// How far the resynchronisation is, for display.
+    /// The progress of the resync, for display.
     Progress(ResyncProgress),
     /// The size of each replicated directory of the source, in the order of the configuration.
     Sizes(Vec<CopySize>),
-    /// The source has set or cleared these marks. The target keeps them in its own mark log,
-    /// because the source may return from a snapshot that lacks them.
+    /// The source has marked these items as dirty, or has cleared them. The target does the same in
+    /// its own write-intent log. The source may later be restored from a snapshot, and would then
+    /// have lost these dirty regions.
     Marked { items: Vec<ItemKey>, cleared: bool },
 }
 
-/// Spreads items over as many messages as their number and length demand.
+/// Splits items into several messages, so that no message exceeds the limits on the number and size
+/// of its items.
 pub fn in_messages(items: impl IntoIterator<Item = ItemKey>) -> Vec<Vec<ItemKey>> {
     let mut messages: Vec<Vec<ItemKey>> = Vec::new();
-    let mut room = 0;
+    let mut free_bytes = 0;
     for item in items {
-        // Half of a header: the rest is for their encoding.
+        // The items may fill half of a header, which leaves space for the overhead of the encoding.
         let length = item.0.len();
         match messages.last_mut() {
-            Some(last) if last.len() < DIRTY_REGIONS_PER_MESSAGE_MAX && length <= room => {
+            Some(last) if last.len() < DIRTY_REGIONS_PER_MESSAGE_MAX && length <= free_bytes => {
                 last.push(item)
             }
             _ => {
-                room = HEADER_BYTES_MAX / 2;
+                free_bytes = HEADER_BYTES_MAX / 2;
                 messages.push(vec![item]);
             }
         }
-        room = room.saturating_sub(length);
+        free_bytes = free_bytes.saturating_sub(length);
     }
     messages
 }
 
-/// What the target carries out, strictly in order.
+/// An operation that the target must carry out strictly in stream order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamElement {
-    /// A change of the application: an encoded [`super::record::ReplicatedChange`], its bytes as
-    /// payload.
+    /// A change by the application, as an encoded [`super::record::ReplicatedChange`]. The written
+    /// data are in the frame's payload.
     Change {
         #[serde(with = "super::record::bytes")]
         change: Vec<u8>,
-        /// The application waits until this is durable.
+        /// Whether the application waits until this change is durable.
         sync: bool,
     },
-    /// A step of the comparison or copy of one item, defined by the data paths.
+    /// A step in comparing or copying one item, in a format that the data paths define.
     Item {
         item: ItemKey,
         /// Hashes to compare, or a description of the payload.
         #[serde(with = "super::record::bytes")]
         body: Vec<u8>,
     },
-    /// Everything before this is to be made durable at once.
+    /// The target must immediately make all earlier elements durable.
     SyncPoint,
-    /// The target's copy equals the source's as of here, and barriers wait for the target.
+    /// At this position the target's copy equals the source's copy. Barriers wait for the target
+    /// from now on.
     CaughtUp {
         generation: Generation,
-        /// Bytes that were copied because they differed.
+        /// The number of bytes that were copied because they differed.
         bytes_copied: u64,
     },
-    /// A step of the verification of the copies; the data paths define its bytes.
+    /// A step in verifying the copies, in a format that the data paths define.
     Verify(#[serde(with = "super::record::bytes")] Vec<u8>),
 }
 
 impl StreamElement {
-    /// Whether somebody waits until this is durable.
+    /// Returns whether the source waits for this element to become durable.
     pub const fn wants_sync(&self) -> bool {
         match self {
             Self::Change { sync, .. } => *sync,
@@ -235,23 +244,23 @@ impl StreamElement {
     }
 }
 
-/// Why bytes are not a frame. The connection is to be closed.
+/// The reason why received bytes are not a valid frame. The caller must close the connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StreamError {
-    /// A length is beyond its limit.
-    #[error("a frame announces a header of {header} and a payload of {payload} bytes")]
+    /// A length exceeds its limit, or the header is empty.
+    #[error("invalid frame size: a header of {header} bytes and a payload of {payload} bytes")]
     TooLong {
-        /// Announced header length.
+        /// The announced length of the header.
         header: usize,
-        /// Announced payload length.
+        /// The announced length of the payload.
         payload: usize,
     },
-    /// The header is not a message.
+    /// The header is not a valid message.
     #[error("a frame's header is malformed: {0}")]
     Malformed(String),
 }
 
-/// Lengths in bytes of the two parts of a frame, from its first bytes.
+/// The lengths of a frame's header and payload, in bytes. Every frame begins with these two values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FramePrefix {
     pub header: usize,
@@ -271,28 +280,31 @@ impl FramePrefix {
     }
 }
 
-/// A message that travels in this stream.
+/// A message of the replication stream, in either direction.
 pub trait StreamMessage: Serialize + serde::de::DeserializeOwned {
-    /// Appends prefix and header of a frame whose payload has this length; the payload itself
-    /// is to follow.
+    /// Appends the prefix and the header of a frame to `out`. The caller must then send a payload
+    /// of `payload_len` bytes.
     fn encode(&self, payload_len: usize, out: &mut Vec<u8>) {
-        assert!(payload_len <= PAYLOAD_BYTES_MAX, "payloads are cut before they are framed");
+        assert!(payload_len <= PAYLOAD_BYTES_MAX, "a payload is too large for one frame");
         let start = out.len();
         out.extend_from_slice(&[0; PREFIX_BYTES]);
         bincode::serde::encode_into_std_write(self, out, format())
             .expect("messages have no type that bincode refuses, and a Vec takes every byte");
         let header_len = out.len() - start - PREFIX_BYTES;
-        assert!(header_len <= HEADER_BYTES_MAX, "messages are bounded where they are made");
+        assert!(header_len <= HEADER_BYTES_MAX, "a message is too large for a frame header");
         out[start..start + 4].copy_from_slice(&(header_len as u32).to_le_bytes());
         out[start + 4..start + 8].copy_from_slice(&(payload_len as u32).to_le_bytes());
     }
 
-    /// Reads a header of exactly these bytes.
+    /// Decodes a header, which must occupy all the given bytes.
     fn decode(header: &[u8]) -> Result<Self, StreamError> {
         let (message, used) = bincode::serde::decode_from_slice::<Self, _>(header, format())
             .map_err(|error| StreamError::Malformed(error.to_string()))?;
         if used != header.len() {
-            return Err(StreamError::Malformed(format!("{} bytes left", header.len() - used)));
+            return Err(StreamError::Malformed(format!(
+                "{} unexpected bytes follow the message",
+                header.len() - used
+            )));
         }
         Ok(message)
     }
@@ -304,7 +316,7 @@ impl StreamMessage for ToTarget {}
 /// A message, its payload, and the length of the whole frame in bytes.
 pub type DecodedFrame<'a, M> = (M, &'a [u8], usize);
 
-/// Takes the first whole frame out of `bytes`; `None` if more bytes are needed.
+/// Decodes the first frame in `bytes`. Returns `None` if the frame is not complete yet.
 pub fn split_frame<M: StreamMessage>(
     bytes: &[u8],
 ) -> Result<Option<DecodedFrame<'_, M>>, StreamError> {

@@ -1,18 +1,20 @@
-//! The target of a replicated module: decides, for the node that follows, in which order what
-//! arrives is carried out, what is acknowledged, and when the copy equals the source's.
+//! The state machine of the replication *target*, which is the node that receives the changes from
+//! the *source*. It decides in which order elements of the stream are applied, what is
+//! acknowledged, and when the local copy equals the source's copy.
 //!
 //! ```text
 //!   Connecting <--> Greeting --> Syncing --(CaughtUp, durable)--> Following
 //!        ^             |            |                                 |
 //!        |-------------|------------|------- connection lost ---------|
-//!   any --(order to end)--> Draining --> Ended        any --(disk fails)--> Failed
+//!   any --(command to end)--> Draining --> Ended        any --(disk fails)--> Failed
 //! ```
 //!
-//! Elements are carried out strictly in the order of their numbers. "Received" is acknowledged
-//! when an element is here and the backlog is short; "durable" only after the disk has said so.
-//! A target that is promoted first carries out and makes durable everything it has received.
+//! Elements are applied strictly in the order of their numbers. An element is acknowledged as
+//! received when it has arrived and the backlog is short. It is acknowledged as durable only after
+//! the disk has synced it. Before a target is promoted, it applies all received elements and makes
+//! them durable.
 //!
-//! Left to the data path: the connection, the bytes, and carrying out.
+//! The data path manages the connection, holds the content of the elements, and applies them.
 
 use std::time::Duration;
 
@@ -38,31 +40,30 @@ mod vocabulary;
 
 pub use vocabulary::*;
 
-/// Time between two attempts to connect.
+/// The delay between two attempts to connect.
 pub const RECONNECT_PERIOD: Duration = Duration::from_millis(500);
-/// Time for which connecting to the source may fail before that is reported.
+/// If attempts to connect to the source keep failing for this long, the failure is reported.
 pub const TROUBLE_DELAY: Duration = Duration::from_secs(2);
-/// Longest time for which a change that was carried out may be missing on the disk, if nobody asks
-/// for a sync.
+/// An applied change is synced within this time, even if the source requests no sync.
 pub const SYNC_PERIOD: Duration = Duration::from_secs(1);
-/// Elements received and not yet carried out. Beyond this limit receipt is no longer acknowledged,
-/// so that the source's window closes.
+/// The maximum number of elements that are acknowledged as received but not yet applied. Further
+/// elements are not acknowledged, so that the source's window fills and the source slows down.
 pub const BACKLOG_MAX: u64 = 8_192;
 
-/// Where a target is, for display and tests.
+/// The state of a target, for display and for tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TargetState {
-    /// No connection.
+    /// The target has no connection.
     Connecting,
-    /// Connected; the source has not answered.
+    /// The target is connected, and is waiting for the source to accept it.
     Greeting,
-    /// Being resynchronised.
+    /// The target is being resynchronised.
     Syncing,
-    /// Equal to the source up to what is under way.
+    /// The copy equals the source's copy, except for the changes in transit.
     Following,
-    /// Finishing what was received.
+    /// The target is applying the remaining received changes before it ends.
     Draining,
-    /// An order ended it.
+    /// A command has ended the target.
     Ended,
     /// The local disk failed.
     Failed,
@@ -74,7 +75,7 @@ struct TargetDrain {
     syncing: bool,
 }
 
-/// The deciding part of a target.
+/// The state machine of a target.
 #[derive(Debug, Clone)]
 pub struct ReplicationTarget {
     config: TargetConfig,
@@ -83,28 +84,31 @@ pub struct ReplicationTarget {
     retry_at: Instant,
     greeted_at: Instant,
     session: Option<u64>,
-    /// The copy equals the source's in this session: a cut stream can be resumed.
+    /// Whether the copy has become equal to the source's copy in this session. If so, an
+    /// interrupted stream can be resumed.
     caught_up: bool,
     received: Seq,
     applied: Seq,
     durable: Seq,
-    /// Position up to which the source asked for a sync.
+    /// The position up to which the source has requested a sync.
     sync_wanted: Seq,
-    /// Position up to which the running sync makes durable.
+    /// The position up to which the running sync makes the stream durable.
     syncing: Option<Seq>,
     sync_at: Instant,
     acknowledged: (Seq, Seq),
-    /// A `CaughtUp` that waits until everything before it is durable.
+    /// A received `CaughtUp` element. It is reported when all earlier elements are durable.
     announcement: Option<(Seq, Generation, u64)>,
     drain: Option<TargetDrain>,
-    /// Why there is no connection, as reported last: each reason is reported once.
+    /// The last reported reason for having no connection. It is stored so that the same reason is
+    /// not reported twice.
     refusal: Option<String>,
-    /// Since when connecting has failed.
+    /// When the current series of failed attempts to connect began.
     failing_since: Option<Instant>,
 }
 
 impl ReplicationTarget {
-    /// Makes a target and orders the first connection at its first timeout, which is due at once.
+    /// Creates a target. It requests the first connection at its first timeout, which is due
+    /// immediately.
     pub fn new(config: TargetConfig, now: Instant) -> Self {
         Self {
             config,
@@ -132,7 +136,7 @@ impl ReplicationTarget {
         self.state
     }
 
-    /// The source's generation.
+    /// Returns the source's generation.
     pub const fn generation(&self) -> Generation {
         self.config.generation
     }
@@ -150,9 +154,10 @@ impl ReplicationTarget {
         let is_second = self.connected;
         self.connected = true;
         if is_second || self.is_busy() {
-            // An attempt that was given up succeeded late. A new stream must not begin while
-            // elements of another are under way.
-            let reason = "two connections to the primary's data path; connecting again";
+            // An earlier attempt to connect was abandoned, but has succeeded after all. A new
+            // stream must not begin while elements of an earlier stream are still being applied.
+            let reason = "a new connection to the primary's data path opened while an earlier \
+                connection was still in use; connecting again";
             self.hang_up(now, reason.into(), out);
             return;
         }
@@ -184,7 +189,8 @@ impl ReplicationTarget {
             out.push(TargetAction::Event(VolumeEvent::PeerLost { reason }));
             return;
         }
-        // A source that has just started is reached at the second or third attempt: no news yet.
+        // Do not report the first failures, because a source that has just started is often reached
+        // only at the second or third attempt.
         let since = *self.failing_since.get_or_insert(now);
         if now >= since + TROUBLE_DELAY && self.refusal.as_ref() != Some(&reason) {
             self.refusal = Some(reason.clone());
@@ -213,7 +219,7 @@ impl ReplicationTarget {
                 }
             }
             ToTarget::Refused { reason } => {
-                // Every attempt is refused with the same words: they are news once.
+                // Each attempt is refused with the same reason, so report that reason only once.
                 if self.refusal.as_ref() != Some(&reason) {
                     self.refusal = Some(reason.clone());
                     out.push(TargetAction::Event(VolumeEvent::PeerLost { reason: reason.clone() }));
@@ -234,7 +240,7 @@ impl ReplicationTarget {
             ToTarget::Progress(progress) => {
                 out.push(TargetAction::Event(VolumeEvent::Progress(progress)));
             }
-            // The data path asks for the sizes and takes the answer.
+            // The data path itself requests the sizes and handles the reply.
             ToTarget::Sizes(_) => {}
             ToTarget::Marked { .. } if active(Mutant::SourceDirtyRegionsForgotten) => {}
             ToTarget::Marked { items, cleared: false } => out.push(TargetAction::Mark(items)),
@@ -253,7 +259,11 @@ impl ReplicationTarget {
         let expected =
             !resumed || (self.caught_up && self.session == Some(session) && after == self.received);
         if self.state != TargetState::Greeting || !expected {
-            self.hang_up(now, "the other node accepted something else".into(), out);
+            self.hang_up(
+                now,
+                "the other node sent an unexpected reply to this node's connection request".into(),
+                out,
+            );
             return;
         }
         self.refusal = None;
@@ -267,8 +277,8 @@ impl ReplicationTarget {
         out.push(TargetAction::SendDirtyRegions);
     }
 
-    /// A new stream starts after `after`. Nothing of an earlier one is under way, because no
-    /// connection is made before everything was carried out.
+    /// Begins a new stream after the position `after`. No element of an earlier stream is pending,
+    /// because the target connects only after it has applied everything.
     fn begin_stream(&mut self, session: u64, after: Seq) {
         self.session = Some(session);
         self.caught_up = false;
@@ -279,7 +289,7 @@ impl ReplicationTarget {
         self.sync_wanted = after;
     }
 
-    /// Whether an order to the local disk has not ended.
+    /// Returns whether an operation on the local disk is still in progress.
     fn is_busy(&self) -> bool {
         self.applied < self.received || self.syncing.is_some()
     }
@@ -289,7 +299,8 @@ impl ReplicationTarget {
             return;
         }
         if seq <= self.received {
-            // Sent again after a resumption, although it had arrived.
+            // Skip an element that had already arrived and was retransmitted when the stream
+            // resumed.
             return;
         }
         if seq != self.received.next() {
@@ -313,7 +324,8 @@ impl ReplicationTarget {
                 self.announcement = Some((seq, generation, bytes_copied));
             }
         }
-        // Elements without content are carried out too: their turn is their place in the order.
+        // Elements without content are passed to the data path too, so that every position is
+        // reported as applied in order.
         out.push(TargetAction::Apply { seq });
         self.announce(out);
     }
@@ -326,7 +338,7 @@ impl ReplicationTarget {
             self.fail(error.to_string(), out);
             return;
         }
-        assert_eq!(seq, self.applied.next(), "elements are carried out in order");
+        assert_eq!(seq, self.applied.next(), "elements must be applied in order");
         self.applied = seq;
         self.sync_if_wanted(out);
         self.advance_drain(out);
@@ -351,7 +363,7 @@ impl ReplicationTarget {
     fn synced(&mut self, now: Instant, ok: bool, out: &mut Out<TargetAction>) {
         let Some(upto) = self.syncing.take() else { return };
         if !ok {
-            self.fail("the local disk could not make everything durable".into(), out);
+            self.fail("the local disk failed to flush all pending writes".into(), out);
             return;
         }
         self.durable = self.durable.max(upto);
@@ -362,7 +374,8 @@ impl ReplicationTarget {
         self.advance_drain(out);
     }
 
-    /// Says that the copy equals the source's, once everything before that moment is durable.
+    /// Reports that the copy equals the source's copy, if everything before the `CaughtUp` element
+    /// is durable.
     fn announce(&mut self, out: &mut Out<TargetAction>) {
         let Some((seq, generation, bytes_copied)) = self.announcement else { return };
         if self.durable < seq {
@@ -416,10 +429,8 @@ impl ReplicationTarget {
         }
         if self.state == TargetState::Failed || self.drain.is_some() {
             let outcome = Outcome::Failed(match self.state {
-                TargetState::Failed => {
-                    "this node has given its copy up until the next resync".into()
-                }
-                _ => "it is ending already".into(),
+                TargetState::Failed => "this node's copy is unusable until the next resync".into(),
+                _ => "the data path is already closing".into(),
             });
             out.push(TargetAction::Finished { op, outcome });
             return;
@@ -478,7 +489,8 @@ impl Machine for ReplicationTarget {
             TargetInput::Applied { seq, result } => self.applied(seq, result, out),
             TargetInput::Synced { ok } => self.synced(now, ok, out),
             TargetInput::Spoiled { error } => {
-                // After a cut, a copy that was in sync could otherwise resume or take over.
+                // Fail even if the stream is disconnected, because a copy that was in sync could
+                // otherwise resume the stream or take over.
                 let counts = self.state == TargetState::Syncing || self.caught_up;
                 if (counts || self.state == TargetState::Following) && !self.has_ended() {
                     self.fail(error, out);

@@ -1,28 +1,31 @@
-//! The window: records shipped and not yet received by the target, bounded in number and bytes.
+//! The *window* holds the records of the replication stream that have been sent but not yet
+//! received by the target. Both the number of these records and their total size are limited.
 //!
-//! Room is reserved when a change is admitted, before it is applied, because an applied change
-//! must be shipped: there is no way to take it back.
+//! Space is reserved when a change is admitted, before the change is applied. An applied change
+//! cannot be undone, so the window must be sure to have space for it.
 //!
-//! A barrier waits for everything in the window. So the window is filled only as far as the link
-//! empties it in a moment: the limit grows while records arrive quickly, and shrinks otherwise.
+//! A barrier (such as `fsync`) waits for everything in the window. The window therefore also has an
+//! adaptive limit, which allows only as much data as the network delivers quickly. The limit grows
+//! while records arrive quickly, and shrinks otherwise.
 
 use std::{collections::VecDeque, time::Duration};
 
 use crate::{ids::Seq, time::Instant};
 
-/// The limit at the start, and after a time in which the window was hardly used.
+/// The minimum of the adaptive limit. The limit starts at this value, and returns to it if the
+/// window stays mostly empty for `LIMIT_LIFETIME`.
 const LIMIT_BYTES_MIN: u64 = 256 << 10;
 const LIMIT_LIFETIME: Duration = Duration::from_secs(1);
-/// How much longer than the fastest one a record may take without lowering the limit.
+/// The limit is lowered if a record takes this much longer to arrive than the fastest record did.
 const QUEUE_DELAY_MAX: Duration = Duration::from_millis(250);
 
-/// Payload bytes admitted and not yet received by the target.
+/// The maximum number of payload bytes that are admitted but not yet received by the target.
 pub const WINDOW_BYTES_MAX: u64 = 8 << 20;
 
-/// Records admitted and not yet received by the target.
+/// The maximum number of records that are admitted but not yet received by the target.
 pub const WINDOW_RECORDS_MAX: usize = 4_096;
 
-/// Counts what is under way to the target and what the target said.
+/// Tracks the records in transit to the target, and the target's acknowledgements.
 #[derive(Debug, Clone)]
 pub struct ShippingWindow {
     shipped: VecDeque<(Seq, u32, Instant)>,
@@ -35,13 +38,16 @@ pub struct ShippingWindow {
     limit_bytes: u64,
     limit_until: Instant,
     fastest: Duration,
-    /// Of the last record that was received.
+    /// The time between sending and acknowledgement, for the most recently acknowledged record.
     delay: Duration,
 }
 
 /// An acknowledgement that contradicts what was shipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the target acknowledged {received} received and {durable} durable of {last} shipped")]
+#[error(
+    "invalid acknowledgement from the target: it reports position {received} as received and \
+     {durable} as durable, but the last position sent is {last}"
+)]
 pub struct InvalidAcknowledgement {
     received: Seq,
     durable: Seq,
@@ -67,23 +73,23 @@ impl Default for ShippingWindow {
 }
 
 impl ShippingWindow {
-    /// The last position given out.
+    /// Returns the last position that was allocated.
     pub const fn last(&self) -> Seq {
         self.last
     }
 
-    /// Everything up to here was received by the target.
+    /// Returns the position up to which the target has received the stream.
     pub const fn received(&self) -> Seq {
         self.received
     }
 
-    /// Everything up to here is durable at the target.
+    /// Returns the position up to which the stream is durable on the target.
     pub const fn durable(&self) -> Seq {
         self.durable
     }
 
-    /// Whether another change of `bytes` may be admitted. A change larger than the whole window
-    /// is admitted alone.
+    /// Returns whether another change of `bytes` may be admitted. A change that is larger than the
+    /// whole window is admitted when the window is empty.
     pub fn has_room(&self, bytes: u32) -> bool {
         let records = self.shipped.len() + self.reserved;
         let used = self.shipped_bytes + self.reserved_bytes;
@@ -91,7 +97,8 @@ impl ShippingWindow {
             || (records < WINDOW_RECORDS_MAX && used + u64::from(bytes) <= WINDOW_BYTES_MAX)
     }
 
-    /// Whether more would only wait in a queue. The last record may exceed the limit.
+    /// Returns whether the adaptive limit is reached. If so, further records would only wait in a
+    /// queue. The last admitted record may exceed the limit.
     pub fn is_busy(&self, now: Instant) -> bool {
         self.shipped_bytes + self.reserved_bytes >= self.limit_bytes(now)
     }
@@ -104,7 +111,7 @@ impl ShippingWindow {
         if now < self.limit_until { self.limit_bytes } else { LIMIT_BYTES_MIN }
     }
 
-    /// A record of `bytes` has been received after `delay`.
+    /// Adjusts the adaptive limit after a record of `bytes` took `delay` to be acknowledged.
     fn adapt(&mut self, now: Instant, bytes: u64, delay: Duration) {
         (self.fastest, self.delay) = (self.fastest.min(delay), delay);
         let limit = self.limit_bytes(now);
@@ -119,19 +126,20 @@ impl ShippingWindow {
         }
     }
 
-    /// Sets room aside for an admitted change.
+    /// Reserves space for an admitted change.
     pub fn reserve(&mut self, bytes: u32) {
         self.reserved += 1;
         self.reserved_bytes += u64::from(bytes);
     }
 
-    /// Gives the room of an admitted change back, because it will be shipped now or never.
+    /// Releases the space that was reserved for a change. The change is either being shipped now,
+    /// or will never be shipped.
     pub fn unreserve(&mut self, bytes: u32) {
         self.reserved -= 1;
         self.reserved_bytes -= u64::from(bytes);
     }
 
-    /// Gives out the next position for something that counts `bytes`.
+    /// Allocates the next position for a record of `bytes`.
     pub fn ship(&mut self, now: Instant, bytes: u32) -> Seq {
         self.last = self.last.next();
         self.shipped.push_back((self.last, bytes, now));
@@ -139,7 +147,7 @@ impl ShippingWindow {
         self.last
     }
 
-    /// Takes an acknowledgement.
+    /// Processes an acknowledgement from the target.
     pub fn acknowledge(
         &mut self,
         now: Instant,
@@ -162,7 +170,7 @@ impl ShippingWindow {
         Ok(())
     }
 
-    /// Forgets what was shipped: positions go on, nothing is under way.
+    /// Discards all records in transit. The numbering of positions continues.
     pub fn discard(&mut self) {
         self.shipped.clear();
         self.shipped_bytes = 0;
@@ -171,12 +179,12 @@ impl ShippingWindow {
         self.durable = self.last;
     }
 
-    /// Whether everything from `after` on is still remembered, so that it can be sent again.
+    /// Returns whether every record after the position `after` is still available to be sent again.
     pub fn can_resume(&self, after: Seq) -> bool {
         after >= self.received && after <= self.last
     }
 
-    /// Whether the target still owes an acknowledgement of receipt.
+    /// Returns whether the target has yet to acknowledge the receipt of a record.
     pub fn is_waiting(&self) -> bool {
         self.received < self.last
     }

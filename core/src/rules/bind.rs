@@ -1,6 +1,7 @@
-//! Evaluates rules. Pure: the same states give the same verdict, with its reason.
+//! Evaluates failover rules. Evaluation is a pure function of the resource states, and returns the
+//! winning action together with the resources that caused it.
 //!
-//! Names of resources are resolved to positions once ([`BoundRules::new`]), so that evaluating a
+//! Resource names are resolved to indices once, in [`BoundRules::new`], so that evaluating a
 //! thousand rules over a thousand resources takes microseconds.
 
 use super::{
@@ -8,39 +9,40 @@ use super::{
 };
 use crate::resource::{ResourceEntry, ResourceName, ResourceSide, ResourceState, Resources};
 
-/// Most resources that are named as the reason of a verdict.
+/// The maximum number of resources that are listed as the cause of an action.
 const REASONS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RuleOutcome {
     pub action: RuleAction,
-    /// Label of the rule that fired.
+    /// The label of the rule that fired.
     pub rule: String,
-    /// The resources that decided, with their states.
+    /// The resources that made the rule fire, with their states.
     pub resources: Vec<String>,
 }
 
-/// A wait rule that is undecided.
+/// A wait rule that cannot be decided until more checkers have reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UndecidedRule {
     pub rule: String,
-    /// The resources that have not reported.
+    /// The resources that have not been reported yet.
     pub resources: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Evaluation {
-    /// The strongest action that a firing rule asks for and the module can do now; of equally
-    /// strong ones the first.
+    /// The winning action: the strongest action of all rules that fire. Actions that the module
+    /// cannot currently perform are left out. If several rules request the winning action, the
+    /// first of them is named.
     pub verdict: Option<RuleOutcome>,
     /// The first wait rule that is undecided.
     pub pending: Option<UndecidedRule>,
-    /// Resources that rules set: the name, the state, and the rule's label.
+    /// The assignments that rules make, each as (resource name, state, rule label).
     pub assignments: Vec<(ResourceName, ResourceState, String)>,
 }
 
-/// Three-valued logic (Kleene): an undecided part does not matter if the others decide, as in
-/// `false && undecided`.
+/// A truth value in Kleene's three-valued logic. An undecided operand does not matter if the other
+/// operands determine the result, as in `false && undecided`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Truth {
     False,
@@ -63,8 +65,8 @@ enum BoundCondition {
         equal: bool,
         state: ResourceState,
     },
-    /// A comparison with a resource that does not exist: its state counts as `unknown`.
-    Nobody {
+    /// A comparison with a resource that does not exist. Its state counts as `unknown`.
+    MissingResource {
         equal: bool,
         state: ResourceState,
         name: String,
@@ -78,7 +80,7 @@ enum BoundCondition {
     Or(Vec<BoundCondition>),
 }
 
-/// Rules whose names have been resolved.
+/// Rules whose resource names have been resolved to indices.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct BoundRules {
     rules: Vec<(FailoverRule, BoundCondition)>,
@@ -94,7 +96,7 @@ impl BoundRules {
         Self { rules: rules.into_iter().map(bind).collect(), resources: resources.len() }
     }
 
-    /// Resolves the names again if resources have been added since.
+    /// Resolves the names again if resources have been added since the last time.
     pub fn refresh(&mut self, resources: &Resources) {
         if self.resources != resources.len() {
             let rules = std::mem::take(&mut self.rules);
@@ -109,7 +111,11 @@ fn bind(expr: &RuleCondition, resources: &Resources) -> BoundCondition {
             let (equal, state) = (*equal, *state);
             let places = places_of(reference, resources);
             if places.is_empty() && matches!(reference.pick, ResourceSelection::One(_)) {
-                return BoundCondition::Nobody { equal, state, name: reference.to_string() };
+                return BoundCondition::MissingResource {
+                    equal,
+                    state,
+                    name: reference.to_string(),
+                };
             }
             let all = reference.pick == ResourceSelection::All;
             BoundCondition::Compare { places, all, side: reference.side, equal, state }
@@ -143,8 +149,8 @@ fn places_of(reference: &ResourceReference, resources: &Resources) -> Vec<u32> {
     }
 }
 
-/// Evaluates rules. `peer_heard` is the value of `cluster()`; `able` tells whether the module can
-/// do an action now.
+/// Evaluates the rules. `peer_heard` is the value of `cluster()`, and `able` returns whether the
+/// module can currently perform an action.
 pub fn evaluate(
     bound: &BoundRules,
     resources: &Resources,
@@ -216,7 +222,7 @@ impl EvaluationContext<'_> {
             ResourceSide::Remote => cell.remote.unwrap_or(ResourceState::Unknown),
         };
         if state == ResourceState::Init && wanted != ResourceState::Init {
-            // A checker that runs will report soon; one that does not run never will.
+            // A running checker will report soon, but a stopped checker never will.
             let soon = side == ResourceSide::Local && cell.active;
             return if soon { Truth::Undecided } else { Truth::False };
         }
@@ -229,14 +235,15 @@ impl EvaluationContext<'_> {
                 let truths = places
                     .iter()
                     .map(|place| Self::compare(self.cell(*place), *side, *equal, *state));
-                // "All of nothing" is no reason to act.
+                // `*` is false for a class without resources. Otherwise the rule would fire
+                // although no resource is in the given state.
                 match all {
                     true if places.is_empty() => Truth::False,
                     true => fold(truths, Truth::False),
                     false => fold(truths, Truth::True),
                 }
             }
-            BoundCondition::Nobody { equal, state, .. } => {
+            BoundCondition::MissingResource { equal, state, .. } => {
                 Truth::from((*state == ResourceState::Unknown) == *equal)
             }
             BoundCondition::Cluster { equal, state } => {
@@ -257,7 +264,7 @@ impl EvaluationContext<'_> {
         }
     }
 
-    /// Collects the resources whose states make a condition `wanted`.
+    /// Collects the resources whose states make the condition evaluate to `wanted`.
     fn reasons(&self, node: &BoundCondition, wanted: Truth, found: &mut Vec<String>) {
         match node {
             BoundCondition::Compare { places, side, equal, state, .. } => {
@@ -268,11 +275,11 @@ impl EvaluationContext<'_> {
                     }
                 }
             }
-            BoundCondition::Nobody { name, .. } if self.truth(node) == wanted => {
+            BoundCondition::MissingResource { name, .. } if self.truth(node) == wanted => {
                 found.push(format!("{name} is unknown"));
             }
             BoundCondition::Cluster { .. } if self.truth(node) == wanted => {
-                let state = if self.peer_heard { "is heard" } else { "is silent" };
+                let state = if self.peer_heard { "is reachable" } else { "is not responding" };
                 found.push(format!("the other node {state}"));
             }
             BoundCondition::Not(inner) => {
@@ -288,13 +295,14 @@ impl EvaluationContext<'_> {
                     self.reasons(part, wanted, found);
                 }
             }
-            BoundCondition::Nobody { .. } | BoundCondition::Cluster { .. } => {}
+            BoundCondition::MissingResource { .. } | BoundCondition::Cluster { .. } => {}
         }
     }
 }
 
-/// Joins parts: with `||` if `dominant` is true, with `&&` if it is false. One dominant part
-/// decides; else one undecided part leaves the whole undecided.
+/// Combines truth values with `||` if `dominant` is `True`, or with `&&` if it is `False`. If any
+/// value equals `dominant`, so does the result. Otherwise, any undecided value makes the result
+/// undecided.
 fn fold(truths: impl Iterator<Item = Truth>, dominant: Truth) -> Truth {
     let mut result = if dominant == Truth::True { Truth::False } else { Truth::True };
     for truth in truths {

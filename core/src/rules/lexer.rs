@@ -1,8 +1,8 @@
-//! Splits the text of rules into tokens, each with its line and column.
+//! Splits the text of failover rules into tokens, each with its line and column.
 
 use super::RuleError;
 
-/// Most faults that are reported for one text.
+/// The maximum number of errors that are reported for one text.
 pub(super) const ERRORS_MAX: usize = 50;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) enum TokenKind {
 }
 
 impl TokenKind {
-    /// The token as messages quote it.
+    /// Returns the token as it is quoted in error messages.
     pub(super) fn shown(&self) -> String {
         match self {
             Self::Word(word) => format!("\"{word}\""),
@@ -71,7 +71,7 @@ impl CharacterReader<'_> {
         self.rest.peek() == Some(&wanted) && self.take().is_some()
     }
 
-    /// The character behind the next one.
+    /// Returns the character after the next one, without consuming anything.
     fn second(&self) -> Option<char> {
         self.rest.clone().nth(1)
     }
@@ -82,7 +82,7 @@ impl CharacterReader<'_> {
         }
     }
 
-    /// Skips to the end of a comment; false if it is never closed.
+    /// Skips to the end of a block comment. Returns `false` if the comment is never closed.
     fn skip_comment(&mut self) -> bool {
         while let Some(c) = self.take() {
             if c == '*' && self.take_if('/') {
@@ -96,7 +96,8 @@ impl CharacterReader<'_> {
         let mut word = String::from(first);
         let mut in_id = false;
         while let Some(&c) = self.rest.peek() {
-            // Ids may hold more characters than labels: they may be addresses, or `?` and `*`.
+            // A resource ID allows more characters than a label, because it may be an address, `?`
+            // or `*`.
             in_id |= word.ends_with('.');
             let more = self.second().is_some_and(|c| is_word(c) || c == ':');
             let belongs = is_word(c)
@@ -118,7 +119,7 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '-'
 }
 
-/// Splits a text. Characters without a meaning are reported and skipped.
+/// Splits a text into tokens. Unexpected characters are reported and skipped.
 pub(super) fn split(text: &str, errors: &mut Vec<RuleError>) -> Vec<Token> {
     let mut reader = CharacterReader { rest: text.chars().peekable(), line: 1, column: 1 };
     let mut tokens = Vec::new();
@@ -145,7 +146,7 @@ pub(super) fn split(text: &str, errors: &mut Vec<RuleError>) -> Vec<Token> {
             }
             '/' if reader.take_if('*') => {
                 if !reader.skip_comment() {
-                    wrong("a comment has no end".into(), "close it with */");
+                    wrong("a comment is not closed".into(), "close it with */");
                 }
                 continue;
             }
@@ -165,7 +166,7 @@ pub(super) fn split(text: &str, errors: &mut Vec<RuleError>) -> Vec<Token> {
             }
             c if is_word(c) => TokenKind::Word(reader.word(c)),
             c => {
-                wrong(format!("\"{}\" means nothing here", c.escape_default()), "remove it");
+                wrong(format!("unexpected character \"{}\"", c.escape_default()), "remove it");
                 continue;
             }
         };

@@ -1,20 +1,21 @@
-//! Rules written in Lua: recognised, and refused with the same rules in language 1.
+//! Detects failover rules written in Lua and rejects them. The error message shows the equivalent
+//! rule in language 1, the declarative rule syntax that Havre supports.
 //!
-//! A program can do anything, so that nobody could say before a failure what it will do, and no
-//! bound on its time or memory would be visible in a configuration. The documented forms are
-//! tables of conditions, which language 1 expresses too: they are translated for the message.
-//! See docs/user/guides/checkers.md.
+//! Lua is rejected because a Lua program can do anything. Nobody could tell from the configuration
+//! how it behaves in a failure, or how much time and memory it needs. The Lua forms in SafeKit's
+//! documentation are just tables of conditions, which language 1 can express too. See
+//! docs/user/checkers.md.
 
 use super::RuleError;
 
-/// Whether a text is written in Lua.
+/// Returns whether the text appears to be written in Lua.
 pub(super) fn looks_like(text: &str) -> bool {
     let start = text.trim_start();
     start.starts_with("--") || text.contains("if_then") || text.contains("Rules.disable")
 }
 
-/// One message per rule found in the text, with the same rule in language 1; a general one if none
-/// is found.
+/// Returns one error for each Lua rule in the text, with the equivalent rule in language 1. If no
+/// rule is recognised, returns a single generic error.
 pub(super) fn refusal(text: &str) -> Vec<RuleError> {
     let mut errors = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -33,13 +34,15 @@ pub(super) fn refusal(text: &str) -> Vec<RuleError> {
             line: 1,
             column: 1,
             message: "rules in Lua are not supported".to_owned(),
-            remedy: "write: label: if (class.id == down) then action();".to_owned(),
+            remedy: "write each rule in the form `label: if (class.id == down) then action();`"
+                .to_owned(),
         });
     }
     errors
 }
 
-/// `label = if_then("resource", "state", Action.verb)` in language 1.
+/// Translates `label = if_then("resource", "state", Action.verb)` into language 1. Returns the
+/// offset of the call in `line` and the remedy.
 fn translated(line: &str) -> Option<(usize, String)> {
     let call = line.find("if_then")?;
     let (head, rest) = line.split_at(call);
@@ -54,13 +57,13 @@ fn translated(line: &str) -> Option<(usize, String)> {
     Some((call, format!("write: {label}: if ({resource} == {state}) then {action}();")))
 }
 
-/// `Rules.disable("label")`.
+/// Recognises `Rules.disable("label")`. Returns the offset of the call in `line` and the remedy.
 fn disabled(line: &str) -> Option<(usize, String)> {
     let call = line.find("Rules.disable")?;
     let label = line[call..].split(['"', '\'']).nth(1)?;
     let remedy = format!(
-        "to disable {label}, set action=\"noaction\" on its checker, or write a rule of your \
-         own with that label: it replaces the default one"
+        "to disable {label}, set action=\"noaction\" on its checker, or replace the default rule \
+         by writing your own rule with that label"
     );
     Some((call, remedy))
 }

@@ -1,4 +1,4 @@
-//! Parses the text of rules. Every fault of a text is reported at once, with its place.
+//! Parses the text of failover rules. All errors are reported in one pass, each with its position.
 //!
 //! ```text
 //! rules   = { label ":" "if" "(" or ")" "then" what ";" }
@@ -18,7 +18,8 @@ use super::{
 };
 use crate::resource::{ResourceError, ResourceName, ResourceSide, ResourceState};
 
-/// Deepest nesting of conditions: the parser calls itself for each level.
+/// The maximum nesting depth of conditions. The limit is needed because the parser recurses for
+/// each level.
 const DEPTH_MAX: u32 = 32;
 
 const ACTIONS: [RuleAction; 6] = [
@@ -30,21 +31,22 @@ const ACTIONS: [RuleAction; 6] = [
     RuleAction::Wakeup,
 ];
 
-/// Reads rules written in language 1.
+/// Parses rules written in language 1, SafeKit's declarative rule syntax.
 ///
 /// # Errors
-/// Every fault of the text, in order. Rules in Lua are refused with what to write instead.
+/// Returns all errors in the text, in order. Rules in Lua are rejected, with advice on what to
+/// write instead.
 pub fn parse(text: &str) -> Result<Vec<FailoverRule>, Vec<RuleError>> {
     Ok(parse_with_places(text)?.into_iter().map(|(rule, _)| rule).collect())
 }
 
-/// A rule, with line and column of its label, from 1.
+/// A rule, with the line and column of its label. Both start at 1.
 pub type PlacedRule = (FailoverRule, (u32, u32));
 
-/// Like [`parse`], with the place of each rule.
+/// Works like [`parse`], but also returns the position of each rule.
 ///
 /// # Errors
-/// Those of [`parse`].
+/// The same as for [`parse`].
 pub fn parse_with_places(text: &str) -> Result<Vec<PlacedRule>, Vec<RuleError>> {
     if lua::looks_like(text) {
         return Err(lua::refusal(text));
@@ -60,10 +62,10 @@ pub fn parse_with_places(text: &str) -> Result<Vec<PlacedRule>, Vec<RuleError>> 
             Ok(rule) => {
                 if !labels.insert(rule.label.clone()) {
                     let message = format!("two rules are labelled \"{}\"", rule.label);
-                    errors.push(error(&start, message, "give each its own label"));
+                    errors.push(error(&start, message, "give each rule its own label"));
                 } else if rules.len() == RULES_MAX {
                     let message = format!("more than {RULES_MAX} rules");
-                    errors.push(error(&start, message, "join some of them with ||"));
+                    errors.push(error(&start, message, "merge some rules with ||"));
                     break;
                 }
                 rules.push((rule, (start.line, start.column)));
@@ -84,7 +86,7 @@ fn error(at: &Token, message: impl Into<String>, remedy: impl Into<String>) -> R
 }
 
 struct Parser {
-    /// Ends with [`TokenKind::End`].
+    /// The tokens. The last one is always [`TokenKind::End`].
     tokens: Vec<Token>,
     at: usize,
 }
@@ -132,7 +134,7 @@ impl Parser {
     }
 
     fn keyword(&mut self, wanted: &str) -> Result<(), RuleError> {
-        let remedy = "a rule is: label: if ( condition ) then action();";
+        let remedy = "a rule has the form `label: if ( condition ) then action();`";
         let (token, word) = self.word(&format!("\"{wanted}\""), remedy)?;
         if word == wanted {
             return Ok(());
@@ -140,7 +142,7 @@ impl Parser {
         Err(error(&token, format!("\"{wanted}\" is expected here, not \"{word}\""), remedy))
     }
 
-    /// Skips the rest of a rule that cannot be read, up to its semicolon.
+    /// Skips the rest of an invalid rule, up to and including its semicolon.
     fn skip_rule(&mut self) {
         while !matches!(self.take().kind, TokenKind::Semicolon | TokenKind::End) {}
     }
@@ -149,9 +151,9 @@ impl Parser {
         let (token, label) = self.word("a label", "begin the rule with: label: if")?;
         if label.contains('.') {
             let remedy = "use letters, digits, - and _";
-            return Err(error(&token, format!("\"{label}\" is no label"), remedy));
+            return Err(error(&token, format!("\"{label}\" is not a valid label"), remedy));
         }
-        self.expect(&TokenKind::Colon, "put a colon behind the label")?;
+        self.expect(&TokenKind::Colon, "put a colon after the label")?;
         self.keyword("if")?;
         self.expect(&TokenKind::Open, "put the condition in parentheses")?;
         let when = self.any_of(0)?;
@@ -169,17 +171,19 @@ impl Parser {
             let name: ResourceName = word.parse().map_err(|wrong: ResourceError| {
                 error(&token, wrong.to_string(), "write class.id")
             })?;
-            // Rules of the first release could assign `proc`, to no effect: errd writes over it.
+            // Assignments to resources of class `proc` are still accepted, because the first
+            // release accepted them. They have no effect, because the process checker overwrites
+            // the state.
             if name.is_own() && name.class() != "proc" {
-                let message = format!("{name} belongs to Havre and cannot be assigned");
-                return Err(error(&token, message, "assign a resource of class custom"));
+                let message = format!("{name} is a built-in resource and cannot be assigned");
+                return Err(error(&token, message, "assign only to resources of class custom"));
             }
             return Ok(RuleEffect::Assign(name, self.state()?));
         }
         let Some(action) = ACTIONS.into_iter().find(|action| action.word() == word) else {
             return Err(error(
                 &token,
-                format!("\"{word}\" is no action"),
+                format!("\"{word}\" is not an action"),
                 format!("write {names}"),
             ));
         };
@@ -214,8 +218,8 @@ impl Parser {
 
     fn unary(&mut self, depth: u32) -> Result<RuleCondition, RuleError> {
         if depth == DEPTH_MAX {
-            let message = format!("more than {DEPTH_MAX} conditions inside each other");
-            return Err(error(self.peek(), message, "write it as several rules"));
+            let message = format!("conditions are nested more than {DEPTH_MAX} deep");
+            return Err(error(self.peek(), message, "split the rule into several rules"));
         }
         if self.take_if(&TokenKind::Not) {
             return Ok(RuleCondition::Not(Box::new(self.unary(depth + 1)?)));
@@ -236,7 +240,11 @@ impl Parser {
             TokenKind::Equal => true,
             TokenKind::NotEqual => false,
             TokenKind::Assign => {
-                return Err(error(&operator, "\"=\" sets, it does not compare", "write =="));
+                return Err(error(
+                    &operator,
+                    "\"=\" is an assignment, not a comparison",
+                    "write ==",
+                ));
             }
             ref other => {
                 let message = format!("== or != is expected here, not {}", other.shown());
@@ -283,7 +291,7 @@ fn reference(token: &Token, word: &str) -> Result<ResourceReference, RuleError> 
     };
     let class = rest.split('.').next().unwrap_or_default().to_owned();
     if matches!(class.as_str(), "local" | "remote") {
-        let message = format!("\"{class}\" is a side, not a class");
+        let message = format!("\"{class}\" selects a node and is not a resource class");
         return Err(error(token, message, "write class.id, local.class.id or remote.class.id"));
     }
     Ok(ResourceReference { side, class, pick })

@@ -17,7 +17,7 @@ fn table(states: &[(&str, ResourceState)]) -> Resources {
 }
 
 #[track_caller]
-fn judged(text: &str, states: &[(&str, ResourceState)]) -> Evaluation {
+fn evaluated(text: &str, states: &[(&str, ResourceState)]) -> Evaluation {
     let resources = table(states);
     let rules = parse(text).expect("the rules are well formed");
     evaluate(&BoundRules::new(rules, &resources), &resources, true, |_| true)
@@ -25,7 +25,7 @@ fn judged(text: &str, states: &[(&str, ResourceState)]) -> Evaluation {
 
 #[track_caller]
 fn action(text: &str, states: &[(&str, ResourceState)]) -> Option<RuleAction> {
-    judged(text, states).verdict.map(|verdict| verdict.action)
+    evaluated(text, states).verdict.map(|verdict| verdict.action)
 }
 
 use ResourceState::{Down, Init, Unknown, Up};
@@ -37,7 +37,7 @@ fn waits(when: RuleCondition) -> FailoverRule {
 #[test]
 fn a_rule_fires_when_its_resource_is_down_and_names_it() {
     let text = "p_gw: if (ping.gw == down) then wait();";
-    let verdict = judged(text, &[("ping.gw", Down)]).verdict.expect("it fires");
+    let verdict = evaluated(text, &[("ping.gw", Down)]).verdict.expect("it fires");
     assert_eq!(verdict.rule, "p_gw");
     assert_eq!(verdict.action, RuleAction::Wait);
     assert_eq!(verdict.resources, ["ping.gw is down"]);
@@ -46,10 +46,16 @@ fn a_rule_fires_when_its_resource_is_down_and_names_it() {
 
 #[test]
 fn a_rule_cannot_assign_what_havre_itself_sets() {
-    assert!(parse("r: if (tcp.a == up) then proc.web = up;").is_ok(), "it was accepted once");
+    assert!(
+        parse("r: if (tcp.a == up) then proc.web = up;").is_ok(),
+        "the first release accepted this"
+    );
     for name in ["rfs.uptodate", "heartbeat.flow", "usersetting.errd", "state.x"] {
         let faults = parse(&format!("r: if (tcp.a == up) then {name} = up;")).expect_err(name);
-        assert_eq!(faults[0].message, format!("{name} belongs to Havre and cannot be assigned"));
+        assert_eq!(
+            faults[0].message,
+            format!("{name} is a built-in resource and cannot be assigned")
+        );
     }
 }
 
@@ -71,13 +77,13 @@ fn a_question_mark_means_any_and_a_star_means_all() {
 fn a_resource_that_has_not_reported_leaves_a_wait_rule_undecided() {
     let text = "r: if (ping.? == down) then wait();";
     let states = [("ping.a", Init), ("ping.b", Up)];
-    let evaluation = judged(text, &states);
+    let evaluation = evaluated(text, &states);
     assert_eq!(evaluation.verdict, None);
     let pending = evaluation.pending.expect("it is undecided");
     assert_eq!(pending.resources, ["ping.a is init"]);
-    let decided = judged(text, &[("ping.a", Init), ("ping.b", Down)]);
+    let decided = evaluated(text, &[("ping.a", Init), ("ping.b", Down)]);
     assert_eq!(decided.verdict.map(|v| v.action), Some(RuleAction::Wait), "one is enough for ?");
-    assert_eq!(judged("r: if (ping.a == init) then wait();", &states).pending, None);
+    assert_eq!(evaluated("r: if (ping.a == init) then wait();", &states).pending, None);
 }
 
 #[test]
@@ -99,12 +105,12 @@ fn the_strongest_action_wins_and_of_equal_ones_the_first() {
     let text = "a: if (tcp.x == down) then restart();
                 b: if (tcp.x == down) then stopstart();
                 c: if (tcp.x == down) then stopstart();";
-    let verdict = judged(text, &[("tcp.x", Down)]).verdict.expect("it fires");
+    let verdict = evaluated(text, &[("tcp.x", Down)]).verdict.expect("it fires");
     assert_eq!((verdict.action, verdict.rule.as_str()), (RuleAction::StopStart, "b"));
 }
 
 #[test]
-fn conditions_join_and_remote_resources_are_the_other_nodes() {
+fn conditions_can_be_combined_and_can_read_remote_resources() {
     let text = "/* shared */ p: if (local.ping.gw == down && remote.0/ping.gw == up) then wait();
                 # not both sides
                 q: if (!(ping.gw == up || cluster() == up)) then stop();";
@@ -113,24 +119,24 @@ fn conditions_join_and_remote_resources_are_the_other_nodes() {
     assert_eq!(evaluate(&bound, &resources, true, |_| true).verdict, None);
     let alone = evaluate(&bound, &resources, false, |_| true).verdict.expect("it fires");
     assert_eq!(alone.rule, "q");
-    assert_eq!(alone.resources, ["ping.gw is down", "the other node is silent"]);
+    assert_eq!(alone.resources, ["ping.gw is down", "the other node is not responding"]);
     resources.set_remote(0, Up);
     let verdict = evaluate(&bound, &resources, true, |_| true).verdict.expect("it fires");
     assert_eq!(verdict.resources, ["ping.gw is down", "ping.gw is up on the other node"]);
 }
 
 #[test]
-fn an_assignment_is_told_until_it_holds() {
+fn an_assignment_is_returned_until_the_resource_has_that_state() {
     let text = "r: if (ping.gw == down) then custom.site = down;";
     let name: ResourceName = "custom.site".parse().expect("a name");
-    let evaluation = judged(text, &[("ping.gw", Down)]);
+    let evaluation = evaluated(text, &[("ping.gw", Down)]);
     assert_eq!(evaluation.assignments, [(name, Down, "r".to_owned())]);
-    let settled = judged(text, &[("ping.gw", Down), ("custom.site", Down)]);
+    let settled = evaluated(text, &[("ping.gw", Down), ("custom.site", Down)]);
     assert_eq!(settled.assignments, []);
 }
 
 #[test]
-fn a_resource_that_nobody_declared_is_unknown() {
+fn an_undeclared_resource_is_unknown() {
     assert_eq!(action("r: if (custom.x == down) then stop();", &[]), None);
     assert_eq!(action("r: if (custom.x == unknown) then stop();", &[]), Some(RuleAction::Stop));
     assert_eq!(
@@ -140,7 +146,7 @@ fn a_resource_that_nobody_declared_is_unknown() {
 }
 
 #[test]
-fn every_fault_of_a_text_is_reported_with_its_place_and_remedy() {
+fn every_error_is_reported_with_its_position_and_remedy() {
     let text = "a: if (ping.gw = down) then wait();
 b: if (ping.gw == dwn) then wait();
 c if (ping.gw == down) then wait();
@@ -152,7 +158,7 @@ g: if (x.y == up) then rfs.uptodate = up;";
     let errors = parse(text).expect_err("it is full of faults");
     let places: Vec<(u32, u32)> = errors.iter().map(|e| (e.line, e.column)).collect();
     assert_eq!(places, [(1, 16), (2, 19), (3, 3), (4, 30), (6, 1), (6, 16), (7, 8), (8, 24)]);
-    assert_eq!(errors[0].message, "\"=\" sets, it does not compare");
+    assert_eq!(errors[0].message, "\"=\" is an assignment, not a comparison");
     assert!(errors.iter().all(|e| !e.remedy.is_empty()));
 }
 
@@ -171,7 +177,7 @@ Rules.disable(\"ip_failure\")";
 }
 
 #[test]
-fn conditions_inside_conditions_are_bounded() {
+fn the_nesting_of_conditions_is_limited() {
     let deep = format!("r: if ({}ping.x == up{}) then stop();", "(".repeat(2000), ")".repeat(2000));
     assert!(parse(&deep).is_err());
     let nots = format!("r: if ({}ping.x == up) then stop();", "!".repeat(5000));
@@ -206,7 +212,8 @@ fn any_expr() -> impl Strategy<Value = RuleCondition> {
     })
 }
 
-/// Whether two conditions evaluate alike: printing and reading may regroup their parts.
+/// Returns whether two conditions evaluate to the same result. The trees cannot be compared
+/// directly, because printing and parsing may regroup their parts.
 fn same_meaning(a: &RuleCondition, b: &RuleCondition, states: &[ResourceState]) -> bool {
     let names = ["tcp.a", "tcp.b", "ping.a", "custom.c"];
     let pairs: Vec<_> = names.into_iter().zip(states.iter().copied()).collect();
@@ -233,12 +240,12 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_survived(text in "[ a-z.:;()!&|=?*/#\n-]{0,200}") {
+    fn arbitrary_text_causes_no_panic(text in "[ a-z.:;()!&|=?*/#\n-]{0,200}") {
         let _ = parse(&text);
     }
 
     #[test]
-    fn a_wait_rule_that_fires_or_is_undecided_is_never_both(
+    fn a_wait_rule_never_fires_while_it_is_undecided(
         when in any_expr(),
         states in proptest::collection::vec(
             prop_oneof![Just(Init), Just(Up), Just(Down), Just(Unknown)], 4),

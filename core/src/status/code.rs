@@ -1,11 +1,13 @@
-//! A refused command or API request: a stable code for programs, and a text for people.
+//! The refusal of a command or an API request. A refusal has a stable code for programs and a text
+//! for people.
 
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Why a command or request was refused. Codes are added in later releases, but never renamed.
+/// The reason why a command or request was refused. Later releases may add codes, but never rename
+/// them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RefusalCode {
@@ -13,15 +15,15 @@ pub enum RefusalCode {
     UnknownModule,
     /// The node does not know this command.
     UnknownCommand,
-    /// The module is started already.
+    /// The module is already started.
     AlreadyStarted,
-    /// The module is stopped already.
+    /// The module is already stopped.
     AlreadyStopped,
-    /// The command needs a module that runs.
+    /// The command requires a running module.
     Stopped,
-    /// The command, or the change of configuration, needs a module that is stopped.
+    /// The command or the change of configuration requires a stopped module.
     NeedsStop,
-    /// The module is in a transition or waits, so the same request may succeed later.
+    /// The module is changing state or waiting, so the same request may succeed later.
     NotReady,
     /// The other node is primary.
     PrimaryElsewhere,
@@ -37,7 +39,7 @@ pub enum RefusalCode {
     NotAMember,
     /// The farm has no virtual IP address.
     NoSharedAddress,
-    /// The node is being drained already.
+    /// The node is already being drained.
     AlreadyDrained,
     /// The node is not being drained.
     NotDrained,
@@ -45,22 +47,22 @@ pub enum RefusalCode {
     LastMember,
     /// The request is malformed, or one of its values is not allowed.
     InvalidRequest,
-    /// The caller is not signed in, or lacks the role.
+    /// The caller is not signed in, or does not have the required role.
     Forbidden,
     /// The request names something that does not exist.
     NotFound,
-    /// The request contradicts the current state or configuration; the text says how.
+    /// The request conflicts with the current state or configuration. The text gives the details.
     Conflict,
-    /// The node to which the request had to be forwarded does not respond.
+    /// The request had to be forwarded to another node, and that node does not respond.
     NodeUnreachable,
     /// The daemon is stopping or overloaded.
     Unavailable,
-    /// Any other failure, or a code of a later release.
+    /// Any other failure, or a code from a later release.
     #[serde(other)]
     Other,
 }
 
-/// A refusal with its code. The text says why, and what to do.
+/// A refusal with its code. The text gives the reason and the remedy.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     pub code: RefusalCode,
@@ -79,7 +81,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Timelines show only the text.
+/// Prints only the text, because this output appears in the timelines of tests and simulations.
 impl fmt::Debug for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.text)

@@ -1,11 +1,11 @@
-//! What keeps a node that is alive from doing its part in a mirror.
+//! The problems that prevent a live node from doing its job in a mirror.
 
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a storage probe examines.
+/// The part of the storage that a probe tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StorageTarget {
@@ -13,7 +13,7 @@ pub enum StorageTarget {
     DataDisk,
     /// The disk of the state directory.
     StateDisk,
-    /// The thread that carries out the requests of the application and of the peer.
+    /// The thread that carries out the I/O requests of the application and of the peer.
     DataPath,
 }
 
@@ -27,40 +27,43 @@ impl fmt::Display for StorageTarget {
     }
 }
 
-/// What one node has found wrong with itself or with replication.
+/// A problem that a node has detected in its own storage or in replication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Impediment {
-    /// A write or a sync has failed; `error` is the operating system's text.
+    /// A write or a sync failed. `error` is the operating system's message.
     DiskFailed { target: StorageTarget, error: String },
     /// A probe has not been answered for several seconds.
     DiskStalled {
         target: StorageTarget,
-        /// It has not been answered within `disktimeout` either.
+        /// Whether the probe has also been unanswered for longer than `disktimeout`.
         hung: bool,
     },
     /// The file system of this replicated directory or image has no free space or inodes.
     DiskFull { place: String },
-    /// Commits of the application have been waiting for the secondary for several seconds.
+    /// The application's synchronous writes (commits) have been waiting for the secondary for
+    /// several seconds.
     CommitsHeld,
-    /// The secondary is gone, and the state disk does not let the primary record that.
+    /// The secondary is lost. The primary cannot record the loss, because the disk of its state
+    /// directory is not working.
     CannotGoOnAlone,
-    /// The secondary is gone, and neither it nor the witness has put that on record.
+    /// The secondary is lost, and neither the secondary nor the witness has confirmed that the
+    /// primary may continue standalone.
     AwaitsWitness,
     /// No heartbeats arrive on the network that carries replication.
     ReplicationNetworkDown { network: String },
     /// A resync has copied nothing for half a minute.
     ResyncStalled,
-    /// The last time that this secondary became primary, it could not open the replicated data.
+    /// When this secondary last tried to become primary, it could not open the replicated data.
     TakeoverFailed { error: String },
-    /// A verification has found that many differences between the copies.
+    /// A verification found `count` differences between the copies.
     CopiesDiffer { count: u32 },
     /// `stop_prim` has not succeeded on this secondary since the application last ran there.
     StopFailed,
 }
 
 impl Impediment {
-    /// Whether the application of a primary with this impediment cannot save anything.
+    /// Returns whether this problem prevents the application on a primary from saving data.
     pub const fn stops_application(&self) -> bool {
         matches!(
             self,
@@ -83,8 +86,8 @@ impl fmt::Display for Impediment {
             }
             Self::DiskStalled { target, .. } => write!(
                 f,
-                "{target} does not respond: check the disk, its controller, a file system freeze \
-                 and virus scanners"
+                "{target} does not respond: check the disk and its controller, and whether a file \
+                 system freeze or a virus scanner is blocking access"
             ),
             Self::DiskFull { place } => {
                 write!(f, "the data disk is full ({place}): delete files there, or enlarge it")
@@ -95,16 +98,16 @@ impl fmt::Display for Impediment {
                  the disk of the state directory",
             ),
             Self::AwaitsWitness => f.write_str(
-                "commits are held, because neither the secondary nor the witness records that \
-                 this node goes on alone: bring the witness back",
+                "commits are held, because neither the secondary nor the witness has confirmed \
+                 that this node may continue standalone: make the witness reachable again",
             ),
             Self::ReplicationNetworkDown { network } => {
                 write!(f, "the replication network {network} is down: check its cables")
             }
             Self::TakeoverFailed { error } => write!(f, "the last takeover has failed ({error})"),
             Self::StopFailed => f.write_str(
-                "stop_prim has failed, so the application may still run here: repair the cause, \
-                 then give `havre stopstart`",
+                "stop_prim has failed, so the application may still run here: fix the cause, then \
+                 run `havre stopstart`",
             ),
             Self::CopiesDiffer { count } => {
                 write!(f, "the copies differ in {count} place(s): see `havre verify --status`")

@@ -1,4 +1,8 @@
-//! Why a module has its state: a type where it is decided, text where people read it.
+//! The reason for a module's current state. The code uses a typed value, and users see its text.
+//!
+//! Older releases compare the texts of `NotStarted`, `DaemonStarted`, `DaemonRestarted`, `Start`,
+//! `Stop`, `ForceStop`, `Stopped`, `StoppedByForce`, `StopStart`, `Swap`, `Restart` and
+//! `CouldNotStart`, so those texts must not change.
 
 use std::fmt;
 
@@ -10,30 +14,31 @@ use crate::event::Actor;
 
 macro_rules! reasons {
     ($($name:ident = $text:literal,)*) => {
-        /// Why a module has its state.
+        /// The reason for a module's current state.
         ///
-        /// JSON holds only its text, so a reason that is read from JSON is [`Told`](Self::Told).
-        /// Programs decide by the [`ReasonCode`] that stands beside the text.
+        /// JSON contains only the text of a reason, so a reason that is read from JSON is always
+        /// [`Told`](Self::Told). Programs must use the [`ReasonCode`] that accompanies the text.
         #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(remote = "Self")]
         pub enum StateReason {
             $(#[doc = $text] $name,)*
             Waits(WaitReason),
             StoppedBy(Actor),
-            /// In the words of the data path, or of another release.
+            /// A free-form reason from the data path, or a reason that was read from JSON.
             Told(String),
         }
 
-        /// Why a module has its state. Codes are added in later releases, but never renamed.
+        /// The reason for a module's current state. Later releases may add codes, but never rename
+        /// them.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
         #[serde(rename_all = "snake_case")]
         pub enum ReasonCode {
             $(#[doc = $text] $name,)*
-            /// The module waits, and the field `wait` says for what.
+            /// The module is waiting for the reason in the field `wait`.
             Waits,
-            /// A checker, a failover rule or a failed script has stopped the module.
+            /// A checker, a failover rule or a failed script stopped the module.
             StoppedAutomatically,
-            /// Any other reason, or a code of a later release.
+            /// Any other reason, or a code from a later release.
             #[serde(other)]
             Other,
         }
@@ -68,7 +73,7 @@ reasons! {
     DaemonStarted = "daemon started",
     DaemonRestarted = "the daemon was restarted",
     RestartedBesideApplication = "the daemon was restarted while the application ran",
-    GoesOnAfterRestart = "goes on after a restart of the daemon",
+    ResumesAfterRestart = "resuming after a restart of the daemon",
     Start = "start",
     ReadyToStart = "ready to start",
     Started = "started",
@@ -82,29 +87,29 @@ reasons! {
     Restart = "restart",
     Restarted = "restarted",
     AsksForQuorum = "asking for quorum",
-    NoHeartbeatOfPrimary = "no heartbeat of the primary",
+    NoHeartbeatOfPrimary = "no heartbeat from the primary",
     PrimaryStopped = "the primary stopped",
-    Commanded = "ordered by an administrator",
+    Commanded = "requested by an administrator",
     UpToDate = "this copy is up to date",
     CouldNotBecomePrimary = "could not become primary",
     RecordNotWritten = "the record could not be written",
-    LeaseLost = "the right to run was lost",
+    LeaseLost = "the lease was lost",
     OtherIsPrimary = "the other node is primary",
-    PrimaryHeardAgain = "the primary is heard again",
-    PrimaryGoesOnAlone = "the primary goes on alone",
-    PrimaryWentOnAlone = "the primary went on alone",
+    PrimaryHeardAgain = "the primary is responding again",
+    PrimaryContinuesAlone = "the primary is continuing without this node",
+    PrimaryContinuedAlone = "the primary has continued without this node",
     Resynchronising = "resynchronising",
     ResynchronisingAgain = "resynchronising again",
-    MakesCopyDurable = "making it durable",
-    LeftBehind = "left behind",
+    FlushingCopy = "recording that this copy is in sync",
+    LeftBehind = "this copy became outdated during the resync",
     Synchronised = "synchronised",
     NoHeartbeat = "no heartbeat",
     SecondaryLeft = "the secondary left",
-    GoesOnAlone = "goes on without the secondary",
-    SecondaryComes = "the secondary is resynchronised",
-    SecondaryHoldsEverything = "the secondary holds everything",
+    ContinuesAlone = "continuing without the secondary",
+    SecondaryResyncs = "resynchronising the secondary",
+    SecondaryCaughtUp = "the secondary has received all data",
     SecondarySynchronised = "the secondary is synchronised",
-    SecondaryDoesNotAnswer = "the secondary does not confirm what is sent to it",
+    SecondaryDoesNotAnswer = "the secondary does not acknowledge the replicated data",
     Failback = "the application cannot run here: failback to the other node",
 }
 
@@ -114,7 +119,7 @@ impl From<WaitReason> for StateReason {
     }
 }
 
-/// Timelines show the text.
+/// Prints the text, because this output appears in the timelines of tests and simulations.
 impl fmt::Debug for StateReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.to_string())
@@ -151,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_read_text_and_machines_keep_the_type() {
+    fn a_reason_displays_as_text_and_keeps_its_type_in_an_image() {
         let stopped = StateReason::StoppedBy(Actor::Rule("r".to_owned()));
         for reason in [StateReason::Swap, WaitReason::NoQuorum.into(), stopped] {
             let image = crate::image::encode(&reason).expect("it has an encoding");

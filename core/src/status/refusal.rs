@@ -1,4 +1,4 @@
-//! Why a module does not carry out an order, and what to do instead.
+//! The reasons why a module refuses a command, with messages that say what to do instead.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::{Phase, Refusal, RefusalCode, State};
 use crate::effect::ModuleCommand;
 
-/// Whether a module would carry out an order now.
+/// Whether a module would accept a command now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CommandStatus {
     #[serde(rename = "order")]
     pub command: ModuleCommand,
-    /// Why not; `None`: it would.
+    /// The reason why the command would be refused, or `None` if it would be accepted.
     pub refusal: Option<CommandRefusal>,
 }
 
@@ -23,54 +23,56 @@ impl CommandStatus {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum CommandRefusal {
-    /// It runs.
+    /// The module is already running.
     Started(State, Phase),
-    /// It waits for something.
+    /// The module is already started, and is waiting.
     StartedAndWaits,
-    /// Its role can be chosen only when it starts.
+    /// A role can be chosen only when the module starts.
     StopFirst(State, Phase),
-    /// It is stopped, and told to stop.
+    /// The module is already stopped.
     StoppedAlready,
-    /// It is stopped, and told to start again.
+    /// A stopped module cannot carry out `stopstart`.
     Stopped,
-    /// Only what runs can be restarted in place.
+    /// Only a module in the phase Ready can be restarted.
     NotReady(State, Phase),
-    /// Mirror: the other node is primary.
+    /// The other node of the mirror is primary.
     PrimaryElsewhere(String),
-    /// Mirror: the other node is stopped, and cannot be followed.
+    /// This node cannot become secondary, because the other node of the mirror is stopped.
     NobodyToFollow(String),
-    /// Mirror: this copy is half overwritten.
+    /// The local copy is inconsistent, because a resync was interrupted.
     #[serde(rename = "HalfCopied")]
     InconsistentCopy,
-    /// Mirror: there is no pair of a primary and a synchronised secondary.
+    /// A switchover requires a primary with a synchronised secondary.
     NoRolesToSwap(State, Phase),
-    /// Mirror: it shares no clients.
+    /// The command is for farms, but the module is a mirror.
     NotAFarm,
-    /// Farm: it has no roles.
+    /// The command is for mirrors, but a farm has no primary or secondary.
     NoPrimary,
-    /// Farm: this node is not a member.
+    /// This node is not a member of the farm.
     NotAMember,
-    /// Farm: it does not serve.
+    /// The farm is not serving on this node.
     NotUp(State, Phase),
-    /// Farm: a load balancer of somebody else shares the clients.
+    /// The farm has no virtual IP address, so an external load balancer distributes the clients.
     NoSharedAddress,
-    /// Farm: it is being drained.
+    /// This node of the farm is already being drained.
     DrainedAlready,
-    /// Farm: it is not being drained.
+    /// This node of the farm is not being drained.
     NotDrained,
-    /// Farm: nobody else serves.
+    /// No other node of the farm is serving.
     NobodyElse,
 }
 
 impl CommandRefusal {
-    /// The code and the text of this refusal for the module `name`.
+    /// Returns the code and the text of this refusal for the module `name`.
     pub fn refusal(&self, name: &str) -> Refusal {
         let code = match self {
             Self::Started(..) => RefusalCode::AlreadyStarted,
             Self::StartedAndWaits => RefusalCode::AlreadyStarted,
             Self::StopFirst(..) => RefusalCode::NeedsStop,
             Self::StoppedAlready => RefusalCode::AlreadyStopped,
-            Self::Stopped => RefusalCode::Stopped,
+            Self::Stopped | Self::NotReady(State::Stop, _) | Self::NotUp(State::Stop, _) => {
+                RefusalCode::Stopped
+            }
             Self::NotReady(..) => RefusalCode::NotReady,
             Self::PrimaryElsewhere(..) => RefusalCode::PrimaryElsewhere,
             Self::NobodyToFollow(..) => RefusalCode::NoPrimaryYet,
@@ -88,7 +90,7 @@ impl CommandRefusal {
         Refusal::new(code, self.text(name))
     }
 
-    /// For people; `name` is the module's.
+    /// Returns the message for users. `name` is the name of the module.
     pub fn text(&self, name: &str) -> String {
         match self {
             Self::Started(state, phase) => {
@@ -107,42 +109,43 @@ impl CommandRefusal {
             }
             Self::PrimaryElsewhere(node) => {
                 format!(
-                    "{name} is already primary on {node}: to move it here, use `swap`; if its disk \
-                     has failed, give `forcestop` there first"
+                    "{name} is already primary on {node}: use `swap` for a switchover to this \
+                     node; if the disk of {node} has failed, run `forcestop` there first"
                 )
             }
             Self::NobodyToFollow(node) => {
                 format!("{name} is not primary on {node}: start it there first")
             }
-            Self::InconsistentCopy => "data may be inconsistent: this copy was stopped during \
-                                 resynchronisation; start the other node, or accept mixed data \
-                                 with `prim --force`"
+            Self::InconsistentCopy => "data may be inconsistent: the resynchronisation of this \
+                copy was interrupted; start the other node, or accept a mix of old and new \
+                data with `prim --force`"
                 .to_owned(),
             Self::NoRolesToSwap(state, phase) => format!(
                 "{name} is {state} {phase}: roles can be swapped only between PRIM Ready and \
                  SECOND Ready"
             ),
             Self::NotAFarm => format!(
-                "{name} is a mirror: only the nodes of a farm are drained; to move the application \
-                 away use `swap`"
+                "{name} is a mirror, and only the nodes of a farm can be drained: use `swap` for \
+                 a switchover to the other node"
             ),
             Self::NoPrimary => {
-                format!("{name} has no primary: every node of it serves; use `start`")
+                format!("{name} has no primary, because all its nodes serve: use `start`")
             }
             Self::NotAMember => format!(
-                "{name}: this node is on none of the farm's networks: add it to a <lan> of \
-                 cluster.xml that <farm> names"
+                "{name}: this node is on none of the farm's networks: in cluster.xml, add the \
+                 node to a <lan> that the module's <farm> lists"
             ),
             Self::NotUp(state, phase) => {
-                format!("{name} is {state} {phase}: only UP Ready can do that")
+                format!("{name} is {state} {phase}: this command requires the state UP Ready")
             }
             Self::NoSharedAddress => format!(
-                "{name} shares no virtual address: take this node out of the load balancer instead"
+                "{name} shares no virtual IP address: take this node out of the load balancer \
+                 instead"
             ),
             Self::DrainedAlready => format!("{name} is being drained already"),
             Self::NotDrained => format!("{name} is not being drained"),
             Self::NobodyElse => {
-                format!("{name}: no other node would take the clients of this one")
+                format!("{name}: no other node would take this node's clients")
             }
         }
     }

@@ -1,48 +1,52 @@
-//! What decides whether a mirror survives a failure, besides the states of its two nodes.
+//! Whether a mirror survives a failure depends on more than the states of its two nodes. This file
+//! defines the additional facts.
 
 use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Who is asked before a node goes on without its silent peer.
+/// If the peer is not responding, a node asks this third party before it continues alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Arbiter {
-    /// Policy `none`.
+    /// There is no arbiter (policy `none`).
     Nobody,
-    /// Policy `ping`.
+    /// The node pings the configured hosts (policy `ping`).
     PingedHost,
-    /// Policy `lease`.
+    /// The node asks the witness (policy `lease`).
     Witness,
 }
 
-/// The settings and findings of one node that a takeover depends on.
+/// One node's settings and detected problems, as far as they affect a failover.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MirrorSafeguards {
     pub arbiter: Arbiter,
-    /// The cluster has a witness, and the module's `quorum` does not use it.
+    /// Whether the cluster has a witness but the module's `quorum` setting does not use it.
     #[serde(default)]
     pub witness_switched_off: bool,
-    /// The witness has not confirmed to this primary who is in sync, and may refuse a takeover.
+    /// Whether this primary is still waiting for the witness to confirm which nodes are in sync.
+    /// Until that confirmation, the witness may refuse a failover.
     pub witness_behind: bool,
     /// Whether files are replicated.
     pub replicated: bool,
-    /// Whether this node takes over by itself, by configuration and maintenance switch.
+    /// Whether this node takes over automatically, according to the configuration and the
+    /// maintenance switch.
     pub failover: bool,
-    /// The same of the peer, from its heartbeats; `None` if it is not heard.
+    /// Whether the peer takes over automatically, according to its heartbeats. `None` if the peer
+    /// is not responding.
     pub peer_failover: Option<bool>,
-    /// Whether the peer's heartbeats have stopped, and the time-out is still running.
+    /// Whether the peer's heartbeats have stopped but the timeout has not expired yet.
     pub peer_overdue: bool,
-    /// Silence after which the peer counts as lost.
+    /// If no heartbeat arrives from the peer for this long, the peer counts as lost.
     pub timeout: Duration,
-    /// Why the virtual address could not be set here at the last attempt.
+    /// The reason why the last attempt to add the virtual IP address on this node failed.
     pub address_problem: Option<String>,
-    /// What this node has found wrong with its disks or with replication.
+    /// The problem that this node has detected in its disks or in replication, if any.
     #[serde(default)]
     pub impediment: Option<super::Impediment>,
 }
 
 impl MirrorSafeguards {
-    /// Least silence after which heartbeats are overdue.
+    /// A peer is shown as overdue only if no heartbeat has arrived for at least this long.
     pub const OVERDUE_MIN: Duration = Duration::from_secs(3);
 }

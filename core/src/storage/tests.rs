@@ -4,7 +4,7 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The monitor of a module that has only a state disk, with a heartbeat time-out of 5 s.
+/// The monitor of a module that has only a state disk and a heartbeat timeout of 5 s.
 struct Probed {
     monitor: StorageMonitor,
     limits: StorageLimits,
@@ -38,7 +38,7 @@ fn an_unanswered_probe_is_stalled_then_hung_and_an_answer_ends_both() {
     use StorageHealth::{Healthy, Hung, Stalled};
     let mut probed = Probed::new();
     assert_eq!([0, 3, 4, 29, 30].map(|s| probed.at(s)), [Healthy, Healthy, Stalled, Stalled, Hung]);
-    assert_eq!(probed.last, 1, "no probe is sent beside one that hangs");
+    assert_eq!(probed.last, 1, "no further probe is sent while one hangs");
     probed.answer(&Outcome::Done);
     assert_eq!(probed.at(31), Healthy);
 }

@@ -1,4 +1,4 @@
-//! Weak points that are worth a sentence, and do not change the protection.
+//! Finds weaknesses that users should know about, but that do not affect the level of protection.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 use super::{Verdict, VerdictCause, evidence::Member};
 use crate::{resource::ResourceState, status::Arbiter};
 
-/// A weak point. The most urgent is the least.
+/// A weakness of a module. More urgent weaknesses compare as smaller.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum VerdictAdvice {
-    /// A member of a farm takes no clients; enough others do.
+    /// A member of a farm accepts no clients, but enough other members do.
     MemberMissing { node: String },
-    /// Only its heartbeats speak for this node.
+    /// This node could not be queried, so its state is known only from its heartbeats.
     Unasked { node: String },
-    /// A checker reports a failure where the application runs.
+    /// A checker reports a failure on the node that runs the application.
     ResourceDown { node: String, resource: String },
-    /// Heartbeats arrive on other networks only.
+    /// Heartbeats have stopped on this network, but still arrive on another network.
     NetworkDown { network: String },
-    /// A maintenance switch keeps a failure of the application from being noticed.
+    /// A maintenance switch has turned checks off, so failures of the application are not detected.
     ChecksOff { node: String },
-    /// Quarantined files wait for somebody to acknowledge them.
+    /// Quarantined files are waiting for an administrator to acknowledge them.
     #[serde(rename = "kept_aside")]
     QuarantinedFiles {
         node: String,
@@ -28,20 +28,23 @@ pub enum VerdictAdvice {
         #[serde(default)]
         files: u64,
     },
-    /// A checker's custom class was never enabled, so the checker does not run.
+    /// A checker does not run, because it belongs to a user-defined class of checkers that was
+    /// never enabled.
     NeverEnabled { resource: String, class: String },
-    /// The cluster has a witness that this module does not use, as after the last resort.
+    /// The cluster has a witness that this module does not use, for example because an
+    /// administrator set `quorum="none"` in an emergency.
     WitnessSwitchedOff,
-    /// A cut network can make both nodes run.
+    /// The module has no witness, so a network partition can cause a split brain.
     NoWitness,
-    /// No checker would notice the end of the application.
+    /// No checker would detect that the application has stopped.
     Unwatched,
 }
 
-/// Classes of resources that tell of the application, not of its machine or its network.
+/// The kinds of resource that describe the application, rather than its machine or its network. The
+/// kind is the first part of a resource's name.
 const APPLICATION_CLASSES: [&str; 3] = ["proc", "tcp", "custom"];
 
-/// The most urgent first.
+/// Returns the module's weaknesses, with the most urgent first.
 pub(super) fn gather(verdict: &Verdict, members: &[Member<'_>]) -> Vec<VerdictAdvice> {
     let mut advice = Vec::new();
     for member in members {
@@ -79,8 +82,8 @@ pub(super) fn gather(verdict: &Verdict, members: &[Member<'_>]) -> Vec<VerdictAd
             let (resource, class) = (idle.resource.clone(), idle.class.clone());
             advice.push(VerdictAdvice::NeverEnabled { resource, class });
         }
-        for kept in &status.quarantined_folders {
-            let (place, files) = (kept.place.clone(), kept.entries);
+        for folder in &status.quarantined_folders {
+            let (place, files) = (folder.place.clone(), folder.entries);
             advice.push(VerdictAdvice::QuarantinedFiles { node: node(), place, files });
         }
         if member.safeguards().is_some_and(|known| known.witness_switched_off) {

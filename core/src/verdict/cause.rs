@@ -1,4 +1,4 @@
-//! The finding that decides a verdict, and who must act on it.
+//! The cause of a verdict, and the party that must act on it.
 
 use std::time::Duration;
 
@@ -7,12 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::{Impediment, Phase, State, WaitReason};
 
-/// Why an application has its protection. `node` is the one at fault: the reserve if the
-/// application runs, otherwise the one that should run it.
+/// The reason for an application's level of protection.
+///
+/// `node` is the node with the problem. If the application is running, that is usually the standby
+/// node. Otherwise it is the node that should run the application.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum VerdictCause {
-    /// The secondary holds everything, and would take over.
+    /// The secondary has all data and would take over.
     PairReady {
         primary: String,
         secondary: String,
@@ -21,23 +23,24 @@ pub enum VerdictCause {
     FarmShares {
         nodes: Vec<String>,
     },
-    /// Both nodes of a mirror serve.
+    /// Both nodes of a mirror are serving (split brain).
     TwoPrimaries,
     NobodyAnswers,
-    /// For longer than a heartbeat time-out, the two nodes have had states that exclude each other.
+    /// The two nodes have reported incompatible states for longer than a heartbeat timeout.
     Contradiction {
         states: [(String, State, Phase); 2],
     },
-    /// Neither copy was ever declared the right one.
+    /// No administrator has chosen yet which node has the correct data.
     FirstStart,
-    /// Each copy has changes that the other lacks.
+    /// Each copy has changes that the other copy lacks.
     Diverged,
-    /// It is stopped on every node.
+    /// The module is stopped on every node.
     AllStopped,
     Stopped {
         node: String,
     },
-    /// A checker, a rule or the loop guard stopped it; `reason` is the node's own text.
+    /// A checker, a failover rule or the restart limit stopped the module. `reason` is the text
+    /// that the node reports.
     GaveUp {
         node: String,
         reason: String,
@@ -46,7 +49,7 @@ pub enum VerdictCause {
         node: String,
         reason: WaitReason,
     },
-    /// It starts, stops, or changes its role.
+    /// The module is starting, stopping or changing its role on this node.
     Changing {
         node: String,
     },
@@ -59,24 +62,25 @@ pub enum VerdictCause {
         node: String,
         resources: Vec<String>,
     },
-    /// Neither answers nor heartbeats arrive.
+    /// The node does not respond to queries, and sends no heartbeats.
     Silent {
         node: String,
     },
-    /// Its heartbeats have stopped, and Havre waits for the time-out before it acts.
+    /// The node's heartbeats have stopped, and Havre is waiting for the timeout before it acts.
     Overdue {
         node: String,
         timeout: Duration,
     },
-    /// It answers, but heartbeats do not pass.
+    /// The node responds to queries, but heartbeats do not pass between the nodes.
     NotHeard {
         node: String,
     },
-    /// Its heartbeats say that it waits, and it cannot be asked why.
+    /// The node's heartbeats show that it is waiting. The reason is unknown, because the node
+    /// cannot be queried.
     WaitsUnasked {
         node: String,
     },
-    /// It lacks the module, or has another configuration of it.
+    /// The module is not installed on the node, or is configured differently there.
     NotConfigured {
         node: String,
     },
@@ -84,7 +88,8 @@ pub enum VerdictCause {
         node: String,
         time_left: Option<Duration>,
     },
-    /// Replication or the virtual address does not work; `problem` is the node's own text.
+    /// Replication or the virtual IP address does not work. `problem` is the text that the node
+    /// reports.
     Trouble {
         node: String,
         problem: String,
@@ -94,19 +99,20 @@ pub enum VerdictCause {
         node: String,
         impediment: Impediment,
     },
-    /// The secondary would not take over by itself.
+    /// The secondary would not take over automatically.
     FailoverOff {
         node: String,
     },
-    /// These nodes would need the witness to go on alone, and it does not answer them.
+    /// These nodes would need the witness to continue alone, but the witness does not respond to
+    /// them.
     WitnessSilent {
         nodes: Vec<String>,
     },
-    /// The witness has not yet recorded that the secondary holds everything.
+    /// The witness has not yet recorded that the secondary is in sync.
     WitnessBehind {
         node: String,
     },
-    /// A member of a farm takes no new clients.
+    /// A member of a farm is drained, and accepts no new clients.
     Drained {
         node: String,
     },
@@ -114,17 +120,17 @@ pub enum VerdictCause {
     SingleServer,
 }
 
-/// Who must act on a verdict.
+/// The party that must act on a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Responsible {
-    /// All is as configured.
+    /// No action is needed, because the module runs as configured.
     Nobody,
-    /// It ends by itself.
+    /// Havre will resolve the situation automatically.
     Havre,
-    /// Somebody must repair or start something.
+    /// A technician must repair or start something.
     Technician,
-    /// Somebody who knows the data must say which are right.
+    /// A person who knows the data must decide which copy is correct.
     DataOwner,
 }
 
@@ -145,19 +151,17 @@ impl VerdictCause {
         }
     }
 
-    /// When nobody serves, each node has its reason: the one with the highest rank explains most.
+    /// Returns how useful this cause is as an explanation. If no node is serving, each node has its
+    /// own cause, and the cause with the highest value is reported.
     pub(super) fn rank(&self) -> u8 {
+        use WaitReason::{InconsistentCopy, NeverStarted, NotUpToDate};
         match self {
             Self::StartFailed { .. } => 9,
             Self::Impeded { .. } => 8,
             Self::Changing { .. } | Self::Resynchronising { .. } => 7,
             Self::GaveUp { .. } => 6,
             Self::Waits { reason: WaitReason::PeerNotReady, .. } => 2,
-            Self::Waits {
-                reason:
-                    WaitReason::NotUpToDate | WaitReason::InconsistentCopy | WaitReason::NeverStarted,
-                ..
-            } => 4,
+            Self::Waits { reason: NotUpToDate | InconsistentCopy | NeverStarted, .. } => 4,
             Self::Waits { .. } => 5,
             Self::Silent { .. } | Self::NotConfigured { .. } => 1,
             _ => 3,

@@ -1,4 +1,5 @@
-//! Whether a mirror that does not run can go on by a person's decision about its data.
+//! Decides whether a mirror needs an administrator to choose a copy of the data. That is the case
+//! if the application is not running, but could run after such a choice.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,20 +10,21 @@ use crate::{
     status::{ModuleStatus, Phase, State, WaitReason},
 };
 
-/// The situation in which a person may say which data are right.
+/// A situation in which an administrator may decide which copy has the correct data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DataChoice {
-    /// Neither copy was ever declared the right one.
+    /// No administrator has chosen yet which node has the correct data.
     FirstStart,
-    /// Each copy has changes that the other lacks.
+    /// Each copy has changes that the other copy lacks.
     Diverged,
-    /// No copy within reach is known to be whole.
+    /// No reachable copy is known to be complete and up to date.
     #[serde(rename = "half_copy")]
     InconsistentCopy,
-    /// The other node is silent, and its data may be newer.
+    /// The other node is not responding, and its data may be newer.
     LostServer,
-    /// The other node and the arbiter are silent: the application may still run there.
+    /// Neither the other node nor the arbiter (the witness or a pinged host) responds. The
+    /// application may still be running on the other node.
     NoQuorum,
 }
 
@@ -55,7 +57,7 @@ fn alone(left: &Member<'_>, has_data: bool) -> Option<DataChoice> {
             _,
         ) => None,
         _ if has_data && never_ran(status) => Some(DataChoice::FirstStart),
-        // A plain start may be enough.
+        // No choice is offered for a stopped module, because a normal start may succeed.
         _ if status.state == State::Stop => None,
         (_, CopyState::Inconsistent) => Some(DataChoice::InconsistentCopy),
         _ => Some(DataChoice::LostServer),
@@ -70,16 +72,17 @@ fn together(pair: [&Member<'_>; 2]) -> Option<DataChoice> {
         return Some(DataChoice::Diverged);
     }
     let (one, other) = (pair[0].status()?, pair[1].status()?);
-    let parted =
+    let have_diverged =
         matches!(compare(&one.lineage, &other.lineage), Relation::Diverged | Relation::Unrelated);
-    if parted && one.lineage.copy.is_whole() && other.lineage.copy.is_whole() {
+    if have_diverged && one.lineage.copy.is_whole() && other.lineage.copy.is_whole() {
         return Some(DataChoice::Diverged);
     }
     let stuck = |status: &ModuleStatus| status.state == State::Wait && !status.up_to_date;
     (stuck(one) && stuck(other)).then_some(DataChoice::InconsistentCopy)
 }
 
-/// Whether this node knows of no data, here or on its peer, and nothing else holds it.
+/// Returns whether the module appears never to have run. That is the case if neither node is known
+/// to have held data, and the module is not waiting for an unrelated reason.
 fn never_ran(status: &ModuleStatus) -> bool {
     status.lineage.copy == CopyState::Blank
         && status.peers.iter().all(|peer| peer.generation.is_none())

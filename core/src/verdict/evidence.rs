@@ -1,4 +1,6 @@
-//! What is known of each node of a module: its own word, or else what its heartbeats told others.
+//! Collects the facts about each node of a module. If a node has sent its own report, the facts
+//! come from that report. Otherwise they come from the node's heartbeats, as received by the other
+//! nodes.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,7 +11,7 @@ use crate::{
     status::{MirrorSafeguards, ModuleStatus, PeerStatus, Phase, ReasonCode, State, WaitReason},
 };
 
-/// What one node says of one module.
+/// The status that one node reports for one module.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Report<'a> {
     pub(super) statement: NodeStatement<'a>,
@@ -22,7 +24,7 @@ impl<'a> Report<'a> {
         Some(Self { statement, module })
     }
 
-    /// Names of the module's nodes.
+    /// Returns the names of the module's nodes.
     pub(super) fn members(&self) -> BTreeSet<&'a str> {
         match &self.module.farm {
             Some(farm) => farm.members.iter().map(|member| member.name.as_str()).collect(),
@@ -33,7 +35,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// How long the module had been in its state.
+    /// Returns how long the module had been in its state at the time of the report.
     pub(super) fn steady_for(&self) -> Duration {
         self.statement.at.since(self.module.since)
     }
@@ -46,8 +48,9 @@ impl<'a> Report<'a> {
         self.module.peers.iter().find(|peer| peer.alive && peer.name == node)
     }
 
-    /// Whether this may be the last word of a mirror's node that has died or handed over since:
-    /// it may have been said before `other` lost that node, or took its place.
+    /// Returns whether the newer report `other` may have made this report obsolete. That is the
+    /// case if the other node of a mirror has lost this node or taken over from it, and this report
+    /// may date from before that event.
     fn is_overtaken_by(&self, other: &Self) -> bool {
         let age = self.statement.age;
         let both_serve = has_application(self.module.state) && has_application(other.module.state);
@@ -68,14 +71,15 @@ pub(super) fn has_application(state: State) -> bool {
 pub(super) struct Member<'a> {
     pub(super) name: &'a str,
     pub(super) report: Option<Report<'a>>,
-    /// By its own word, or else by its heartbeats.
+    /// The node's state and phase, from its own report or else from its heartbeats.
     pub(super) shown: Option<(State, Phase)>,
-    /// Whether it gives any sign of life.
+    /// Whether the node responds to queries or sends heartbeats.
     alive: bool,
 }
 
 impl<'a> Member<'a> {
-    /// `statements` are sorted by age, so that the latest hearsay counts.
+    /// Collects the facts about each node in `names`. `statements` must be sorted with the newest
+    /// first. A node without its own report is then described by the newest report of another node.
     pub(super) fn gather(
         module: &str,
         names: &BTreeSet<&'a str>,
@@ -83,15 +87,17 @@ impl<'a> Member<'a> {
     ) -> Vec<Self> {
         let of_members = statements.iter().filter(|said| names.contains(said.status.name.as_str()));
         let all: Vec<_> = of_members.filter_map(|said| Report::of(module, *said)).collect();
-        let stands = |report: &&Report<'a>| !all.iter().any(|other| report.is_overtaken_by(other));
-        let reports: Vec<_> = all.iter().filter(stands).copied().collect();
+        let is_current =
+            |report: &&Report<'a>| !all.iter().any(|other| report.is_overtaken_by(other));
+        let reports: Vec<_> = all.iter().filter(is_current).copied().collect();
         let member = |name: &'a str| {
             let report = reports.iter().find(|report| report.node() == name).copied();
             let lacks_module = statements.iter().any(|said| said.status.name == name)
                 && !all.iter().any(|report| report.node() == name);
             let heard = reports.iter().find_map(|report| report.heard(name));
-            let hearsay = heard.and_then(|peer| peer.state).filter(|_| !lacks_module);
-            let shown = report.map(|own| (own.module.state, own.module.phase)).or(hearsay);
+            let state_from_heartbeats = heard.and_then(|peer| peer.state).filter(|_| !lacks_module);
+            let shown =
+                report.map(|own| (own.module.state, own.module.phase)).or(state_from_heartbeats);
             Self { name, report, shown, alive: report.is_some() || lacks_module || heard.is_some() }
         };
         names.iter().copied().map(member).collect()
@@ -113,31 +119,32 @@ impl<'a> Member<'a> {
         self.status()?.wait.as_ref()
     }
 
-    /// Whether it says that no heartbeats of `other` arrive.
+    /// Returns whether this node reports that it receives no heartbeats from `other`.
     pub(super) fn misses(&self, other: &Self) -> bool {
         self.report.is_some_and(|report| report.heard(other.name).is_none())
     }
 
-    /// Whether the application has been started here, with success.
+    /// Returns whether the application has started successfully on this node.
     pub(super) fn serves(&self) -> bool {
         matches!(self.shown, Some((state, Phase::Ready)) if has_application(state))
             && self.status().is_none_or(|status| status.failed_script.is_none())
     }
 
-    /// What it has found wrong with its disks or with replication.
+    /// Returns the problem that this node has detected in its disks or in replication, if any.
     pub(super) fn impeded(&self) -> Option<VerdictCause> {
         let impediment = self.safeguards()?.impediment.clone()?;
         let cause = VerdictCause::Impeded { node: self.name(), impediment };
         (!mutant::active(Mutant::VerdictIgnoresStorage)).then_some(cause)
     }
 
-    /// What is wrong with a node whose state looks right.
+    /// Returns a problem that the node's state does not show, such as a failed start script.
     pub(super) fn defect(&self) -> Option<VerdictCause> {
         let (status, node) = (self.status()?, self.name());
         if let Some(script) = status.failed_script.clone() {
             return Some(VerdictCause::StartFailed { node, script });
         }
-        // A release that lists no orders tells of a failed script in this text only.
+        // Older releases report a failed script only in `problem`. They can be recognised by their
+        // empty list of commands.
         if let Some(problem) = status.problem.clone().filter(|_| status.commands.is_empty()) {
             return Some(VerdictCause::Trouble { node, problem });
         }
@@ -146,7 +153,7 @@ impl<'a> Member<'a> {
             .then(|| VerdictCause::CheckFails { node, resources: rule.resources.clone() })
     }
 
-    /// Why this node does not play its part.
+    /// Returns the reason why this node is not doing its job.
     pub(super) fn obstacle(&self) -> VerdictCause {
         let node = self.name();
         if let Some(cause) = self.impeded() {
@@ -168,7 +175,7 @@ impl<'a> Member<'a> {
     }
 }
 
-/// Why the module stopped, if no person stopped it.
+/// Returns the reason why the module stopped, or `None` if an administrator stopped it.
 fn involuntary_stop(status: &ModuleStatus) -> Option<String> {
     use ReasonCode::{CouldNotStart, Other, StoppedAutomatically, Waits};
     let failed =
@@ -176,7 +183,7 @@ fn involuntary_stop(status: &ModuleStatus) -> Option<String> {
     (failed || status.checks.restart_limit.reached).then(|| status.reason.to_string())
 }
 
-/// Why none of these nodes serves.
+/// Returns the reason why none of these nodes is serving.
 pub(super) fn standstill(members: &[&Member<'_>]) -> VerdictCause {
     let obstacles: Vec<_> = members.iter().map(|member| member.obstacle()).collect();
     if obstacles.iter().all(|cause| matches!(cause, VerdictCause::Stopped { .. })) {

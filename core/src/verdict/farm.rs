@@ -1,5 +1,5 @@
-//! The verdict of a farm, and of a light module, which is a farm of one: protected while two sound
-//! members share the clients.
+//! The verdict for a farm. A farm is protected while at least two healthy members share the
+//! clients. A light module is treated as a farm of one node.
 
 use super::{
     Protection, Verdict, VerdictCause,
@@ -35,14 +35,16 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
     Verdict::new(Protection::Unprotected, cause.unwrap_or(VerdictCause::SingleServer), &serving)
 }
 
-/// How `judge` counts `member`; `None` if the judge does not answer.
+/// Returns whether `member` shares the load, and if not why, as reported by the member `judge`.
+/// Returns `None` if `judge` has no report.
 fn standing(judge: &Member<'_>, member: &Member<'_>) -> Option<MemberStanding> {
     let members = &judge.status()?.farm.as_ref()?.members;
     Some(members.iter().find(|counted| counted.name == member.name)?.standing)
 }
 
-/// Two members take clients, and neither hears the other. The last word of a dead member does not
-/// look like this: it still heard the others.
+/// Detects a network partition, in which two members accept clients but neither receives the
+/// other's heartbeats. A dead member is not mistaken for a partition, because its last report shows
+/// that it was still receiving heartbeats.
 fn split(sharing: &[&Member<'_>]) -> Option<VerdictCause> {
     let outsiders = |one: &Member<'_>| {
         let apart = |other: &&&Member<'_>| one.misses(other) && other.misses(one);
@@ -52,7 +54,8 @@ fn split(sharing: &[&Member<'_>]) -> Option<VerdictCause> {
     (count > 0).then(|| VerdictCause::NotHeard { node: node.to_owned() })
 }
 
-/// Why a member could not take the clients of another; `None`: it could.
+/// Returns the reason why `member` could not take over another member's clients, or `None` if it
+/// could.
 fn weakness(member: &Member<'_>, judges: &[&Member<'_>]) -> Option<VerdictCause> {
     if !member.serves() {
         return Some(member.obstacle());

@@ -1,5 +1,6 @@
-//! The verdict of a mirror. The worst finding wins: two primaries, a contradiction, nobody serves,
-//! a weakness.
+//! The verdict for a mirror. The most serious finding determines the verdict. In order of
+//! decreasing severity, the findings are two primaries, contradictory states, no serving node, and
+//! a weakness that would prevent a failover.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::{
 
 const PRIMARY: Option<(State, Phase)> = Some((State::Prim, Phase::Ready));
 const SECONDARY: Option<(State, Phase)> = Some((State::Second, Phase::Ready));
-/// The default heartbeat time-out, for nodes whose release does not tell theirs.
+/// The default heartbeat timeout. It is assumed if the nodes run an older release that does not
+/// report its timeout.
 const TIMEOUT_ASSUMED: Duration = Duration::from_secs(30);
 
 pub(super) fn judge(pair: [&Member<'_>; 2]) -> Verdict {
@@ -34,16 +36,18 @@ pub(super) fn judge(pair: [&Member<'_>; 2]) -> Verdict {
     }
 }
 
-/// Whether both nodes had the application at one moment, for certain.
+/// Returns whether both nodes certainly ran the application at the same time.
 fn runs_twice(pair: [&Member<'_>; 2]) -> bool {
     let overlap = match pair.map(|member| member.report) {
         [Some(one), Some(other)] => {
             one.statement.age <= other.steady_for() && other.statement.age <= one.steady_for()
         }
-        // The node that answers hears its rival.
+        // With only one report, both states are from the same time, because the reporting node
+        // knows its peer's state from heartbeats.
         _ => true,
     };
-    // A node shows ALONE before it has tried the address, and gives up if its rival holds that.
+    // The state ALONE does not prove that the application runs. A node shows ALONE before it tries
+    // to add the virtual IP address, and gives up if its peer holds the address.
     let runs = |member: &&Member<'_>| {
         let has_address = member.status().is_some_and(|own| own.address_held);
         member.shown.is_some_and(|(state, phase)| {
@@ -53,14 +57,16 @@ fn runs_twice(pair: [&Member<'_>; 2]) -> bool {
     overlap && pair.iter().all(runs)
 }
 
-/// One node has long believed in a synchronised pair, and the other has not.
+/// Detects that the two nodes have disagreed for longer than a heartbeat timeout. They disagree if
+/// one node reports PRIM or SECOND and the other node does not report the matching state.
 fn contradiction(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
     let reports = [pair[0].report?, pair[1].report?];
     let timeouts = pair.iter().filter_map(|member| Some(member.safeguards()?.timeout));
     let timeout = timeouts.max().unwrap_or(TIMEOUT_ASSUMED);
     let oldest = reports[0].statement.age.max(reports[1].statement.age);
     let lasts = reports.iter().all(|report| report.steady_for().saturating_sub(oldest) > timeout);
-    // A node that runs its scripts is between two states, however long they take.
+    // A node that is running its scripts is between two states. That is never a contradiction, no
+    // matter how long the scripts take.
     let settled = reports.iter().all(|report| report.module.phase != Phase::Transient);
     let fits = match reports.map(|report| report.module.state) {
         [State::Prim, other] | [other, State::Prim] => other == State::Second,
@@ -71,7 +77,7 @@ fn contradiction(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
     (lasts && settled && !fits).then(|| VerdictCause::Contradiction { states: reports.map(state) })
 }
 
-/// `listener` has missed the last heartbeats of `sender`.
+/// Returns a cause if `listener` has missed the latest heartbeats from `sender`.
 fn overdue(sender: &Member<'_>, listener: &Member<'_>) -> Option<VerdictCause> {
     let timeout = listener.safeguards().filter(|own| own.peer_overdue)?.timeout;
     let lives = sender.report.is_some_and(|own| own.statement.age < MirrorSafeguards::OVERDUE_MIN);
@@ -102,15 +108,17 @@ fn running(primary: &Member<'_>, other: &Member<'_>) -> Verdict {
     Verdict { choice, ..Verdict::new(Protection::Unprotected, cause, &[primary]) }
 }
 
-/// Why the death of one node might stop the application; `None`: it would not.
+/// Returns the reason why the failure of one node might stop the application, or `None` if the
+/// mirror is protected.
 fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     let node = other.name();
-    // A resync that makes no progress is only the symptom if anything else explains it.
+    // If there is any other problem, a stalled resync is only a symptom. Report the other problem.
     let (stalled, found): (Vec<_>, Vec<_>) =
         [primary, other].iter().filter_map(|member| member.impeded()).partition(|cause| {
             matches!(cause, VerdictCause::Impeded { impediment: Impediment::ResyncStalled, .. })
         });
-    // Held commits are the symptom too if the secondary names a cause.
+    // Likewise, if the secondary reports a problem, blocked writes on the primary are only a
+    // symptom.
     let is_held = |cause: &VerdictCause| {
         matches!(cause, VerdictCause::Impeded { impediment: Impediment::CommitsHeld, .. })
     };
@@ -136,14 +144,15 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if !in_sync(primary, other) && !trusted {
         return Some(VerdictCause::Resynchronising { node, time_left: None });
     }
-    // A primary shows PRIM as soon as it has told the witness, and that datagram may be lost.
+    // A primary shows PRIM as soon as it has sent its update to the witness, but that datagram may
+    // be lost.
     if primary.safeguards().is_some_and(|own| own.witness_behind) {
         return Some(VerdictCause::WitnessBehind { node });
     }
-    let own_word = other.safeguards().map(|own| own.failover);
+    let own_report = other.safeguards().map(|own| own.failover);
     let heard = || primary.safeguards()?.peer_failover;
     let switched = || other.status()?.checks.switches.failover;
-    if own_word.or_else(heard).or_else(switched) == Some(false) {
+    if own_report.or_else(heard).or_else(switched) == Some(false) {
         return Some(VerdictCause::FailoverOff { node });
     }
     if let Some(problem) = other.safeguards().and_then(|own| own.address_problem.clone()) {
@@ -152,7 +161,8 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     primary.defect().or_else(|| other.defect())
 }
 
-/// Whether everything that either node says or hears tells of one synchronised pair.
+/// Returns whether both nodes report a synchronised pair. Each node's view of its peer must agree
+/// too.
 fn in_sync(primary: &Member<'_>, secondary: &Member<'_>) -> bool {
     let agrees = |member: &Member<'_>, peer_state| {
         member.status().is_none_or(|own| {
@@ -183,7 +193,8 @@ fn catching_up(
         .unwrap_or(VerdictCause::Resynchronising { node: secondary.name(), time_left })
 }
 
-/// Whichever node survives needs the witness, so each one must reach it.
+/// Returns a cause if the module needs the witness and a node cannot reach it. Both nodes must
+/// reach the witness, because either node could be the survivor of a failure.
 fn silent_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
     let safeguards = pair.iter().find_map(|member| member.safeguards());
     let needed = safeguards.is_none_or(|known| known.arbiter == Arbiter::Witness)
@@ -202,7 +213,8 @@ fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
         Some(DataChoice::Diverged) => VerdictCause::Diverged,
         _ => standstill(&pair),
     };
-    // The witness still hears the node that is silent here.
+    // The witness still grants the lease to the node that is not responding, so the application may
+    // be running there.
     let runs_elsewhere = pair.iter().any(|member| member.shown.is_none())
         && matches!(cause, VerdictCause::Waits { reason: WaitReason::LeaseHeld(_), .. });
     let protection = if runs_elsewhere { Protection::Unknown } else { Protection::NotRunning };

@@ -1,5 +1,6 @@
-//! Heartbeats of mirrors as version 1 encodes them: without editions. All other messages are the
-//! same in versions 1 and 2.
+//! The encoding of mirror heartbeats in protocol version 1. Version 2 added *editions* to these
+//! heartbeats. An edition is a counter that shows whether a node was restored from a snapshot. All
+//! other messages are the same in both versions.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,7 @@ use crate::{
     status::{Phase, State},
 };
 
-/// The first byte of an encoded `Message::Heartbeat`: the number of that variant.
+/// The first byte of an encoded `Message::Heartbeat`. It is the index of that variant in the enum.
 pub(super) const HEARTBEAT_TAG: u8 = 0;
 
 #[derive(Serialize, Deserialize)]
@@ -40,7 +41,7 @@ struct SummaryFields {
 #[derive(Serialize, Deserialize)]
 struct FirstSummary(#[serde(with = "SummaryFields")] MirrorSummary);
 
-/// A whole message.
+/// A complete version 1 heartbeat message, including the variant tag.
 #[derive(Serialize, Deserialize)]
 pub(super) struct FirstHeartbeat {
     tag: u8,

@@ -1,13 +1,14 @@
-//! Datagrams as bytes: a header in clear that says who talks to whom, then the sealed message.
+//! The byte format of a datagram. A plaintext header identifies the sender and the receiver. The
+//! sealed (encrypted and authenticated) message follows it.
 //!
 //! ```text
-//!  0  magic 'H'        1  version of the content    2  newest version the sender speaks   3  zero
+//!  0  magic 'H'        1  version of the content    2  sender's newest version   3  zero
 //!  4  cluster id (8)  12  sender (2)               14  receiver (2)
 //! 16  run of the sender's daemon (8)               24  counter (8)
-//! 32  sealed message, then its tag
+//! 32  sealed message, then its authentication tag
 //! ```
-//! Numbers of the header are big-endian. The message is in bincode's standard encoding, version
-//! 2 of that crate, which is pinned. Sealing itself is the runtime's.
+//! Integers in the header are big-endian. The message uses the standard encoding of bincode 2, and
+//! that crate's version is pinned. The runtime does the sealing.
 
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -21,41 +22,46 @@ use crate::{
     },
 };
 
-/// Largest encoded message, in bytes: the heartbeat of [`MODULES_MAX`] mirrors with long histories.
+/// The maximum size of an encoded message, in bytes. One heartbeat of this size can describe
+/// [`MODULES_MAX`] mirrors, even if each has a long history of generations.
 pub const MESSAGE_BYTES_MAX: usize = 60 * 1024;
-/// Modules that one node may have, so that its heartbeat fits into a datagram.
+/// The maximum number of modules on one node. The limit ensures that a heartbeat fits into one
+/// datagram.
 pub const MODULES_MAX: usize = 180;
-/// Length of the header, in bytes.
+/// The length of the header, in bytes.
 pub const HEADER_BYTES: usize = 32;
 
 const MAGIC: u8 = b'H';
 
-/// The part of a datagram that is sent in clear, and authenticated.
+/// The part of a datagram that is authenticated but not encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DatagramHeader {
     pub version: u8,
-    /// Newest version the sender speaks.
+    /// The newest protocol version that the sender supports.
     pub newest: u8,
     pub cluster: ClusterId,
     pub from: NodeId,
     pub to: NodeId,
-    /// One run of the sender's daemon; grows with each run.
+    /// Identifies the current run of the sender's daemon. The value increases each time the daemon
+    /// starts.
     pub run: u64,
-    /// Grows with each datagram of a run.
+    /// A counter that increases with each datagram of a run.
     pub counter: u64,
 }
 
-/// Why bytes are not a message.
+/// The reason why received bytes are not a valid message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// Too short, too long, or not marked as ours: something else uses this port.
-    #[error("not a datagram of Havre")]
+    /// The datagram is too short, is too long or lacks Havre's magic byte. Another program is
+    /// probably sending to this port.
+    #[error("not a Havre datagram")]
     Foreign,
-    /// The sender is too new or too old.
+    /// The sender's protocol version is too new or too old.
     #[error(transparent)]
     Version(#[from] VersionMismatch),
-    /// Opened, but not a message of that version: a fault of the sender.
-    #[error("a datagram of the right version has a content that cannot be read")]
+    /// The datagram was decrypted, but its content is not a valid message of its version. This
+    /// indicates a bug in the sender.
+    #[error("a datagram has a supported version, but its content cannot be decoded")]
     Malformed,
 }
 
@@ -65,7 +71,7 @@ pub enum DecodeError {
 pub struct MessageTooLarge;
 
 impl DatagramHeader {
-    /// Makes the header of a message in the newest version.
+    /// Creates the header for a message in the newest protocol version.
     pub const fn new(cluster: ClusterId, from: NodeId, to: NodeId, run: u64, counter: u64) -> Self {
         let (version, newest) = (VERSION_NEWEST, VERSION_NEWEST);
         Self { version, newest, cluster, from, to, run, counter }
@@ -84,19 +90,20 @@ impl DatagramHeader {
         bytes
     }
 
-    /// Splits a datagram into header and sealed message, as this release does.
+    /// Splits a datagram into its header and its sealed message. Accepts the protocol versions that
+    /// this release supports.
     ///
     /// # Errors
-    /// [`DecodeError::Foreign`] or [`DecodeError::Version`].
+    /// Returns [`DecodeError::Foreign`] or [`DecodeError::Version`].
     pub fn split(datagram: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
         Self::split_by(OURS, datagram)
     }
 
-    /// Splits a datagram into header and sealed message, for a release that speaks the versions
-    /// `ours`. The header itself is the same in all versions.
+    /// Splits a datagram into its header and its sealed message. Accepts the protocol versions in
+    /// `ours`. The header format is the same in all versions.
     ///
     /// # Errors
-    /// [`DecodeError::Foreign`] or [`DecodeError::Version`].
+    /// Returns [`DecodeError::Foreign`] or [`DecodeError::Version`].
     pub fn split_by(ours: VersionRange, datagram: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
         let (head, sealed) =
             datagram.split_first_chunk::<HEADER_BYTES>().ok_or(DecodeError::Foreign)?;
@@ -128,10 +135,10 @@ fn array(bytes: &[u8]) -> [u8; 8] {
     bytes.try_into().expect("callers pass eight bytes")
 }
 
-/// Encodes a message in this version.
+/// Encodes a message in the given protocol version.
 ///
 /// # Errors
-/// The message is too large.
+/// Fails if the encoded message is too large.
 pub fn encode(version: u8, message: &Message) -> Result<Vec<u8>, MessageTooLarge> {
     let config = bincode::config::standard();
     let bytes = match message {
@@ -143,10 +150,11 @@ pub fn encode(version: u8, message: &Message) -> Result<Vec<u8>, MessageTooLarge
     bytes.ok().filter(|bytes| bytes.len() <= MESSAGE_BYTES_MAX).ok_or(MessageTooLarge)
 }
 
-/// Decodes a message of this version. Any bytes are safe to pass.
+/// Decodes a message of the given protocol version. It is safe to pass arbitrary bytes.
 ///
 /// # Errors
-/// [`DecodeError::Malformed`], also if bytes are left over.
+/// Returns [`DecodeError::Malformed`] if the bytes are not a valid message or if bytes are left
+/// over.
 pub fn decode(version: u8, bytes: &[u8]) -> Result<Message, DecodeError> {
     if version == 1 && bytes.first() == Some(&HEARTBEAT_TAG) {
         return decode_whole::<FirstHeartbeat>(bytes).map(|old| Message::Heartbeat(old.into()));

@@ -1,5 +1,5 @@
-//! What nodes and the witness say to each other in datagrams. Loss, repetition and reordering
-//! are expected: every message is either periodic or repeated until it is answered.
+//! The messages that nodes and the witness exchange in datagrams. Datagrams may be lost, duplicated
+//! or reordered, so every message is either periodic or repeated until a reply arrives.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,19 +11,19 @@ use crate::{
     status::{Phase, State},
 };
 
-/// One datagram's content.
+/// The content of one datagram.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     Heartbeat(Heartbeat),
-    /// A node asks its peer for consent.
+    /// A node requests its peer's consent to become primary or to continue alone. See [`Claim`].
     Claim {
         module: ModuleId,
         claim: Claim,
     },
-    /// The answer to a claim.
+    /// The reply to a claim.
     ClaimReply {
         module: ModuleId,
-        /// Number of the claim.
+        /// The nonce of the claim.
         nonce: u64,
         verdict: ClaimDecision,
     },
@@ -35,194 +35,219 @@ pub enum Message {
         module: ModuleId,
         reply: WitnessReply,
     },
-    /// Heartbeats of farms are counted apart from those of mirrors, because farms have pulses of
-    /// their own.
+    /// The heartbeat for farms. It is numbered separately from the heartbeat for mirrors, because
+    /// farms have their own heartbeat intervals.
     Farms(FarmHeartbeat),
 }
 
-/// Periodic liveness message between two nodes that share farms.
+/// The periodic liveness message between two nodes that are members of the same farms.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FarmHeartbeat {
-    /// The sender's run.
+    /// Identifies the current run of the sender's daemon. The value changes when the daemon
+    /// restarts.
     pub incarnation: Incarnation,
-    /// Counts up by one with each message of this kind of this run to this peer.
+    /// The sequence number. It increases by one with each farm heartbeat to this peer during the
+    /// current run.
     pub number: u64,
-    /// The receiver's run and the highest number the sender has heard of it, on any link.
+    /// Acknowledges the receiver's heartbeats. It holds the receiver's incarnation and the highest
+    /// sequence number received from that incarnation on any network.
     pub heard: Option<(Incarnation, u64)>,
-    /// Every farm of the sender.
+    /// The state of each of the sender's farms.
     pub farms: Vec<FarmSummary>,
 }
 
-/// State of one farm on one node, as the other members need to know it.
+/// The state of one farm on the sender, as far as the other members need to know it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FarmSummary {
     pub module: ModuleId,
-    /// Digest of the module's configuration; nodes with different digests do not cooperate.
+    /// The digest of the module's configuration. Nodes with different digests do not cooperate.
     pub signature: u64,
     pub state: State,
     pub phase: Phase,
-    /// Whether it would take clients.
+    /// Whether the sender is ready to serve clients.
     pub ready: bool,
-    /// Whether it still listens for other members: it must not be counted until it knows them.
+    /// Whether the sender is still waiting to learn which other members are alive. Until it knows,
+    /// it must not be given a share of the load.
     pub listening: bool,
-    /// Whether it takes no new clients because an administrator drains it.
+    /// Whether the sender accepts no new clients because an administrator is draining it.
     pub draining: bool,
-    /// The members whose heartbeats arrive here.
+    /// The members from which the sender receives heartbeats.
     pub hears: MemberSet,
-    /// Whom this node follows; itself if it leads.
+    /// The leader that the sender follows. If the sender is the leader, the field holds its own
+    /// slot.
     pub leader: Option<MemberSlot>,
-    /// Who shares the load, by its leader.
+    /// The members that share the load according to the sender's leader.
     pub sharing: MemberSet,
-    /// The sets of sharing members by whose maps this node takes new connections, or may take them
-    /// before its next heartbeat: the one in force, and those on their way to the packet filter.
+    /// Tells the other members which clients the sender may be accepting. Each entry is a set of
+    /// members that share the load, and such a set determines which member serves which clients.
+    ///
+    /// The list holds the set in effect and any sets that are still being applied to the packet
+    /// filter. Before its next heartbeat, the sender may accept new connections under any of them.
     pub claims: Vec<MemberSet>,
-    /// Group by group: buckets that this node does not own and in which it may have connections.
+    /// For each group, the buckets (slices of the clients) that the sender does not own but in
+    /// which it may still have connections.
     pub held: Vec<BucketSet>,
 }
 
-/// Periodic liveness message between two nodes.
+/// The periodic liveness message between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The sender's run.
+    /// Identifies the current run of the sender's daemon. The value changes when the daemon
+    /// restarts.
     pub incarnation: Incarnation,
-    /// Counts up by one with each heartbeat of this run to this peer.
+    /// The sequence number. It increases by one with each heartbeat to this peer during the current
+    /// run.
     pub number: u64,
-    /// The receiver's run and the highest number the sender has heard of it, on any link.
+    /// Acknowledges the receiver's heartbeats. It holds the receiver's incarnation and the highest
+    /// sequence number received from that incarnation on any network.
     pub heard: Option<(Incarnation, u64)>,
-    /// Every configured module of the sender.
+    /// The state of each mirror module that is configured on the sender.
     pub modules: Vec<MirrorSummary>,
 }
 
-/// State of one module, as its peer needs to know it.
+/// The state of one mirror module on the sender, as far as the peer needs to know it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorSummary {
     pub module: ModuleId,
-    /// Digest of the module's configuration; nodes with different digests do not cooperate.
+    /// The digest of the module's configuration. Nodes with different digests do not cooperate.
     pub signature: u64,
     pub state: State,
     pub phase: Phase,
-    /// Whether this node runs, starts or stops the application, or may still hold the address.
+    /// Whether the sender is running, starting or stopping the application, or may still hold the
+    /// virtual IP address.
     pub serving: bool,
-    /// Promise of this node: after hearing a heartbeat of a primary it does not take over for one
-    /// lease length. [`Heartbeat::heard`] names that heartbeat.
+    /// Whether the sender promises not to take over for the duration of one lease. The promise
+    /// counts from when the sender received the primary's heartbeat that [`Heartbeat::heard`]
+    /// names.
     pub backing: bool,
-    /// Whether the application runs and a secondary may come.
+    /// Whether the application is running and a secondary may join.
     pub open: bool,
     /// Whether the module is started.
     pub started: bool,
-    /// Whether this node is asking for the right to run.
+    /// Whether the sender is requesting permission to run the application.
     pub wanting: bool,
-    /// History of the local copy, durable.
+    /// The durable history of the sender's copy of the data.
     pub lineage: Lineage,
-    /// Whether this node was the last to be primary, as far as it knows.
+    /// Whether the sender was the most recent primary, as far as it knows.
     pub was_primary: bool,
-    /// Set by a primary that hands its role over: the secondary should take it now.
+    /// Whether the sender is a primary that is giving up its role in a switchover. If so, the
+    /// secondary should take over now.
     pub yielding: bool,
-    /// Set by a node that asks the running primary to hand its role over.
+    /// Whether the sender is requesting a switchover from the current primary.
     pub swap_wanted: bool,
-    /// False: as a secondary, this node does not take over by itself (`failover="off"`).
+    /// Whether the sender takes over automatically when it is secondary. It is `false` with
+    /// `failover="off"`.
     pub failover: bool,
-    /// Set by a node told `second fullsync`: everything is to be copied to it.
+    /// Whether the sender needs a full resync because it received the command `second fullsync`.
     pub full_resync: bool,
-    /// States of the resources that rules of the other node look at, in the order of the
-    /// configuration.
+    /// The states, on the sender, of the resources that the peer's failover rules read. Both nodes
+    /// derive the order of this list from the configuration.
     pub resources: Vec<ResourceState>,
-    /// The sender's edition, and its echo of the receiver's; `None` in version 1.
+    /// The sender's edition, and the receiver's edition as the sender last saw it. An edition is a
+    /// counter that shows whether a node was restored from a snapshot. The field is `None` in
+    /// protocol version 1.
     pub editions: Option<Editions>,
 }
 
-/// A question to the peer whether it consents to a generation. Repeated until answered; `nonce`
-/// tells repetitions from new questions.
+/// A request for the peer's consent to begin a new generation. A generation is a period during
+/// which the same nodes hold every acknowledged write.
+///
+/// The request is repeated until a reply arrives. `nonce` distinguishes a repetition from a new
+/// request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// Number of the question, unique within one run of the asking node.
+    /// The request's number. It is unique within one run of the requesting node's daemon.
     pub nonce: u64,
-    /// The asking node's run.
+    /// Identifies the current run of the requesting node's daemon.
     pub incarnation: Incarnation,
-    /// The generation that the asking node is about to begin. A peer that consents first makes
-    /// durable that its own copy is outdated by it.
+    /// The generation that the requesting node is about to begin. Before the peer consents, it
+    /// records on disk that this generation makes its own copy outdated.
     pub generation: Generation,
-    /// Whether the asking node wants to become primary (otherwise it already is, and wants to go
-    /// on alone).
+    /// Whether the requesting node wants to become primary. If `false`, the node is already primary
+    /// and wants to continue standalone.
     pub promote: bool,
-    /// An administrator forced it: consent even if the peer's copy is newer or related otherwise.
+    /// Whether an administrator forced the claim. If so, the peer consents even if its own copy is
+    /// newer or has diverged.
     pub forced: bool,
 }
 
-/// The peer's answer to a [`Claim`].
+/// The peer's reply to a [`Claim`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimDecision {
-    /// The peer's copy is durably marked as outdated, and the peer will not become primary while
-    /// it hears the asking node.
+    /// The peer has recorded on disk that its copy is outdated. It will not become primary as long
+    /// as it receives heartbeats from the requesting node.
     Granted,
-    /// The peer is primary or becoming primary itself.
+    /// The peer is primary or is becoming primary.
     RefusedServing,
-    /// The peer's copy is newer, or history diverged.
+    /// The peer's copy is newer, or the two copies have diverged.
     RefusedLineage,
     /// The configurations differ.
     RefusedConfiguration,
 }
 
-/// A question to the witness.
+/// A request to the witness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessRequest {
-    /// Number of the question, unique within one run of the asking node; the reply repeats it.
+    /// The request's number, which the reply repeats. It is unique within one run of the requesting
+    /// node's daemon.
     pub nonce: u64,
-    /// The asking node's run.
+    /// Identifies the current run of the requesting node's daemon.
     pub incarnation: Incarnation,
     pub verb: WitnessVerb,
 }
 
-/// What a node asks of the witness.
+/// The operation that a node requests from the witness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WitnessVerb {
-    /// Asks for the lease in order to become primary.
+    /// Requests the lease in order to become primary.
     Acquire {
-        /// Length of the lease, in milliseconds.
+        /// The duration of the lease, in milliseconds.
         lease_ms: u32,
-        /// Ignore who is recorded as in sync (an administrator forced this node).
+        /// Whether an administrator forced this node to become primary. If so, the witness does not
+        /// require the node to be recorded as in sync.
         forced: bool,
     },
-    /// Extends the lease held under `epoch`.
+    /// Extends the lease with the number `epoch`.
     Renew {
-        /// Length of the lease from now, in milliseconds.
+        /// The new duration of the lease, counted from now, in milliseconds.
         lease_ms: u32,
-        /// The epoch under which the lease was granted.
+        /// The epoch (the number) of the lease.
         epoch: Epoch,
     },
-    /// Records who holds every acknowledged write.
+    /// Records which nodes hold every acknowledged write.
     Commit {
-        /// The epoch under which the lease is held.
+        /// The epoch (the number) of the lease that the node holds.
         epoch: Epoch,
-        /// The generation from now on.
+        /// The generation that is current from now on.
         generation: Generation,
-        /// The nodes that hold every acknowledged write of it.
+        /// The nodes that hold every acknowledged write of that generation.
         in_sync: Vec<NodeId>,
     },
-    /// Gives the lease back.
+    /// Releases the lease.
     Release {
-        /// The epoch under which the lease was held.
+        /// The epoch (the number) of the lease to release.
         epoch: Epoch,
     },
 }
 
 impl WitnessVerb {
-    /// Asks only whether the witness answers: nobody ever holds epoch 0.
+    /// A request that only tests whether the witness replies. It has no effect, because no node
+    /// ever holds epoch 0.
     pub const TEST: Self = Self::Renew { lease_ms: 0, epoch: Epoch(0) };
 }
 
-/// What the witness answers.
+/// The witness's reply to a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessReply {
-    /// Number of the question.
+    /// The nonce of the request.
     pub nonce: u64,
     pub verdict: WitnessAnswer,
 }
 
-/// The witness's verdicts. Durable on the witness before they leave it.
+/// The witness's decision. The witness makes a decision durable before it sends the reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WitnessAnswer {
-    /// The lease is held, counted from the moment at which the question was sent.
+    /// The lease is granted. Its duration counts from the moment at which the request was sent.
     Granted {
         /// The epoch of the lease.
         epoch: Epoch,
@@ -231,27 +256,27 @@ pub enum WitnessAnswer {
         /// The nodes recorded as in sync.
         in_sync: Vec<NodeId>,
     },
-    /// The record is durable.
+    /// The witness has durably recorded the contents of a [`WitnessVerb::Commit`].
     Committed {
         /// The epoch of the lease.
         epoch: Epoch,
     },
-    /// Another node holds the lease, for at most this long.
+    /// Another node holds the lease.
     RefusedHeld {
         holder: NodeId,
-        /// Rest of its lease, in milliseconds.
+        /// That lease expires after at most this many milliseconds.
         remaining_ms: u32,
     },
-    /// The asking node is not recorded as holding every acknowledged write.
+    /// According to the witness's record, the requesting node may lack some acknowledged writes.
     RefusedNotInSync { in_sync: Vec<NodeId> },
-    /// The epoch named in the question is not the current one.
+    /// The epoch in the request is not the current epoch.
     RefusedEpoch {
         /// The current epoch.
         epoch: Epoch,
     },
-    /// The witness itself has just started and must let old leases run out.
+    /// The witness has just started and must wait for earlier leases to expire.
     RefusedStarting {
-        /// How long that takes, in milliseconds.
+        /// The remaining waiting time, in milliseconds.
         remaining_ms: u32,
     },
 }

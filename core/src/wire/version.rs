@@ -1,38 +1,39 @@
-//! Versions of the protocol, and which one two nodes speak with each other.
+//! The protocol versions, and how two nodes choose the version that they use with each other.
 //!
-//! A release speaks its own version and the one before, so that nodes can be upgraded one by one.
-//! Each node announces the range it speaks, and the newest common version is used. Until a node has
-//! heard the other it uses its oldest, which two neighbouring releases both speak.
+//! A release supports its own protocol version and the previous one, so that nodes can be upgraded
+//! one at a time. Each node announces the range that it supports, and the newest common version is
+//! used. A node uses its oldest version until the first message from its peer arrives, because the
+//! peer may still run the previous release.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Newest version this release speaks.
+/// The newest protocol version that this release supports.
 pub const VERSION_NEWEST: u8 = 2;
-/// Oldest version this release speaks.
+/// The oldest protocol version that this release supports.
 pub const VERSION_OLDEST: u8 = 1;
 
-/// The versions one end speaks, both included.
+/// The inclusive range of protocol versions that a node supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct VersionRange {
     pub oldest: u8,
     pub newest: u8,
 }
 
-/// The versions this release speaks.
+/// The protocol versions that this release supports.
 pub const OURS: VersionRange = VersionRange { oldest: VERSION_OLDEST, newest: VERSION_NEWEST };
 
-/// Two ends have no version in common.
+/// Two nodes have no protocol version in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Error)]
 #[error(
-    "no common protocol version: this node speaks {}, the other {}; upgrade the {} one, \
-     one release at a time",
+    "no common protocol version: this node speaks {}, the other {}; upgrade the {} node, one \
+     release at a time",
     show(.ours), show(.theirs), if .ours.newest < .theirs.oldest { "local" } else { "other" }
 )]
 pub struct VersionMismatch {
-    /// What this end speaks.
+    /// The versions that this node supports.
     pub ours: VersionRange,
-    /// What the other end speaks.
+    /// The versions that the other node supports.
     pub theirs: VersionRange,
 }
 
@@ -44,10 +45,10 @@ fn show(range: &VersionRange) -> String {
     }
 }
 
-/// The version two ends speak with each other.
+/// Returns the newest protocol version that both nodes support.
 ///
 /// # Errors
-/// They have none in common.
+/// Fails if the nodes have no version in common.
 pub fn negotiate(ours: VersionRange, theirs: VersionRange) -> Result<u8, VersionMismatch> {
     let newest = ours.newest.min(theirs.newest);
     if newest >= ours.oldest && newest >= theirs.oldest {
@@ -66,17 +67,17 @@ mod tests {
     }
 
     #[test]
-    fn neighbouring_releases_speak_the_older_ones_version() {
+    fn consecutive_releases_use_the_version_of_the_older_release() {
         assert_eq!(negotiate(range(1, 2), range(2, 3)), Ok(2));
         assert_eq!(negotiate(range(2, 3), range(1, 2)), Ok(2));
         assert_eq!(negotiate(range(3, 3), range(3, 3)), Ok(3));
     }
 
     #[test]
-    fn distant_releases_are_told_which_one_to_upgrade() {
+    fn the_error_for_distant_releases_names_the_node_to_upgrade() {
         let old_here = negotiate(range(1, 2), range(3, 4)).expect_err("nothing in common");
-        assert!(old_here.to_string().contains("upgrade the local one"), "{old_here}");
+        assert!(old_here.to_string().contains("upgrade the local node"), "{old_here}");
         let old_there = negotiate(range(3, 4), range(1, 2)).expect_err("nothing in common");
-        assert!(old_there.to_string().contains("upgrade the other one"), "{old_there}");
+        assert!(old_there.to_string().contains("upgrade the other node"), "{old_there}");
     }
 }

@@ -1,4 +1,4 @@
-//! The bytes of frames after a verdict.
+//! Tests the bytes of frames after a verdict has been carried out.
 
 use core::net::IpAddr;
 use std::{boxed::Box, vec::Vec};
@@ -69,7 +69,7 @@ proptest! {
             prop_assert_eq!(after, wanted);
         } else {
             let length = usize::from(after[14] & 0xf) * 4;
-            prop_assert_eq!(checksum(&after[14..14 + length]), 0, "sum over a right header");
+            prop_assert_eq!(checksum(&after[14..14 + length]), 0, "the checksum is correct");
             prop_assert_eq!(&after[..24], &wanted[..24]);
             prop_assert_eq!(&after[26..], &wanted[26..]);
         }
@@ -116,7 +116,7 @@ fn an_advertisement_is_complete_and_its_checksum_right() {
         let addresses = |at: usize| after[at..at + 16].try_into().expect("16 bytes");
         assert_eq!(checksum_v6(&addresses(22), &addresses(38), icmp), 0);
         if sender == "::" {
-            assert_eq!(icmp[4], 0x20, "override, to everybody");
+            assert_eq!(icmp[4], 0x20, "only the flag override is set");
             assert_eq!(addresses(38), ALL_NODES);
         } else {
             assert_eq!(icmp[4], 0x60, "override, solicited");

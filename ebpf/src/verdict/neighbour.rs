@@ -1,5 +1,5 @@
-//! Requests for the Ethernet address of a virtual address: ARP and neighbour solicitations. This
-//! node answers, or leaves the answer to the node that owns the asker's bucket.
+//! Handles ARP requests and neighbour solicitations for a virtual IP address. This node either
+//! answers a request or leaves it to another node, such as the owner of the requester's bucket.
 
 use super::{FilterAction, FilterVerdict, find_member, find_vip, owner_word};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     packet::{EthernetHeader, Fields, FrameBytes},
 };
 
-/// Type of a neighbour solicitation (RFC 4861 section 4.3).
+/// The ICMPv6 type of a neighbour solicitation (RFC 4861 section 4.3).
 pub(super) const SOLICITATION: u8 = 135;
 
 #[inline(always)]
@@ -19,7 +19,8 @@ pub(super) fn arp<P: FrameBytes + ?Sized>(
     frame: &EthernetHeader,
 ) -> FilterVerdict {
     let Some(question) = packet.part::<28>(frame.next) else { return FilterVerdict::PASS };
-    // Ethernet, IPv4, lengths 6 and 4, request.
+    // Check for hardware type Ethernet, protocol IPv4, address lengths 6 and 4, and operation
+    // "request".
     if question.be32(0) != 0x0001_0800 || question.be32(4) != 0x0604_0001 {
         return FilterVerdict::PASS;
     }
@@ -51,8 +52,9 @@ pub(super) fn solicitation(
     }
 }
 
-/// Whether this node answers a request for a virtual address. Requests of members stay unanswered:
-/// they hold the address themselves, and ask only to find out whether a foreign host has it too.
+/// Returns whether this node answers a request for a virtual IP. Requests from other members of the
+/// farm are never answered. Those members hold the address themselves, and send a request only to
+/// detect a conflict with a host outside the farm.
 #[inline(always)]
 fn answers(table: &InterfaceTable, vip: &Vip, from: u64, asker: &AddressWords) -> bool {
     if find_member(table, from).is_some() {

@@ -1,5 +1,5 @@
-//! The verdict about frames made by hand, and about any frames against a plain description of
-//! the rules.
+//! Tests the verdict on specific frames, and compares the verdict on random frames with a simple
+//! reference model.
 
 use core::net::{IpAddr, Ipv4Addr};
 use std::{boxed::Box, collections::BTreeSet, vec, vec::Vec};
@@ -28,8 +28,11 @@ fn ip(text: &str) -> IpAddr {
 const VIPS: [(&str, bool); 4] =
     [("10.0.0.100", true), ("10.0.0.101", false), ("fd00::100", true), ("fd00::101", false)];
 
-/// Node 0 is this one, 1 and 2 are members. Group 0: TCP 80 by address; group 1: UDP 53 by
-/// identification, TCP 443 by port. Bucket b belongs to node b mod 3.
+/// Returns a table in which this node is node 0, and nodes 1 and 2 are the other members. Bucket b
+/// belongs to node b mod 3.
+///
+/// Group 0 distributes TCP port 80 by client address. Group 1 distributes UDP port 53 by the IPv4
+/// identification field, and TCP port 443 by client address and port.
 fn table() -> Box<InterfaceTable> {
     let mut table = Box::new(InterfaceTable::EMPTY);
     table.set_own(0, OWN).expect("fits");
@@ -59,7 +62,7 @@ fn table() -> Box<InterfaceTable> {
     table
 }
 
-/// A client whose bucket by address belongs to `node`.
+/// Returns a client whose address hashes to a bucket that `node` owns.
 fn client_of(node: u8) -> IpAddr {
     (1..200)
         .map(|host| IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)))
@@ -110,7 +113,7 @@ fn own_buckets_are_accepted_and_others_dropped_or_forwarded() {
 fn what_is_not_for_a_virtual_address_passes_untouched() {
     let (table, kernel) = (table(), MemoryKernel::default());
     let other_ip = FrameBuilder::new(OWN, CLIENT, client_of(2), ip("10.0.0.1"));
-    // A directed frame to another host, seen because the interface is promiscuous.
+    // A frame for another host's Ethernet address, which a promiscuous interface also receives.
     let other_mac = FrameBuilder { to: OTHER, ..to_directed(client_of(2)) };
     for frame in [other_ip, other_mac] {
         let verdict = judge(frame.bytes().as_slice(), &table, &kernel);
@@ -176,7 +179,10 @@ fn all_fragments_of_a_packet_go_the_same_way() {
         let early = judge(fragment(3, true).bytes().as_slice(), &table, &kernel);
         let shared = frame.to == VIRTUAL;
         let wanted = if shared { FilterAction::Accept } else { FilterAction::Drop };
-        assert_eq!(early.action, wanted, "before the first: all under a shared address, or none");
+        assert_eq!(
+            early.action, wanted,
+            "an early fragment is accepted only under the virtual Ethernet address"
+        );
         let first = judge(fragment(0, true).bytes().as_slice(), &table, &kernel);
         let whole = judge(frame.with(tcp(80, ACK)).bytes().as_slice(), &table, &kernel);
         assert_eq!(first, whole);
@@ -205,12 +211,12 @@ fn later_fragments_are_counted_like_the_first() {
     }
 }
 
-/// The flow of `to_invisible(client)` or `to_directed(client)` on port 80.
+/// Returns the flow of `to_invisible(client)` or `to_directed(client)` on port 80.
 fn flow(client: IpAddr, vip: &str) -> Flow {
     Flow { client: words(client), vip: words(ip(vip)), client_port: 40_000, vip_port: 80 }
 }
 
-/// Every bucket of group 0 may also be held by these nodes.
+/// Makes these nodes holders of every bucket of group 0.
 fn held_by(table: &mut InterfaceTable, nodes: u64) {
     for bucket in 0..=255u8 {
         table.set_bucket(0, bucket, Some(bucket % 3), nodes).expect("fits");
@@ -229,8 +235,9 @@ fn a_connection_that_the_owner_does_not_have_is_relayed_to_its_holders() {
         expect(&table, &kernel, &midstream, forward(1), Counter::Relayed);
         kernel.sockets.insert(flow(client, vip));
         expect(&table, &kernel, &midstream, FilterAction::Accept, Counter::Accepted);
-        // A connection that began here while others held the bucket needs no socket in this network
-        // namespace: it may be a container's.
+        // This connection begins here while other nodes are holders of the bucket. Its packets are
+        // accepted even without a socket in this network namespace, because the socket may be in a
+        // container.
         let kernel = MemoryKernel::default();
         expect(&table, &kernel, &frame.with(tcp(80, SYN)), FilterAction::Accept, Counter::Accepted);
         expect(&table, &kernel, &midstream, FilterAction::Accept, Counter::Accepted);
@@ -238,7 +245,7 @@ fn a_connection_that_the_owner_does_not_have_is_relayed_to_its_holders() {
 }
 
 #[test]
-fn without_holders_the_owner_takes_strangers_and_resets_them() {
+fn without_holders_the_owner_takes_unknown_connections_and_resets_them() {
     let (table, kernel) = (table(), MemoryKernel::default());
     let midstream = to_invisible(client_of(0)).with(tcp(80, ACK));
     expect(&table, &kernel, &midstream, FilterAction::Accept, Counter::Accepted);
@@ -248,20 +255,22 @@ fn without_holders_the_owner_takes_strangers_and_resets_them() {
 fn a_relayed_packet_is_kept_or_handed_on_along_the_holders() {
     let mut table = table();
     let client = client_of(1);
-    // Relayed to this node's own address by the owner, node 1; nodes 0 and 2 are holders.
+    // The owner, node 1, has relayed the frame to this node's own address. Nodes 0 and 2 are
+    // holders.
     held_by(&mut table, 0b101);
     let relayed = FrameBuilder { to: OWN, from: OTHER, ..to_invisible(client) }.with(tcp(80, ACK));
     let mut kernel = MemoryKernel::default();
     expect(&table, &kernel, &relayed, forward(2), Counter::Relayed);
     kernel.sockets.insert(flow(client, "10.0.0.100"));
     expect(&table, &kernel, &relayed, FilterAction::Accept, Counter::Kept);
-    // The last holder accepts it, connection or not, and its stack answers.
+    // The last holder accepts the packet even without the connection, so that its stack replies.
     held_by(&mut table, 0b001);
     expect(&table, &MemoryKernel::default(), &relayed, FilterAction::Accept, Counter::Kept);
-    // A first packet is never relayed.
+    // The first packet of a connection is never relayed.
     let syn = relayed.with(tcp(80, SYN));
     expect(&table, &MemoryKernel::default(), &syn, FilterAction::Drop, Counter::Looped);
-    // A frame under the shared address is relayed by the owner, even if this node is a holder.
+    // A frame for the virtual Ethernet address is left for the owner to relay, even if this node is
+    // a holder.
     let shared = to_invisible(client).with(tcp(80, ACK));
     expect(&table, &kernel, &shared, FilterAction::Drop, Counter::Foreign);
 }
@@ -337,7 +346,7 @@ fn questions_are_answered_by_all_or_by_one() {
     table.vips.iter_mut().for_each(|vip| vip.flags &= !ANSWERS);
     assert_eq!(answer(&table, CLIENT, "10.0.0.100"), arp(VIRTUAL));
     assert_eq!(answer(&table, CLIENT, "10.0.0.101"), FilterAction::Drop);
-    // With a group that spreads the answers, exactly one node answers each asker.
+    // If a group decides who answers, exactly one node answers each requester.
     table.vips.iter_mut().for_each(|vip| vip.arp_group = 0);
     for host in 1..50 {
         let asker = Ipv4Addr::new(10, 0, 0, host);
@@ -348,7 +357,7 @@ fn questions_are_answered_by_all_or_by_one() {
     }
 }
 
-/// The verdict worked out from the frame's description instead of its bytes.
+/// The reference model: computes the verdict from the frame's description instead of its bytes.
 fn described(frame: &FrameBuilder) -> (FilterAction, Option<(u8, Counter)>) {
     const PASS: (FilterAction, Option<(u8, Counter)>) = (FilterAction::Pass, None);
     let deny = (FilterAction::Drop, Some((NO_GROUP, Counter::Denied)));
@@ -437,7 +446,7 @@ proptest! {
 
     #[test]
     fn exactly_one_node_takes_a_new_connection(frame in frames()) {
-        // The same frame under the shared address, judged by each of the three nodes.
+        // Each of the three nodes judges the same frame, sent to the virtual Ethernet address.
         let frame = FrameBuilder { to: VIRTUAL, from: CLIENT, ..frame };
         let takers = (0..3u8).filter(|node| {
             let mut table = table();

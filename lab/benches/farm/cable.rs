@@ -1,10 +1,11 @@
-//! Packets per second that one processor receives over a virtual cable, under Havre's filter and
-//! under others.
+//! Measures how many packets per second one CPU receives over a veth pair (a virtual cable), with
+//! Havre's packet filter and with other filters.
 //!
-//! The generator is in the kernel: `BPF_PROG_TEST_RUN` with live frames, whose program redirects
-//! each frame to the cable. It runs on the same processor as the receiver (the kernel delivers
-//! where it sends), so its cost is in every row. Received packets are those that the receiver's
-//! interface counts.
+//! The packet generator is an XDP program that redirects each frame to the cable. It runs in the
+//! kernel, through `BPF_PROG_TEST_RUN` with live frames. The kernel delivers a frame on the CPU
+//! that sent it, so generator and receiver share a CPU. Every result therefore includes the
+//! generator's cost. The number of received packets comes from the counter of the receiver's
+//! network interface.
 
 use std::{
     fs,
@@ -32,33 +33,34 @@ use crate::{
 
 const SENDER: usize = 0;
 const RECEIVER: usize = 1;
-/// Frames per call of the generator: many, because the call itself takes some milliseconds.
+/// The number of frames per call of the generator. It is large, because the call itself takes
+/// several milliseconds.
 const BURST: u32 = 1 << 17;
-/// Frames that the kernel hands over at a time.
+/// The number of frames that the kernel delivers in one batch.
 const BATCH: u32 = 64;
-/// Calls of the generator per figure. Each sends the frames of one client; the clients of all nodes
-/// take turns.
+/// The number of generator calls per measurement. Each call sends the frames of one client, and the
+/// calls rotate over the clients of all nodes.
 const CALLS: usize = 6;
 
 /// Which nodes the arriving packets belong to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PacketOwner {
-    /// Other nodes: all packets are to be dropped.
+    /// The packets belong to other nodes, so the filter must drop all of them.
     Foreign,
-    /// Three nodes in equal shares: a third of the packets is to be accepted.
+    /// The packets belong to three nodes in equal shares, so the filter must accept a third.
     Mixed,
-    /// This node: all packets are to be accepted.
+    /// The packets belong to this node, so the filter must accept all of them.
     Own,
 }
 
 const LOADS: [PacketOwner; 3] = [PacketOwner::Foreign, PacketOwner::Mixed, PacketOwner::Own];
 
-/// What filters the packets at the receiver.
+/// The packet filter at the receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FilterKind {
     /// No filter: all packets are accepted.
-    Nobody,
-    /// An XDP program that does the same with every packet.
+    Unfiltered,
+    /// An XDP program that returns the same verdict for every packet.
     Unconditional,
     /// Havre's filter, run by the network driver (native XDP).
     Havre,
@@ -66,12 +68,12 @@ enum FilterKind {
     HavreGeneric,
     /// nftables at the ingress hook: a map from the hash of the client's address to a verdict.
     Nftables,
-    /// The extension `cluster` of iptables, which needs connection tracking.
+    /// The `cluster` extension of iptables, which needs connection tracking.
     Cluster,
 }
 
-const JUDGES: [FilterKind; 6] = [
-    FilterKind::Nobody,
+const FILTER_KINDS: [FilterKind; 6] = [
+    FilterKind::Unfiltered,
     FilterKind::Unconditional,
     FilterKind::Havre,
     FilterKind::HavreGeneric,
@@ -82,7 +84,7 @@ const JUDGES: [FilterKind; 6] = [
 impl FilterKind {
     const fn name(self) -> &'static str {
         match self {
-            Self::Nobody => "no filter",
+            Self::Unfiltered => "no filter",
             Self::Unconditional => "unconditional XDP verdict",
             Self::Havre => "Havre, native",
             Self::HavreGeneric => "Havre, generic",
@@ -91,16 +93,16 @@ impl FilterKind {
         }
     }
 
-    /// Whether this filter can accept and drop what the load requires.
+    /// Returns whether this filter is able to accept and drop packets as `load` requires.
     const fn fits(self, load: PacketOwner) -> bool {
         !matches!(
             (self, load),
-            (Self::Nobody, PacketOwner::Foreign | PacketOwner::Mixed)
+            (Self::Unfiltered, PacketOwner::Foreign | PacketOwner::Mixed)
                 | (Self::Unconditional, PacketOwner::Mixed)
         )
     }
 
-    /// The package that this filter needs, if it is not installed.
+    /// Returns the name of the package that this filter needs, or `None` if nothing is missing.
     fn missing(self) -> Option<&'static str> {
         let (program, package) = match self {
             Self::Nftables => ("nft", "nftables"),
@@ -111,17 +113,17 @@ impl FilterKind {
     }
 }
 
-/// An installed filter, and what it takes to remove it.
+/// An installed filter, with the data needed to remove it.
 enum InstalledFilter {
     Nothing,
-    /// Attached until the descriptor is closed.
+    /// An XDP program, which stays attached until the descriptor is closed.
     Program(#[expect(dead_code, reason = "closed when dropped")] OwnedFd),
     Filter(Box<InterfaceFilter>),
     Command(&'static str, Vec<String>),
 }
 
 impl InstalledFilter {
-    /// Removes the filter. To be called in the receiver's namespace.
+    /// Removes the filter. The caller must be in the receiver's network namespace.
     fn end(self) -> Result<()> {
         match self {
             Self::Nothing | Self::Program(_) => Ok(()),
@@ -144,7 +146,8 @@ fn command(program: &str, words: &[String], input: &str) -> Result<()> {
     Ok(())
 }
 
-/// `nft` rules that accept the share of address hashes that `load` gives to this node.
+/// Returns `nft` rules that hash the client's address. They accept none, a third or all of the
+/// hashes, depending on `load`.
 fn nft_rules(load: PacketOwner) -> String {
     let verdict = |bucket: u16| match load {
         PacketOwner::Foreign => "drop",
@@ -161,7 +164,8 @@ fn nft_rules(load: PacketOwner) -> String {
     )
 }
 
-/// `iptables` rules: of three nodes this one takes what `load` says.
+/// Returns `iptables` rules for a cluster of three nodes. They accept none, a third or all of the
+/// packets, depending on `load`.
 fn cluster_rules(load: PacketOwner) -> Vec<Vec<String>> {
     let (mask, target) = match load {
         PacketOwner::Foreign => ("7", "DROP"),
@@ -177,11 +181,11 @@ fn cluster_rules(load: PacketOwner) -> Vec<Vec<String>> {
 
 struct CableBenchmark {
     cable: Cable,
-    /// Kernel's numbers of the interface at the sender and the receiver.
+    /// The indices of the sender's and the receiver's network interfaces.
     indices: [u32; 2],
     own: PackedEthernetAddress,
-    /// Receives the accepted packets. Nobody reads them, but without a socket the kernel would
-    /// answer each with an ICMP error.
+    /// The socket that receives the accepted packets. It is never read, but without a socket the
+    /// kernel would reply to each packet with an ICMP error.
     _service: UdpSocket,
 }
 
@@ -202,11 +206,16 @@ impl CableBenchmark {
         Ok(Self { cable, indices, own, _service: service })
     }
 
-    /// Installs a filter. To be called in the receiver's namespace.
-    fn stand(&self, judge: FilterKind, load: PacketOwner, bpffs: &Path) -> Result<InstalledFilter> {
+    /// Installs a filter. The caller must be in the receiver's network namespace.
+    fn install(
+        &self,
+        filter_kind: FilterKind,
+        load: PacketOwner,
+        bpffs: &Path,
+    ) -> Result<InstalledFilter> {
         let index = self.indices[RECEIVER];
-        Ok(match judge {
-            FilterKind::Nobody => InstalledFilter::Nothing,
+        Ok(match filter_kind {
+            FilterKind::Unfiltered => InstalledFilter::Nothing,
             FilterKind::Unconditional => {
                 let always = if load == PacketOwner::Own {
                     ConstantVerdict::Pass
@@ -217,7 +226,7 @@ impl CableBenchmark {
             }
             FilterKind::Havre | FilterKind::HavreGeneric => {
                 let mut filter = InterfaceFilter::open("net0", index, bpffs)?;
-                if judge == FilterKind::HavreGeneric {
+                if filter_kind == FilterKind::HavreGeneric {
                     filter.prefer_generic();
                 }
                 filter.set_deadline(0, None)?;
@@ -248,7 +257,8 @@ impl CableBenchmark {
         match load {
             PacketOwner::Own => own().collect(),
             PacketOwner::Foreign => foreign(1).chain(foreign(2)).collect(),
-            // Alternating, because a call of the generator sends many copies of one frame.
+            // One call of the generator sends many copies of a single frame. To mix the load,
+            // consecutive frames therefore belong to different nodes.
             PacketOwner::Mixed => own()
                 .zip(foreign(1))
                 .zip(foreign(2))
@@ -257,7 +267,7 @@ impl CableBenchmark {
         }
     }
 
-    /// Frames that the receiver's interface took in so far.
+    /// Returns the number of frames that the receiver's network interface has received so far.
     fn received(&self) -> Result<u64> {
         let text = self.cable.at(RECEIVER, || fs::read_to_string("/proc/thread-self/net/dev"))?;
         let line = text.lines().find_map(|line| line.trim().strip_prefix("net0:"));
@@ -265,14 +275,14 @@ impl CableBenchmark {
         fields.nth(1).and_then(|count| count.parse().ok()).context("no count")
     }
 
-    /// Packets per second that arrive at the receiver.
+    /// Measures how many packets per second arrive at the receiver.
     fn measure(&self, generator: &ConstantProgram, load: PacketOwner) -> Result<f64> {
         let frames = self.frames(load);
         let mut frames = frames.iter().cycle();
         let mut send = |calls: usize| -> Result<f64> {
             let (begun, before) = (Instant::now(), self.received()?);
             self.cable.at(SENDER, || -> Result<()> {
-                pin_to_first_processor()?;
+                pin_to_first_cpu()?;
                 for _ in 0..calls {
                     let frame = frames.next().expect("they repeat");
                     generator.send(frame, BURST, BATCH).context("live frames")?;
@@ -291,7 +301,7 @@ fn words(text: &str) -> Vec<String> {
     text.split(' ').map(str::to_owned).collect()
 }
 
-fn pin_to_first_processor() -> Result<()> {
+fn pin_to_first_cpu() -> Result<()> {
     let mut set = rustix::thread::CpuSet::new();
     set.set(0);
     rustix::thread::sched_setaffinity(None, &set).context("affinity")
@@ -302,51 +312,51 @@ pub(crate) fn print(rounds: usize, bpffs: &Path) -> Result<()> {
     let site = CableBenchmark::new()?;
     let generator = ConstantProgram::load(ConstantVerdict::Redirect(site.indices[SENDER]))?;
     let mut present = Vec::new();
-    for judge in JUDGES {
-        match judge.missing() {
-            Some(package) => println!("{} left out: install {package}", judge.name()),
-            None => present.push(judge),
+    for filter_kind in FILTER_KINDS {
+        match filter_kind.missing() {
+            Some(package) => println!("{} left out: install {package}", filter_kind.name()),
+            None => present.push(filter_kind),
         }
     }
     let mut rates = vec![vec![Vec::new(); LOADS.len()]; present.len()];
     for _ in 0..rounds {
         for (place, load) in LOADS.into_iter().enumerate() {
-            for (judge, rates) in present.iter().zip(&mut rates) {
-                if judge.fits(load) {
-                    rates[place].push(site.one(*judge, load, &generator, bpffs)?);
+            for (filter_kind, rates) in present.iter().zip(&mut rates) {
+                if filter_kind.fits(load) {
+                    rates[place].push(site.one(*filter_kind, load, &generator, bpffs)?);
                 }
             }
         }
     }
     println!("| thousands of packets per second | foreign | two thirds foreign | own |");
     println!("|---|---|---|---|");
-    for (judge, rates) in present.iter().zip(rates) {
+    for (filter_kind, rates) in present.iter().zip(rates) {
         let cells = rates.into_iter().map(|rates| match rates.len() {
             0 => "".to_owned(),
             _ => format!("{:.0}", median(rates) / 1e3),
         });
-        println!("| {} | {} |", judge.name(), cells.collect::<Vec<_>>().join(" | "));
+        println!("| {} | {} |", filter_kind.name(), cells.collect::<Vec<_>>().join(" | "));
     }
     Ok(())
 }
 
 impl CableBenchmark {
-    /// Packets per second under one filter and one load. Installs the filter and removes it.
+    /// Installs a filter, measures the packets per second under `load`, and removes the filter.
     fn one(
         &self,
-        judge: FilterKind,
+        filter_kind: FilterKind,
         load: PacketOwner,
         generator: &ConstantProgram,
         bpffs: &Path,
     ) -> Result<f64> {
-        let standing = self.cable.at(RECEIVER, || self.stand(judge, load, bpffs));
-        let standing = standing.with_context(|| judge.name())?;
+        let installed = self.cable.at(RECEIVER, || self.install(filter_kind, load, bpffs));
+        let installed = installed.with_context(|| filter_kind.name())?;
         let rate = self.measure(generator, load);
-        let ended = self.cable.at(RECEIVER, || standing.end());
+        let ended = self.cable.at(RECEIVER, || installed.end());
         let rate = rate?;
         ended?;
         if rate < 1_000.0 {
-            bail!("{}: nothing arrives ({rate:.0} per second)", judge.name());
+            bail!("{}: nothing arrives ({rate:.0} per second)", filter_kind.name());
         }
         Ok(rate)
     }

@@ -1,5 +1,6 @@
-//! How long the clients of a node wait when everything on it is killed and its cable cut, and
-//! where that time goes.
+//! Measures how long the clients of a farm node wait after the node loses power, and how long each
+//! stage of the recovery takes. To simulate the power loss, the benchmark kills the node's
+//! processes and cuts its cable.
 
 use std::{
     net::IpAddr,
@@ -19,28 +20,29 @@ use havre_runtime::events::{log, time::stamp};
 use crate::median;
 
 const NODES: usize = 3;
-/// Clients, each with a connection on which it asks four times per second.
+/// The number of clients. Each keeps one connection and sends four requests per second.
 const CLIENTS: usize = 300;
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Milliseconds from the death of a node to the stages of the recovery.
+/// The times from the failure of a node to each stage of the recovery, in milliseconds.
 struct RecoveryTimes {
-    /// Until the first, and until the last, of the other nodes declared it lost.
+    /// The times at which the first and the last surviving node declared the node lost.
     noticed: [f64; 2],
-    /// Until the other nodes owned all its buckets.
+    /// The time at which the surviving nodes had taken over all of the failed node's buckets
+    /// (groups of clients).
     shared: f64,
-    /// Until the first, and until the last, of its clients was answered again.
+    /// The times at which the first and the last client of the failed node got a reply again.
     served: [f64; 2],
 }
 
-/// Milliseconds since midnight of a log's time stamp.
+/// Converts a log timestamp to milliseconds since midnight.
 fn clock(stamp: &str) -> Option<f64> {
     let (_, clock) = stamp.split_once(' ')?;
     let add = |sum: f64, part: &str| Some(sum * 60.0 + part.parse::<f64>().ok()?);
     Some(clock.split(':').try_fold(0.0, add)? * 1e3)
 }
 
-/// Milliseconds from `since` until this node logged that a link to another one fell silent.
+/// Returns the milliseconds from `since` until `node` logged that a heartbeat link went down.
 fn noticed(farm: &LaboratoryFarm, node: usize, since: &str) -> Result<f64> {
     let entries = log::read(&farm.cluster.state_dir(node), MODULE, 1_000, true)?;
     let silent = entries.iter().find(|entry| {
@@ -49,7 +51,7 @@ fn noticed(farm: &LaboratoryFarm, node: usize, since: &str) -> Result<f64> {
             && matches!(event, Some(EventKind::LinkChanged { up: false, .. }))
     });
     let at = silent.and_then(|entry| clock(&entry.time));
-    Ok(at.context("nothing noted")? - clock(since).context("a time")?)
+    Ok(at.context("the log has no entry for a lost link")? - clock(since).context("a time")?)
 }
 
 fn wait_connected(crowd: &Crowd) -> Result<()> {
@@ -61,11 +63,16 @@ fn wait_connected(crowd: &Crowd) -> Result<()> {
     Ok(())
 }
 
-/// Kills one node, the leader if `leads`, measures the recovery and brings the node back.
-fn die(farm: &mut LaboratoryFarm, leads: bool, clients: &[IpAddr]) -> Result<RecoveryTimes> {
+/// Powers off one node, measures the recovery and boots the node again. The node is the leader if
+/// `leads` is set, and a follower otherwise.
+fn measure_failure(
+    farm: &mut LaboratoryFarm,
+    leads: bool,
+    clients: &[IpAddr],
+) -> Result<RecoveryTimes> {
     let crowd = farm.crowd(CrowdSpec::of(clients, CLIENTS))?;
     wait_connected(&crowd)?;
-    let leader = farm.leader(0).context("somebody leads")?;
+    let leader = farm.leader(0).context("the farm has no leader")?;
     let dead = if leads { leader } else { (leader + 1) % NODES };
     let live: Vec<usize> = (0..NODES).filter(|node| *node != dead).collect();
     let (fault, since) = (Instant::now(), stamp(SystemTime::now()));
@@ -83,19 +90,19 @@ fn die(farm: &mut LaboratoryFarm, leads: bool, clients: &[IpAddr]) -> Result<Rec
     farm.cluster.revive(dead)?;
     farm.wait_shared(&(0..NODES).collect::<Vec<_>>(), LIMIT)?;
     Ok(RecoveryTimes {
-        noticed: ends(&noticed),
+        noticed: min_and_max(&noticed),
         shared: shared.as_secs_f64() * 1e3,
-        served: ends(&served),
+        served: min_and_max(&served),
     })
 }
 
-/// The least and the greatest.
-fn ends(figures: &[f64]) -> [f64; 2] {
+/// Returns the minimum and the maximum.
+fn min_and_max(figures: &[f64]) -> [f64; 2] {
     let of = |better: fn(f64, f64) -> f64| figures.iter().copied().fold(f64::NAN, better);
     [of(f64::min), of(f64::max)]
 }
 
-/// Measures and prints.
+/// Runs the measurement and prints its table.
 pub(crate) fn print(rounds: usize, program: &Path) -> Result<()> {
     println!("| ms after a death | noticed, first and last | shared | served, first and last |");
     println!("|---|---|---|---|");
@@ -106,12 +113,12 @@ pub(crate) fn print(rounds: usize, program: &Path) -> Result<()> {
         farm.start_all()?;
         let clients = farm.add_clients(CLIENTS)?.into_iter().map(IpAddr::from).collect::<Vec<_>>();
         for (who, leads) in [("a follower", false), ("the leader", true)] {
-            let times = (0..rounds).map(|_| die(&mut farm, leads, &clients));
+            let times = (0..rounds).map(|_| measure_failure(&mut farm, leads, &clients));
             let times = times.collect::<Result<Vec<_>>>()?;
             let row = |figure: fn(&RecoveryTimes) -> f64| {
                 let figures: Vec<f64> = times.iter().map(figure).collect();
-                let longest = ends(&figures)[1];
-                format!("{:.0} (most {longest:.0})", median(figures))
+                let longest = min_and_max(&figures)[1];
+                format!("{:.0} (max {longest:.0})", median(figures))
             };
             println!(
                 "| {who}, {interface} | {}, {} | {} | {}, {} |",

@@ -1,5 +1,5 @@
-//! Whether a farm with the shortest time-out that is sensible loses nodes that live, when every
-//! processor computes without a pause.
+//! Checks whether a farm wrongly declares live nodes lost while all CPUs are fully loaded. The farm
+//! uses the shortest sensible heartbeat timeout.
 
 use std::{path::Path, thread, time::Duration};
 
@@ -13,10 +13,11 @@ use havre_runtime::events::log;
 
 const NODES: usize = 3;
 const WATCHED: Duration = Duration::from_secs(60);
-/// More entries than a log holds.
+/// A limit for reading a log. It is so high that every entry is read.
 const ALL: usize = 1_000_000;
 
-/// Counts in the logs of all nodes: changes of the farm's members, and links that fell silent.
+/// Counts two kinds of event in the logs of all nodes: membership changes, and heartbeat links that
+/// went down.
 fn changes(farm: &LaboratoryFarm) -> Result<[usize; 2]> {
     let mut counts = [0; 2];
     for node in 0..NODES {
@@ -32,7 +33,7 @@ fn changes(farm: &LaboratoryFarm) -> Result<[usize; 2]> {
     Ok(counts)
 }
 
-/// Measures and prints.
+/// Runs the measurement and prints the result.
 pub(crate) fn print(program: &Path) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let spec = FarmSpec {
@@ -42,14 +43,14 @@ pub(crate) fn print(program: &Path) -> Result<()> {
     };
     let mut farm = LaboratoryFarm::build(directory.path(), program, spec)?;
     farm.start_all()?;
-    let processors = thread::available_parallelism()?.get();
+    let cpus = thread::available_parallelism()?.get();
     let before = changes(&farm)?;
-    ensure!(before[0] > 0, "the logs do not tell that the nodes have begun to share");
-    hogs::beside(processors, || thread::sleep(WATCHED));
+    ensure!(before[0] > 0, "the logs do not show that the nodes formed a farm");
+    hogs::beside(cpus, || thread::sleep(WATCHED));
     let [members, links] = changes(&farm)?;
     println!(
-        "{processors} busy threads for {} s, {NODES} nodes, time-out {} ms: {} changes of who \
-         shares, {} silent links",
+        "{cpus} busy threads for {} s, {NODES} nodes, timeout {} ms: {} membership changes, \
+         {} lost links",
         WATCHED.as_secs(),
         (farm.spec().pulse * farm.spec().lost_counts.0).as_millis(),
         members - before[0],

@@ -1,8 +1,8 @@
-//! Requests per second of a farm of two nodes, beside load balancers on a machine of their own in
-//! front of the same two web servers.
+//! Measures the requests per second of a farm of two nodes. For comparison, it measures load
+//! balancers that run on a separate machine in front of the same two web servers.
 //!
-//! Clients, servers, balancer and network share this machine's processors, which are all busy: what
-//! is compared is the work that one request costs altogether.
+//! The clients, the servers, the balancer and the network all share the CPUs of the host and keep
+//! them busy. The results therefore compare the total CPU cost of one request.
 
 use std::{
     fs,
@@ -20,26 +20,26 @@ use tokio::{runtime, task::JoinSet};
 use crate::{is_installed, median};
 
 const BALANCER: &str = "balancer";
-/// Clients that ask without a pause, each from an address of its own.
+/// The number of clients. Each has its own address and sends requests without a pause.
 const CLIENTS: usize = 128;
-/// Time per figure.
+/// The duration of one measurement.
 const TIME: Duration = Duration::from_secs(2);
 /// How long a balancer may take to start.
 const START_LIMIT: Duration = Duration::from_secs(10);
 
-/// What distributes the requests to the servers.
+/// The component that distributes the requests to the servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BalancerKind {
     Farm,
     /// Distributes connections.
     HaproxyTcp,
-    /// Distributes requests, over connections to the servers that stay open.
+    /// Distributes requests over persistent connections to the servers.
     HaproxyHttp,
     /// Distributes requests, as `HaproxyHttp` does.
     Nginx,
 }
 
-const WAYS: [BalancerKind; 4] =
+const BALANCER_KINDS: [BalancerKind; 4] =
     [BalancerKind::Farm, BalancerKind::HaproxyTcp, BalancerKind::HaproxyHttp, BalancerKind::Nginx];
 
 impl BalancerKind {
@@ -52,7 +52,7 @@ impl BalancerKind {
         }
     }
 
-    /// Port on the balancer's machine.
+    /// Returns the port on the balancer's machine.
     const fn port(self) -> u16 {
         8080 + self as u16
     }
@@ -69,8 +69,8 @@ impl BalancerKind {
 fn haproxy(servers: &[SocketAddr]) -> String {
     let servers: String =
         (1..).zip(servers).map(|(number, to)| format!("  server node{number} {to}\n")).collect();
-    let listen = |way: BalancerKind, mode| {
-        let port = way.port();
+    let listen = |kind: BalancerKind, mode| {
+        let port = kind.port();
         format!("listen {mode}\n  mode {mode}\n  bind :{port}\n{servers}")
     };
     let [tcp, http] =
@@ -118,7 +118,7 @@ impl WebBenchmark {
         Ok(site)
     }
 
-    /// Starts the balancers that are installed. They end with their machine.
+    /// Starts the balancers that are installed. They are killed when their machine is shut down.
     fn start_balancers(&self) -> Result<()> {
         let lab = self.farm.cluster.lab();
         let directory = lab.machine(self.balancer).directory();
@@ -131,10 +131,10 @@ impl WebBenchmark {
         haproxy.arg("-db").arg("-f").arg(first);
         let mut nginx = Command::new("nginx");
         nginx.arg("-p").arg(directory).arg("-c").arg(second);
-        for (way, mut command) in
+        for (kind, mut command) in
             [(BalancerKind::HaproxyHttp, haproxy), (BalancerKind::Nginx, nginx)]
         {
-            if way.is_possible() {
+            if kind.is_possible() {
                 command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
                 self.farm.cluster.spawn(self.balancer, &mut command)?;
             }
@@ -142,35 +142,36 @@ impl WebBenchmark {
         Ok(())
     }
 
-    fn address(&self, way: BalancerKind) -> SocketAddr {
-        match way {
+    fn address(&self, kind: BalancerKind) -> SocketAddr {
+        match kind {
             BalancerKind::Farm => self.farm.address(),
-            _ => (self.farm.cluster.lab().machine(self.balancer).v4(0), way.port()).into(),
+            _ => (self.farm.cluster.lab().machine(self.balancer).v4(0), kind.port()).into(),
         }
     }
 
-    /// Waits until both servers have answered clients through `way`.
-    fn wait(&self, way: BalancerKind) -> Result<()> {
+    /// Waits until both servers have replied to clients through the balancer `kind`.
+    fn wait(&self, kind: BalancerKind) -> Result<()> {
         let machine = self.farm.cluster.lab().machine(self.farm.client());
         let begun = Instant::now();
         loop {
             let answers =
-                machine.in_network(|| crowd::ask_each(&self.clients, self.address(way)))?;
+                machine.in_network(|| crowd::ask_each(&self.clients, self.address(kind)))?;
             let answers: Vec<String> =
                 answers.into_iter().filter_map(|answer| Some(answer.ok()?.0)).collect();
             let served = |node: &str| answers.iter().any(|name| name == node);
             if answers.len() == self.clients.len() && served("node1") && served("node2") {
                 return Ok(());
             }
-            ensure!(begun.elapsed() < START_LIMIT, "{way:?} does not serve: {answers:?}");
+            ensure!(begun.elapsed() < START_LIMIT, "{kind:?} does not serve: {answers:?}");
             thread::sleep(Duration::from_millis(50));
         }
     }
 
-    /// Requests per second of all clients. `keep`: each keeps its connection.
-    fn measure(&self, way: BalancerKind, keep: bool) -> Result<f64> {
+    /// Measures the requests per second of all clients together. If `keep` is set, each client
+    /// reuses its connection.
+    fn measure(&self, kind: BalancerKind, keep: bool) -> Result<f64> {
         let machine = self.farm.cluster.lab().machine(self.farm.client());
-        let (to, until) = (self.address(way), Instant::now() + TIME);
+        let (to, until) = (self.address(kind), Instant::now() + TIME);
         let threads = thread::available_parallelism()?.get();
         let shares = self.clients.chunks(self.clients.len().div_ceil(threads));
         let count = machine.in_network(|| {
@@ -185,7 +186,7 @@ impl WebBenchmark {
     }
 }
 
-/// Number of answers that these clients get before `until`.
+/// Sends requests from `clients` until the time `until`, and returns the number of replies.
 fn ask(clients: &[IpAddr], to: SocketAddr, keep: bool, until: Instant) -> Result<u64> {
     runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut asking = JoinSet::new();
@@ -207,33 +208,34 @@ fn ask(clients: &[IpAddr], to: SocketAddr, keep: bool, until: Instant) -> Result
     })
 }
 
-/// Measures and prints.
+/// Runs the measurement and prints its tables.
 pub(crate) fn print(rounds: usize, program: &Path) -> Result<()> {
     for interface in ["vmac_directed", "vmac_invisible"] {
         let site = WebBenchmark::new(interface, program)?;
-        let ways: Vec<BalancerKind> = WAYS.into_iter().filter(|way| way.is_possible()).collect();
-        for way in &ways {
-            site.wait(*way)?;
+        let kinds: Vec<BalancerKind> =
+            BALANCER_KINDS.into_iter().filter(|kind| kind.is_possible()).collect();
+        for kind in &kinds {
+            site.wait(*kind)?;
         }
-        let mut figures = vec![[const { Vec::new() }; 2]; ways.len()];
+        let mut figures = vec![[const { Vec::new() }; 2]; kinds.len()];
         for _ in 0..rounds {
-            for (way, figures) in ways.iter().zip(&mut figures) {
+            for (kind, figures) in kinds.iter().zip(&mut figures) {
                 for (keep, figures) in [true, false].into_iter().zip(figures) {
-                    figures.push(site.measure(*way, keep)?);
+                    figures.push(site.measure(*kind, keep)?);
                 }
             }
         }
         let medians: Vec<[f64; 2]> = figures.into_iter().map(|both| both.map(median)).collect();
         println!("| requests per second, {interface} | connections kept | a new one each time |");
         println!("|---|---|---|");
-        for way in WAYS {
-            let Some(place) = ways.iter().position(|known| *known == way) else {
-                println!("| {} | not installed | |", way.name());
+        for kind in BALANCER_KINDS {
+            let Some(place) = kinds.iter().position(|known| *known == kind) else {
+                println!("| {} | not installed | |", kind.name());
                 continue;
             };
             let ([kept, new], farm) = (medians[place], medians[0]);
             let [first, second] = [kept / farm[0], new / farm[1]];
-            println!("| {} | {kept:.0} ({first:.2}) | {new:.0} ({second:.2}) |", way.name());
+            println!("| {} | {kept:.0} ({first:.2}) | {new:.0} ({second:.2}) |", kind.name());
         }
     }
     Ok(())

@@ -1,17 +1,17 @@
-//! What a farm and its packet filter cost, beside their rivals:
-//! `cargo bench --bench farm [-- PART...] [ROUNDS]`, as root.
+//! Measures the cost of a farm and of its packet filter, compared with other load balancers and
+//! filters. Run it as root: `cargo bench --bench farm [-- PART...] [ROUNDS]`.
 //!
 //! | part | measures |
 //! |---|---|
-//! | `program` | nanoseconds per packet, by `BPF_PROG_TEST_RUN` |
-//! | `cable` | packets per second over a virtual cable, and of nftables, xt_cluster and others |
-//! | `switch` | the change of a table |
-//! | `http` | requests per second of two web servers, and behind HAProxy and nginx |
-//! | `death` | how long the clients of a node that dies are without service |
-//! | `hogs` | false losses while all processors are busy for a minute |
+//! | `program` | nanoseconds per packet in the XDP program, with `BPF_PROG_TEST_RUN` |
+//! | `cable` | packets per second over a veth pair, compared with nftables, xt_cluster and others |
+//! | `switch` | the time to replace a filter table |
+//! | `http` | requests per second of two web servers, as a farm and behind HAProxy and nginx |
+//! | `death` | how long the clients of a failed node are without service |
+//! | `hogs` | whether live nodes are declared lost while all CPUs are busy for a minute |
 //!
-//! Rounds go over all columns before the next begins; medians count. docs/performance.md has the
-//! results.
+//! Each round measures every variant once, and the tables show the medians over all rounds. The
+//! results are in docs/performance.md.
 
 mod cable;
 mod death;
@@ -31,10 +31,12 @@ use havre_linux::network::xdp::bpffs;
 const PARTS: [&str; 6] = ["program", "cable", "switch", "http", "death", "hogs"];
 
 fn main() -> Result<()> {
-    let words: Vec<String> = std::env::args().skip(1).filter(|word| word != "--bench").collect();
-    let rounds = words.iter().find_map(|word| word.parse().ok()).unwrap_or(5);
+    let arguments: Vec<String> =
+        std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
+    let rounds = arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(5);
     let wanted = |part: &str| {
-        words.iter().any(|w| w == part) || !words.iter().any(|w| PARTS.contains(&w.as_str()))
+        arguments.iter().any(|w| w == part)
+            || !arguments.iter().any(|w| PARTS.contains(&w.as_str()))
     };
     if !rustix::process::geteuid().is_root() {
         println!("skipped: needs root");
@@ -42,7 +44,7 @@ fn main() -> Result<()> {
     }
     let directory = tempfile::tempdir()?;
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_havre"));
-    // A network of its own, so that nothing outside is touched.
+    // The laboratory has its own network namespace, so the host's network is not affected.
     let lab = Lab::new(directory.path(), program, 0)?;
     let bpffs = bpffs::mount(directory.path())?;
     let done: anyhow::Result<()> = (|| {
@@ -71,14 +73,15 @@ fn main() -> Result<()> {
     Ok(unmounted?)
 }
 
-/// Whether a program is installed; `version` makes it say its version and nothing else.
+/// Returns whether a program is installed. `version` is the option that makes the program print its
+/// version and exit.
 fn is_installed(program: &str, version: &str) -> bool {
     let mut command = Command::new(program);
-    let said = command.arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    said.is_ok_and(|status| status.success())
+    let result = command.arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    result.is_ok_and(|status| status.success())
 }
 
-/// The middle of some figures; of an even number the upper of the two in the middle.
+/// Returns the median. For an even count, it returns the greater of the two middle values.
 fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures.get(figures.len() / 2).copied().unwrap_or(f64::NAN)

@@ -1,5 +1,5 @@
-//! Nanoseconds that Havre's packet filter takes for one packet, by `BPF_PROG_TEST_RUN`, beside an
-//! XDP program that does nothing.
+//! Measures the nanoseconds that Havre's packet filter takes per packet, with `BPF_PROG_TEST_RUN`.
+//! The baseline is an XDP program that does nothing.
 
 use std::{net::Ipv4Addr, path::Path, time::Duration};
 
@@ -18,14 +18,15 @@ use crate::{
 };
 
 const OWN: PackedEthernetAddress = 0x0200_0000_0001;
-/// Runs of the program per call.
+/// The number of program runs per `BPF_PROG_TEST_RUN` call.
 const RUNS: u32 = 100_000;
-/// Runs per call for a forwarded packet. Each run lowers its hop limit, which begins at 255.
+/// The number of runs per call for a forwarded packet. It is below 255, because the packet's hop
+/// limit starts at 255 and each run decrements it.
 const HOPS: u32 = 250;
-/// Calls per kind and round. Each makes the kernel rewrite some of its code, which takes
-/// milliseconds.
+/// The number of calls per packet kind and round. Each call makes the kernel patch its own code,
+/// which takes milliseconds.
 const CALLS: u32 = 20;
-/// Verdicts of the kernel (`enum xdp_action`).
+/// The XDP verdicts (`enum xdp_action`).
 const DROP: u32 = 1;
 const PASS: u32 = 2;
 const TRANSMIT: u32 = 3;
@@ -61,7 +62,8 @@ fn kinds() -> Vec<PacketKind> {
     ]
 }
 
-/// A table by which a forwarded frame comes back as it was, apart from its hop limit.
+/// Returns a table in which every node has this node's MAC address, so that forwarding changes only
+/// the hop limit of a frame.
 fn forwarding_to_itself() -> Box<InterfaceTable> {
     let mut table = table(OWN);
     table.macs = [OWN; 64];
@@ -74,7 +76,7 @@ fn run(filter: &mut InterfaceFilter, frame: &[u8], repeat: u32) -> Result<(u32, 
     Ok((done.return_value, done.duration))
 }
 
-/// Mean nanoseconds per run over all calls.
+/// Returns the mean time of one run in nanoseconds, over all calls.
 fn measure(
     mut run: impl FnMut(&[u8], u32) -> Result<(u32, Duration)>,
     kind: &PacketKind,
@@ -84,14 +86,18 @@ fn measure(
     let repeat = if kind.wanted == TRANSMIT { HOPS } else { RUNS };
     let mut total = Duration::ZERO;
     for _ in 0..CALLS {
-        let (said, duration) = run(&frame, repeat)?;
-        anyhow::ensure!(said == wanted, "{}: the kernel says {said}", kind.name);
+        let (verdict, duration) = run(&frame, repeat)?;
+        anyhow::ensure!(
+            verdict == wanted,
+            "{}: the program returned the verdict {verdict}",
+            kind.name
+        );
         total += duration;
     }
     Ok(total.as_secs_f64() * 1e9 / f64::from(CALLS))
 }
 
-/// Prints the table.
+/// Runs the measurement and prints its table.
 pub(crate) fn print(rounds: usize, bpffs: &Path) -> Result<()> {
     let mut filter = InterfaceFilter::open("lo", 1, bpffs)?;
     filter.set_deadline(0, None)?;

@@ -1,4 +1,5 @@
-//! What the benchmarks filter: the table of a farm of three nodes, and frames of its clients.
+//! The input of the packet filter benchmarks: the filter table of a farm of three nodes, and frames
+//! from its clients.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -18,13 +19,14 @@ pub(crate) const VIRTUAL: PackedEthernetAddress = 0x5afe_0a4d_4d64;
 const OTHERS: [PackedEthernetAddress; 2] = [0x0200_0000_0002, 0x0200_0000_0003];
 const NODES: u8 = 3;
 
-/// A virtual IP address behind a virtual Ethernet address: every node receives its packets.
+/// A virtual IP address that has a virtual Ethernet address. Every node receives the packets that
+/// are sent to it.
 pub(crate) const SHARED: Ipv4Addr = Ipv4Addr::new(10, 77, 77, 100);
 /// A virtual IP address that one node announces with its own Ethernet address.
 pub(crate) const DIRECTED: Ipv4Addr = Ipv4Addr::new(10, 77, 77, 101);
 pub(crate) const SHARED_V6: Ipv6Addr = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x100);
 
-/// The table of node 0, whose Ethernet address is `own`.
+/// Returns the filter table of node 0, whose Ethernet address is `own`.
 pub(crate) fn table(own: PackedEthernetAddress) -> Box<InterfaceTable> {
     let mut table = Box::new(InterfaceTable::EMPTY);
     table.set_own(0, own).expect("fits");
@@ -50,7 +52,8 @@ pub(crate) fn table(own: PackedEthernetAddress) -> Box<InterfaceTable> {
     table
 }
 
-/// Addresses of clients that belong to the nodes accepted by `of`.
+/// Returns the addresses of the clients that belong to certain nodes. The predicate `of` selects
+/// the nodes.
 pub(crate) fn clients(of: impl Fn(u8) -> bool, v6: bool) -> impl Iterator<Item = IpAddr> {
     let address = move |host: u8| -> IpAddr {
         if v6 {
@@ -62,7 +65,7 @@ pub(crate) fn clients(of: impl Fn(u8) -> bool, v6: bool) -> impl Iterator<Item =
     (2..=99).map(address).filter(move |a| of(bucket(on_addr(&words(*a))) % NODES))
 }
 
-/// A small datagram from a client.
+/// Builds a small UDP datagram from a client.
 pub(crate) fn datagram(to: PackedEthernetAddress, client: IpAddr, vip: IpAddr) -> FrameBuilder {
     let content = FrameContent::Udp { from: 40_000, to: PORT };
     FrameBuilder { payload: 18, ..FrameBuilder::new(to, CLIENT, client, vip) }.with(content)

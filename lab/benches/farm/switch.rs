@@ -1,5 +1,6 @@
-//! How long one node takes to change the owners of buckets: from the order until every packet is
-//! judged by the new table.
+//! Measures how long one node takes to change the owners of buckets. A bucket is a group of clients
+//! whose addresses have the same hash. The measurement starts at the request and ends when the new
+//! filter table applies to every packet.
 
 use std::time::{Duration, Instant};
 
@@ -17,10 +18,11 @@ use havre_linux::network::xdp::filters::{FilterEventSink, PacketFilters};
 use crate::subject::{DIRECTED, PORT};
 
 const MODULE: ModuleId = ModuleId(1);
-/// Changes per round.
+/// The number of table changes per round.
 const CHANGES: u64 = 100;
 
-/// The filter table of node 0 in a farm of `nodes` nodes, after `number` changes of the owners.
+/// Returns the filter table of node 0 in a farm of `nodes` nodes, after `number` changes of the
+/// owners.
 fn table(number: u64, nodes: u8, groups: u8) -> FilterTable {
     let member = |node: u8| FilterMember {
         node: NodeId(u16::from(node)),
@@ -70,7 +72,7 @@ fn table(number: u64, nodes: u8, groups: u8) -> FilterTable {
     }
 }
 
-/// Measures and prints.
+/// Runs the measurement and prints its table.
 pub(crate) fn print(rounds: usize) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let cable = Cable::new()?;
@@ -85,7 +87,7 @@ pub(crate) fn print(rounds: usize) -> Result<()> {
                 filters.set(MODULE, table, ticket).map_err(|error| anyhow!(error))?;
                 Ok(begun.elapsed())
             };
-            // Not measured: the first change also loads the XDP program.
+            // The first change is not measured, because it also loads the XDP program.
             set(0)?;
             let count = CHANGES * u64::try_from(rounds)?;
             let times: Vec<Duration> = (1..=count).map(&mut set).collect::<Result<_>>()?;

@@ -1,6 +1,7 @@
-//! XDP programs of a few instructions: a baseline for comparisons, and the generator of frames.
+//! XDP programs of a few instructions. They serve as the baseline for comparisons and as the frame
+//! generator.
 //!
-//! They are loaded by plain `bpf(2)` calls, because they need no object file.
+//! They need no object file, so they are loaded with plain `bpf(2)` calls.
 //!
 //! Source: Linux 6.1 `include/uapi/linux/bpf.h`, Documentation/bpf/instruction-set.rst.
 
@@ -21,7 +22,7 @@ const DRIVER_MODE: u32 = 1 << 2;
 /// `BPF_F_TEST_XDP_LIVE_FRAMES`, since Linux 5.18.
 const LIVE_FRAMES: u32 = 1 << 1;
 const TYPE_XDP: u32 = 6;
-/// Helper `bpf_redirect(interface, flags)`.
+/// The number of the BPF helper `bpf_redirect(interface, flags)`.
 const REDIRECT: i32 = 23;
 
 /// What a program does with every frame.
@@ -73,7 +74,7 @@ struct LoadAttributes {
 #[repr(C)]
 struct TestRunAttributes {
     program: u32,
-    said: u32,
+    verdict: u32,
     data_in_size: u32,
     data_out_size: u32,
     data_in: u64,
@@ -83,7 +84,7 @@ struct TestRunAttributes {
     context_sizes: [u32; 2],
     contexts: [u64; 2],
     flags: u32,
-    processor: u32,
+    cpu: u32,
     batch: u32,
     padding: u32,
 }
@@ -98,8 +99,9 @@ struct LinkAttributes {
 }
 
 fn bpf<T>(command: libc::c_long, attributes: &mut T) -> io::Result<i32> {
-    // SAFETY: `attributes` begins like the kernel's union for this command, its size is given,
-    // and what its pointers lead to lives across the call. The kernel writes only to the union.
+    // SAFETY: `attributes` has the same layout as the start of the kernel's union for this command,
+    // and the call passes its size. The pointers in `attributes` stay valid during the call. The
+    // kernel writes only to the union.
     let done = unsafe {
         libc::syscall(libc::SYS_bpf, command, std::ptr::from_mut(attributes), size_of::<T>())
     };
@@ -107,11 +109,11 @@ fn bpf<T>(command: libc::c_long, attributes: &mut T) -> io::Result<i32> {
 }
 
 fn descriptor(number: i32) -> OwnedFd {
-    // SAFETY: called with what the kernel has just returned as a new descriptor.
+    // SAFETY: every caller passes a new descriptor that the kernel has just returned.
     unsafe { OwnedFd::from_raw_fd(number) }
 }
 
-/// Descriptor of a program that is loaded into the kernel.
+/// The descriptor of a program that is loaded into the kernel.
 #[derive(Debug)]
 pub(crate) struct ConstantProgram(OwnedFd);
 
@@ -130,11 +132,11 @@ impl ConstantProgram {
             kernel_version: 0,
             flags: 0,
         };
-        Ok(Self(descriptor(bpf(PROG_LOAD, &mut load).context("a program of two instructions")?)))
+        Ok(Self(descriptor(bpf(PROG_LOAD, &mut load).context("cannot load the XDP program")?)))
     }
 
-    /// Attaches it to an interface of this thread's network, in the driver, until the descriptor
-    /// is closed.
+    /// Attaches the program in driver mode to an interface in this thread's network namespace. The
+    /// program stays attached until the returned descriptor is closed.
     pub(crate) fn attach(&self, interface: u32) -> Result<OwnedFd> {
         let program = u32::try_from(self.0.as_raw_fd())?;
         let mut attach =
@@ -153,16 +155,17 @@ impl ConstantProgram {
             ..TestRunAttributes::default()
         };
         bpf(PROG_TEST_RUN, &mut attempt).context("BPF_PROG_TEST_RUN")?;
-        Ok((attempt.said, Duration::from_nanos(attempt.duration.into())))
+        Ok((attempt.verdict, Duration::from_nanos(attempt.duration.into())))
     }
 
-    /// Runs it `repeat` times on a frame; returns its verdict and the mean time of one run.
+    /// Runs the program `repeat` times on a frame. Returns the verdict and the mean time of one
+    /// run.
     pub(crate) fn time(&self, frame: &[u8], repeat: u32) -> Result<(u32, Duration)> {
         self.run(frame, repeat, 0, 0)
     }
 
-    /// Runs it on `count` copies of a frame, `batch` at a time, and has the kernel carry out the
-    /// verdicts.
+    /// Runs the program on `count` copies of a frame, in batches of `batch`. The kernel carries out
+    /// the verdicts, so redirected frames are really sent.
     pub(crate) fn send(&self, frame: &[u8], count: u32, batch: u32) -> Result<()> {
         self.run(frame, count, LIVE_FRAMES, batch).map(drop)
     }

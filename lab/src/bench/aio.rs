@@ -1,6 +1,8 @@
-//! The kernel's asynchronous I/O, as databases use it: one thread keeps several writes under way.
+//! Writes through the kernel's asynchronous I/O, as databases do: one thread keeps several writes
+//! in flight.
 //!
-//! io_uring would hand writes to this mount to worker threads, one at a time for each file.
+//! io_uring is not used. On Havre's FUSE mount, io_uring would pass the writes to worker threads,
+//! and those threads write to each file one request at a time.
 //!
 //! Source: io_submit(2); Linux `include/uapi/linux/aio_abi.h`.
 
@@ -13,8 +15,8 @@ use std::{
 
 /// `IOCB_CMD_PWRITE`.
 const WRITE: u16 = 1;
-/// Bytes of one write, and their alignment.
-pub(crate) const BLOCK: usize = 4096;
+/// The size of one write in bytes, and also its alignment.
+pub const BLOCK: usize = 4096;
 
 /// `struct iocb`, little-endian.
 #[repr(C)]
@@ -55,13 +57,15 @@ impl SubmissionContext {
         if result < 0 { Err(io::Error::last_os_error()) } else { Ok(Self(context)) }
     }
 
-    /// Starts writes.
+    /// Submits writes and returns how many the kernel accepted.
     ///
     /// # Safety
-    /// What the blocks point to must stay until their events have been taken.
+    /// The control blocks and their buffers must stay valid until their completion events have been
+    /// read.
     unsafe fn submit(&self, blocks: &[*mut ControlBlock]) -> io::Result<usize> {
         let (count, list) = (blocks.len(), blocks.as_ptr());
-        // SAFETY: `list` points to `count` control blocks; the rest is the caller's promise.
+        // SAFETY: `list` points to `count` control blocks. The caller guarantees that they stay
+        // valid.
         let taken = unsafe { libc::syscall(libc::SYS_io_submit, self.0, count, list) };
         usize::try_from(taken).map_err(|_| io::Error::last_os_error())
     }
@@ -70,7 +74,7 @@ impl SubmissionContext {
     fn events(&self, events: &mut [CompletionEvent]) -> io::Result<usize> {
         let (count, list) = (events.len(), events.as_mut_ptr());
         let timeout = std::ptr::null::<libc::timespec>();
-        // SAFETY: `list` has room for `count` events; no time-out is given.
+        // SAFETY: `list` has space for `count` events, and the timeout may be null.
         let taken =
             unsafe { libc::syscall(libc::SYS_io_getevents, self.0, 1, count, list, timeout) };
         usize::try_from(taken).map_err(|_| io::Error::last_os_error())
@@ -79,26 +83,26 @@ impl SubmissionContext {
 
 impl Drop for SubmissionContext {
     fn drop(&mut self) {
-        // SAFETY: the context is this value's own; the call waits for what is under way.
+        // SAFETY: this value owns the context. The call waits for the writes in flight.
         unsafe { libc::syscall(libc::SYS_io_destroy, self.0) };
     }
 }
 
 /// Memory that starts at a multiple of [`BLOCK`].
-pub(crate) struct AlignedBlock {
+pub struct AlignedBlock {
     memory: Vec<u8>,
     start: usize,
 }
 
 impl AlignedBlock {
-    /// One block of `byte`s.
-    pub(crate) fn new(byte: u8) -> Self {
+    /// Returns one block filled with `byte`.
+    pub fn new(byte: u8) -> Self {
         let memory = vec![byte; 2 * BLOCK];
         let start = memory.as_ptr().align_offset(BLOCK);
         Self { memory, start }
     }
 
-    pub(crate) fn block(&self) -> &[u8] {
+    pub fn block(&self) -> &[u8] {
         &self.memory[self.start..self.start + BLOCK]
     }
 
@@ -109,15 +113,16 @@ impl AlignedBlock {
 
 /// When the next writes start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WriteRhythm {
-    /// Each as soon as another has ended.
+pub enum WriteRhythm {
+    /// A new write starts as soon as any write has completed.
     Steady,
-    /// All together, once those before have ended and were flushed.
+    /// All writes start together, after the previous burst has completed and been flushed.
     FlushedBursts,
 }
 
-/// Writes blocks at the given offsets with `depth` of them under way; operations per second.
-pub(crate) fn write(
+/// Writes blocks at the given offsets, with `depth` writes in flight. Returns operations per
+/// second.
+pub fn write(
     file: &File,
     depth: usize,
     rhythm: WriteRhythm,
@@ -135,8 +140,8 @@ pub(crate) fn write(
         block.bytes = BLOCK as u64;
     }
     let mut events = vec![CompletionEvent::default(); depth];
-    // Declared last, so dropped first: dropping it waits for the writes under way, which use
-    // `memory` and `blocks`.
+    // The context is declared last so that it is dropped first. Dropping it waits for the writes in
+    // flight, which use `memory` and `blocks`.
     let context = SubmissionContext::new(depth)?;
     let mut idle: Vec<usize> = (0..depth).collect();
     let (begun, mut count) = (Instant::now(), 0u64);
@@ -183,10 +188,10 @@ mod tests {
         std::fs::write(&path, vec![0; 16 * BLOCK])?;
         let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
         let mut options = std::fs::OpenOptions::new();
-        // A file system without O_DIRECT has nothing to measure.
+        // Skip the test if the file system does not support O_DIRECT.
         let Ok(file) = options.write(true).custom_flags(flags).open(&path) else { return Ok(()) };
         let mut next = 0;
-        // On a busy machine the time may be over before every block has had its turn.
+        // On a busy machine the time may run out before every block has been written.
         while next < 16 {
             let rate = write(&file, 4, WriteRhythm::Steady, Duration::from_millis(20), || {
                 next += 1;

@@ -1,4 +1,4 @@
-//! The command line of `havre bench`, and the plan that follows from it.
+//! The command line of `havre bench`, and the benchmark plan that is derived from it.
 
 use std::{
     ffi::OsString,
@@ -18,8 +18,10 @@ use super::{
 };
 use crate::machines::is_installed;
 
-/// Measures the replicated directory against the native one: operations per second natively, and
-/// ratios to that through the mount alone and replicated under both contracts.
+/// Measures a replicated directory against the native file system.
+///
+/// Prints the native operations per second. The other columns are ratios to that rate: through the
+/// mount without replication, and replicated with async="second" and async="none".
 #[derive(Debug, Parser)]
 #[command(name = "havre bench", max_term_width = 100)]
 #[command(after_help = "As root. Examples:\n  \
@@ -27,65 +29,69 @@ use crate::machines::is_installed;
     havre bench /srv/a --remote node2               with the other node of this cluster\n  \
     havre bench /srv/a --beside ./havre-0.1.0       against another release\n  \
     havre bench /srv/a --only SQLite --place second\n\n\
-    Other measurements, each with a --help of its own:\n  \
-    havre bench copies                              first copies and returns, beside rsync\n  \
+    Other benchmarks, each with its own --help:\n  \
+    havre bench copies                              initial syncs and resyncs, against rsync\n  \
     havre bench modules                             many modules on one pair")]
 pub(super) struct BenchmarkArguments {
     #[command(flatten)]
     pub(super) directories: BenchmarkSetting,
-    /// Replicates to this node of the cluster, by a module `havre-bench` that is removed at the
-    /// end. The copy there lies at the same path.
+    /// Replicates to this node of the cluster, using a temporary module called `havre-bench`. The
+    /// copy on that node has the same path.
     #[arg(long, value_name = "NODE", conflicts_with_all = ["target", "beside", "block", "plain"])]
     remote: Option<String>,
-    /// The network of cluster.xml for --remote. Left out: the first that joins the two nodes.
+    /// Which network of cluster.xml to use for --remote. Default: the first network that connects
+    /// the two nodes.
     #[arg(long, value_name = "NAME", requires = "remote")]
     lan: Option<String>,
-    /// Measures this directory too, as it is: for instance a mount of GlusterFS or NFS.
+    /// Also measures this existing directory, such as a GlusterFS or NFS mount.
     #[arg(long, value_name = "DIRECTORY")]
     other: Option<PathBuf>,
-    /// Time per kind of work and place.
+    /// How long each workload runs for each column.
     #[arg(long, default_value = "1", value_parser = seconds)]
     pub(super) seconds: Duration,
-    /// Only works whose name contains this; may be repeated.
+    /// Runs only the workloads whose name contains this text. May be repeated.
     #[arg(long)]
     only: Vec<String>,
     /// Measures write="through" too.
     #[arg(long)]
     through: bool,
-    /// Measures a virtual disk (`<rfs type="block">`) too, with the works that need no files.
+    /// Also measures a virtual disk (`<rfs type="block">`). Only the workloads that need no files
+    /// are run.
     #[arg(long, conflicts_with = "beside")]
     block: bool,
-    /// Only these columns besides the native one; may be repeated.
+    /// Measures only this column and the native one. May be repeated.
     #[arg(long)]
     place: Vec<String>,
-    /// Replicates without encryption, to see what that costs.
+    /// Replicates without encryption, to show what encryption costs.
     #[arg(long, conflicts_with = "beside")]
     plain: bool,
-    /// Does one kind of work in the directory and prints the rate: the measurement's own processes.
+    /// Runs one workload in the directory and prints the rate. The benchmark starts its worker
+    /// processes with this option.
     #[arg(long, hide = true)]
     pub(super) work: Option<String>,
 }
 
-/// What `bench` and `bench copies` have in common.
+/// The options that `bench` and `bench copies` share.
 #[derive(Debug, Clone, Args)]
 pub(super) struct BenchmarkSetting {
-    /// Directory on the file system to be measured; what is made in it is removed.
+    /// A directory on the file system to measure. The benchmark removes the files that it creates
+    /// there.
     #[arg(default_value_os_t = std::env::temp_dir())]
     pub(super) directory: PathBuf,
-    /// Directory for the secondary's copy, best on a file system of its own: two copies on one
-    /// wait for each other's syncs.
+    /// The directory for the secondary's copy. Prefer a separate file system, because two copies on
+    /// one file system wait for each other's syncs.
     #[arg(long)]
     target: Option<PathBuf>,
-    /// Measures another release of havre too, in the same rounds and in the same way.
+    /// Also measures another release of havre, in the same rounds and in the same way.
     #[arg(long, value_name = "PROGRAM")]
     beside: Option<PathBuf>,
-    /// Rounds, of which the median counts.
+    /// The number of rounds. The table shows the median.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub(super) rounds: u32,
 }
 
 impl BenchmarkSetting {
-    /// The directories for both copies.
+    /// Returns the directories for the primary's copy and the secondary's copy.
     pub(super) fn both(&self) -> Result<[PathBuf; 2]> {
         if !rustix::process::geteuid().is_root() {
             bail!("the measurement mounts a file system, which needs root: run it with sudo");
@@ -95,7 +101,8 @@ impl BenchmarkSetting {
         for directory in &both {
             if rustix::fs::statfs(directory)?.f_type == libc::FUSE_SUPER_MAGIC {
                 eprintln!(
-                    "{} lies on FUSE, as replicated directories do: `native` is not the disk",
+                    "{} is on FUSE, like a replicated directory, so the column `native` does not \
+                     measure the disk",
                     directory.display()
                 );
             }
@@ -103,34 +110,37 @@ impl BenchmarkSetting {
         Ok(both)
     }
 
-    /// The other release.
+    /// Returns the program that `--beside` names, after checking that it is a release of Havre.
     pub(super) fn beside(&self) -> Result<Option<PathBuf>> {
         let Some(program) = &self.beside else { return Ok(None) };
         let context = || format!("--beside {}", program.display());
         let program = fs::canonicalize(program).with_context(context)?;
-        let said = Command::new(&program).arg("--version").stdin(Stdio::null()).output();
-        let is_havre = said.with_context(context)?.stdout.starts_with(b"havre ");
-        ensure!(is_havre, "{}: this is no release of havre", context());
+        let version_output = Command::new(&program).arg("--version").stdin(Stdio::null()).output();
+        let is_havre = version_output.with_context(context)?.stdout.starts_with(b"havre ");
+        ensure!(is_havre, "{}: this program is not a release of havre", context());
         Ok(Some(program))
     }
 }
 
 fn existing_directory(path: &Path) -> Result<PathBuf> {
     let found = fs::canonicalize(path).with_context(|| path.display().to_string())?;
-    ensure!(found.is_dir(), "{} is no directory", path.display());
+    ensure!(found.is_dir(), "{} is not a directory", path.display());
     Ok(found)
 }
 
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().ok().filter(|seconds| (0.001..=86_400.0).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or("seconds between 0.001 and 86400".into())
+    seconds
+        .map(Duration::from_secs_f64)
+        .ok_or("must be a number of seconds between 0.001 and 86400".into())
 }
 
-/// What serves as source and target.
+/// How the source and the target of the replication are run.
 pub(super) enum BenchmarkPairing {
     /// Two data paths in this process.
     DataPaths,
-    /// Two daemons on this machine: the only way to measure two releases alike.
+    /// Two daemons on this machine. Only with daemons can two releases be measured under equal
+    /// conditions.
     Daemons { beside: PathBuf },
     /// The daemons of a cluster.
     Remote(RemoteNode),
@@ -138,7 +148,7 @@ pub(super) enum BenchmarkPairing {
 
 /// What is measured, and in which directories.
 pub(super) struct BenchmarkPlan {
-    /// For the source's copy and the target's.
+    /// The directories for the source's copy and the target's copy.
     pub(super) directories: [PathBuf; 2],
     pub(super) other: Option<PathBuf>,
     pub(super) pairing: BenchmarkPairing,
@@ -146,9 +156,10 @@ pub(super) struct BenchmarkPlan {
     pub(super) rounds: u32,
     pub(super) works: Vec<BenchmarkWork>,
     pub(super) places: Vec<DirectoryKind>,
-    /// How source (first) and target (second) in this process authenticate each other.
+    /// The security settings of the source (first) and of the target (second). They are used when
+    /// both run in this process.
     pub(super) security: (ConnectionSecurity, ConnectionSecurity),
-    /// Command line that starts this program as a process that does one kind of work.
+    /// The command line that starts this program as a worker process. A worker runs one workload.
     pub(super) worker: Vec<OsString>,
 }
 
@@ -188,7 +199,7 @@ impl BenchmarkPlan {
         })
     }
 
-    /// What the columns mean.
+    /// Returns the text that explains the columns.
     pub(super) fn legend(&self) -> String {
         let mut lines: Vec<String> = Vec::new();
         for meaning in self.places.iter().map(|place| place.meaning().to_owned()) {
@@ -196,15 +207,18 @@ impl BenchmarkPlan {
         }
         lines.push(match &self.pairing {
             BenchmarkPairing::Remote(node) => {
-                format!("The target is {}; processor time and memory are this node's.", node.name)
+                format!(
+                    "The target is {}. CPU time and memory are measured on this node only.",
+                    node.name
+                )
             }
-            _ => "Source, target and application share this machine's processors.".into(),
+            _ => "Source, target and application share this machine's CPUs.".into(),
         });
         lines.join("\n") + "\n"
     }
 }
 
-/// The native directory and the places asked for.
+/// Returns the native directory and the other places that the arguments select.
 fn places(arguments: &BenchmarkArguments) -> Result<Vec<DirectoryKind>> {
     let mut all = DirectoryKind::list(arguments.through);
     all.extend(DirectoryKind::BESIDE.iter().filter(|_| arguments.directories.beside.is_some()));
@@ -218,13 +232,14 @@ fn places(arguments: &BenchmarkArguments) -> Result<Vec<DirectoryKind>> {
     });
     let known = names[1..].join(", ");
     for asked in only.iter().filter(|asked| !names.contains(&asked.as_str())) {
-        eprintln!("--place {asked} fits no column; there are: {known}");
+        eprintln!("--place {asked} matches no column. The columns are: {known}");
     }
-    ensure!(all.len() > 1, "nothing to compare");
+    ensure!(all.len() > 1, "nothing to compare: select at least one more column with --place");
     Ok(all)
 }
 
-/// The works asked for that can be done here.
+/// Returns the selected workloads. A workload is left out if it needs a program that is not
+/// installed.
 fn works(arguments: &BenchmarkArguments) -> Result<Vec<BenchmarkWork>> {
     let only = &arguments.only;
     let all: &[BenchmarkWork] = if arguments.block { &block::WORKS } else { &BenchmarkWork::ALL };
@@ -235,7 +250,7 @@ fn works(arguments: &BenchmarkArguments) -> Result<Vec<BenchmarkWork>> {
     let asked = |work: &BenchmarkWork| only.is_empty() || only.iter().any(|part| fits(work, part));
     for part in only.iter().filter(|part| !all.iter().any(|work| fits(work, part))) {
         let known = Vec::from_iter(all.iter().map(|work| work.name())).join("\n  ");
-        eprintln!("--only {part} fits no work; there are:\n  {known}");
+        eprintln!("--only {part} matches no workload. The workloads are:\n  {known}");
     }
     let possible = |work: &BenchmarkWork| match work {
         BenchmarkWork::Sqlite(_) => sqlite,
@@ -245,7 +260,7 @@ fn works(arguments: &BenchmarkArguments) -> Result<Vec<BenchmarkWork>> {
     let (works, left_out): (Vec<BenchmarkWork>, Vec<BenchmarkWork>) =
         all.iter().copied().filter(asked).partition(possible);
     for work in left_out {
-        println!("left out, not installed: {}", work.name());
+        println!("skipped because its program is not installed: {}", work.name());
     }
     ensure!(!works.is_empty(), "nothing to measure");
     Ok(works)

@@ -1,4 +1,4 @@
-//! `havre bench --block`: the same works on a virtual disk, over iSCSI.
+//! `havre bench --block`: runs the benchmark's workloads on a virtual disk, over iSCSI.
 
 use std::{io, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::machines::cable::Cable;
 
-/// Those that mean the same on a disk as in a file.
+/// The workloads that are meaningful on a raw disk as well as in a file.
 pub(super) const WORKS: [BenchmarkWork; 5] = [
     BenchmarkWork::WriteSync,
     BenchmarkWork::Direct { depth: 1 },
@@ -36,13 +36,13 @@ pub(super) struct BenchmarkDisk {
 }
 
 impl BenchmarkDisk {
-    /// Without a contract, nothing is replicated.
+    /// Creates the disk and serves it. If `contract` is `None`, the disk is not replicated.
     pub(super) fn open(
         plan: &BenchmarkPlan,
         bases: &[PathBuf; 2],
         contract: Option<BarrierAcknowledgement>,
     ) -> Result<Self> {
-        let cable = Cable::new().context("a cable between two network namespaces")?;
+        let cable = Cable::new().context("cannot connect two network namespaces")?;
         let [here, there] =
             [(0, &plan.security.0), (1, &plan.security.1)].map(|(end, security)| {
                 let (path, notes) = (bases[end].join("data/disk.img"), bases[end].join("state"));
@@ -56,9 +56,9 @@ impl BenchmarkDisk {
         DiskImage::create(image::SYSTEM.open, &here.images[0], SEQUENTIAL_BYTES)?;
         let notes = here.notes.clone();
         let volumes = if contract.is_some() {
-            let (source, mut event) = cable.at(0, || BlockVolume::start(here))?;
+            let (source, mut events) = cable.at(0, || BlockVolume::start(here))?;
             let volumes = vec![source, cable.at(1, || BlockVolume::start(there))?.0];
-            get_in_sync(|end, request| volumes[end].send_command_and_wait(request), &mut event)?;
+            get_in_sync(|end, request| volumes[end].send_command_and_wait(request), &mut events)?;
             volumes
         } else {
             vec![cable.at(0, || BlockVolume::serve_alone(here))?.0]
@@ -73,7 +73,7 @@ impl BenchmarkDisk {
         self.cable.at(0, || IscsiInitiator::connect(&self.access, 0))
     }
 
-    /// Operations per second.
+    /// Runs a workload on the disk and returns operations per second.
     pub(super) fn measure(&self, work: BenchmarkWork, time: Duration) -> io::Result<f64> {
         match work {
             BenchmarkWork::WriteSync => {
@@ -103,7 +103,7 @@ fn fill(disk: &mut IscsiInitiator, bytes: u64, step: usize) -> io::Result<()> {
     disk.flush()
 }
 
-/// Writes at random, from a thread for each session.
+/// Writes at random offsets, with one thread for each session.
 fn scatter(sessions: Vec<IscsiInitiator>, time: Duration) -> io::Result<f64> {
     let writers = Vec::from_iter(sessions.into_iter().zip(7..).map(|(mut disk, seed)| {
         let mut offsets = Offsets::within(FILE_BYTES, seed);

@@ -1,5 +1,7 @@
-//! `havre bench copies`: how long a first copy and a return take on real daemons, from the order to
-//! start the secondary until it is in sync, beside rsync over the same cable.
+//! `havre bench copies`: measures how long an initial sync and a resync take on real daemons.
+//!
+//! Timing begins with the command that starts the secondary, and ends when the secondary is in
+//! sync. For comparison, rsync copies the same data over the same kind of virtual Ethernet link.
 
 mod cases;
 mod data;
@@ -18,8 +20,9 @@ use super::{
 };
 use crate::machines::is_installed;
 
-/// Measures first copies and returns of a secondary on two daemons of this machine, and rsync with
-/// the same data.
+/// Measures initial syncs and resyncs of a secondary, against rsync.
+///
+/// Both daemons run on this machine, and rsync copies the same data.
 #[derive(Debug, Parser)]
 #[command(name = "havre bench copies", max_term_width = 100)]
 #[command(after_help = "As root. Each directory needs 7 GiB and 1.1 million free inodes; less \
@@ -29,25 +32,25 @@ use crate::machines::is_installed;
 struct CopiesArguments {
     #[command(flatten)]
     setting: BenchmarkSetting,
-    /// Only these data; may be repeated.
+    /// Measures only this case. May be repeated.
     #[arg(long, value_enum)]
     only: Vec<CopyCase>,
-    /// Divides the amounts of data, and the time of quiet, by this.
+    /// Divides the amounts of data and the idle time by this number.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     shrink: u32,
-    /// Seconds after which a copy is given up; it is not tried again in later rounds.
+    /// Timeout for one sync, in seconds. A sync that times out is skipped in later rounds.
     #[arg(long, default_value = "600", value_parser = seconds)]
     limit: Duration,
 }
 
-/// Who copies.
+/// The program that copies the data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Copier {
     Havre(PathBuf),
     Rsync,
 }
 
-/// The figures of each row and column, one for each round.
+/// The results. Each cell holds one figure for each round.
 struct CopiesTable {
     columns: Vec<&'static str>,
     rows: Vec<(String, Vec<Vec<Figure>>)>,
@@ -77,7 +80,7 @@ impl CopiesTable {
     }
 }
 
-/// Measures and prints.
+/// Runs the benchmark and prints the table.
 pub(super) fn run(words: &[OsString]) -> Result<ExitCode> {
     let arguments: CopiesArguments = match parse("havre bench copies", words)? {
         Ok(arguments) => arguments,
@@ -90,7 +93,7 @@ pub(super) fn run(words: &[OsString]) -> Result<ExitCode> {
     if is_installed("rsync") {
         copiers.push(("rsync", Copier::Rsync));
     } else {
-        println!("left out, not installed: rsync");
+        println!("skipped because its program is not installed: rsync");
     }
     let asked = |case: &CopyCase| arguments.only.is_empty() || arguments.only.contains(case);
     let cases: Vec<CopyCase> = CopyCase::ALL.into_iter().filter(asked).collect();
@@ -119,9 +122,10 @@ pub(super) fn run(words: &[OsString]) -> Result<ExitCode> {
     }
     table.print(arguments.limit);
     println!(
-        "Havre encrypts, and counts until the secondary is in sync. rsync does not encrypt, and"
+        "Havre encrypts, and is timed until the secondary is in sync. rsync does not encrypt, and \
+         is timed until its copy is on disk."
     );
-    println!("counts until its copy is on the disk; for a return it sends one file of that size.");
+    println!("In the `return` rows (resyncs), rsync sends one file as large as the changed data.");
     println!("Empty cells were not measured.");
     Ok(ExitCode::SUCCESS)
 }
@@ -140,8 +144,9 @@ fn measure(
     eprintln!("writing {}", case.data(trial.shrink));
     let data = trial.write(case)?;
     let mut given_up = vec![false; copiers.len()];
-    // Its first copy takes minutes and is not what is measured: one pair makes all returns.
-    let (pairs, returns) = if case == CopyCase::Quiet { (1, rounds) } else { (rounds, 1) };
+    // In the case `Quiet` the initial sync takes minutes and only the resyncs matter, so one pair
+    // of daemons performs the resyncs of all rounds.
+    let (pairs, resyncs) = if case == CopyCase::Quiet { (1, rounds) } else { (rounds, 1) };
     for round in 1..=pairs {
         for (column, (name, copier)) in copiers.iter().enumerate() {
             if given_up[column] {
@@ -149,7 +154,7 @@ fn measure(
             }
             eprintln!("round {round} of {pairs}: {name}");
             let figures = match copier {
-                Copier::Havre(program) => trial.by_havre(case, data.path(), program, returns),
+                Copier::Havre(program) => trial.by_havre(case, data.path(), program, resyncs),
                 Copier::Rsync => trial.by_rsync(case, data.path()),
             };
             for (row, figure) in

@@ -1,5 +1,6 @@
-//! A pair of real daemons in the laboratory, of any release, each with its copy on a file system of
-//! the caller's choice. They are set up by commands, as an administrator does it.
+//! A pair of real daemons of any release, running in the laboratory. The caller chooses the file
+//! system for each node's copy. The pair is set up with the commands that an administrator would
+//! use.
 
 use std::{
     fs,
@@ -25,11 +26,11 @@ use crate::machines::{
 };
 
 pub(super) const MODULE: &str = "havre-bench";
-/// Longest wait for a step that copies nothing.
+/// The timeout for a step that copies no data.
 pub(super) const LIMIT: Duration = Duration::from_secs(120);
 const NODES: [&str; 2] = ["node1", "node2"];
 
-/// The settings of a replicated directory that cost or save time.
+/// The settings of a replicated directory that affect performance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MeasuredSettings {
     pub(super) contract: BarrierAcknowledgement,
@@ -44,9 +45,11 @@ impl MeasuredSettings {
         direct: DirectWrites::Serial,
     };
 
-    /// A mirror with nothing but this directory, in words that every release understands unless
-    /// they are needed. It does not start by itself, no load makes it fail over, and no witness
-    /// remembers it.
+    /// Returns the `userconfig.xml` of a mirror that only replicates `directory`.
+    ///
+    /// Newer attributes appear only if the settings need them, so that every release accepts the
+    /// file. The module does not start at boot and uses no witness. Its heartbeat timeout is long
+    /// enough that load cannot cause a failover.
     pub(super) fn userconfig(self, lan: &str, directory: &Path) -> Result<String> {
         let path = directory.to_str().context("the directory's name is not UTF-8")?;
         let [lan, path] = [lan, path].map(quick_xml::escape::escape);
@@ -64,7 +67,7 @@ impl MeasuredSettings {
 }
 
 pub(super) struct DaemonPair {
-    /// Comes first: the machines end before their files go.
+    /// This field is declared first, so that the machines stop before their files are removed.
     pub(super) cluster: Cluster,
     /// The replicated directory, as both machines see it.
     pub(super) directory: PathBuf,
@@ -72,7 +75,7 @@ pub(super) struct DaemonPair {
 }
 
 impl DaemonPair {
-    /// Two running daemons whose module is stopped and has an empty directory.
+    /// Starts two daemons. The module is stopped on both, and its directory is empty.
     pub(super) fn new(
         [here, there]: &[PathBuf; 2],
         program: &Path,
@@ -95,7 +98,8 @@ impl DaemonPair {
         let mut cluster = Cluster::prepare(lab, &own, spec, None)?;
         (0..2).for_each(|node| cluster.set_program(node, program));
         for machine in (0..2).map(|node| cluster.lab().machine(node)) {
-            // A daemon that sees a second path to its copy searches all files for what came by it.
+            // Hide the laboratory's own path to the node's copy, because that path bypasses Havre's
+            // mount. If a daemon sees such a path, it scans all files for offline changes.
             let hide =
                 || rustix::mount::mount("none", machine.disk(0), "tmpfs", MountFlags::RDONLY, None);
             machine.enter(|| Ok(hide()?)).context("tmpfs")?;
@@ -122,7 +126,8 @@ impl DaemonPair {
         self.wait_for(0, State::Alone)
     }
 
-    /// Starts the secondary; says how long it took to be in sync, `None` if more than `limit`.
+    /// Starts the secondary and returns how long it took to get in sync. Returns `None` if that
+    /// takes longer than `limit`.
     pub(super) fn follow(&self, limit: Duration) -> Result<Option<Duration>> {
         let begun = Instant::now();
         self.cluster.command(1, MODULE, ModuleCommand::Second { full_resync: false })?;
@@ -152,7 +157,8 @@ impl DaemonPair {
             {
                 return Ok(true);
             }
-            // Seldom enough to cost nothing, often enough to miss a hundredth at most.
+            // Poll rarely enough not to disturb the daemons, but often enough to measure the time
+            // to within 1 %.
             std::thread::sleep((begun.elapsed() / 100).max(Duration::from_millis(5)));
         }
         Ok(false)

@@ -1,4 +1,5 @@
-//! Real databases: SQLite's shell with one row per transaction, PostgreSQL with its own benchmark.
+//! Workloads on real databases: the SQLite shell inserts one row per transaction, and PostgreSQL
+//! runs pgbench.
 
 use std::{
     fs,
@@ -13,12 +14,13 @@ use anyhow::{Context, Result, bail, ensure};
 use super::work::SqliteJournal;
 use crate::demo::postgresql::{OWNER, PostgreSql, data_in, output};
 
-/// Rows of pgbench's largest table, in units of 100 000.
+/// The number of rows in pgbench's largest table, in units of 100 000.
 const SCALE: &str = "10";
-/// Shortest run of pgbench: connections take part of it.
+/// The minimum duration of a pgbench run. In a shorter run, opening the connections would take too
+/// much of the time.
 const PGBENCH_MIN: Duration = Duration::from_secs(3);
 
-/// Transactions per second.
+/// Runs the SQLite workload and returns transactions per second.
 pub(super) fn sqlite(directory: &Path, journal: SqliteJournal, time: Duration) -> Result<f64> {
     let (mode, synchronous, per_second) = match journal {
         SqliteJournal::WalFull => ("wal", "full", 2_000.0),
@@ -42,15 +44,15 @@ fn shell(database: &Path, commands: &str) -> Result<()> {
     let mut shell = Command::new("sqlite3");
     shell.args(["-batch", "-bail"]).arg(database).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut shell = shell.spawn().context("sqlite3")?;
-    let mut input = shell.stdin.take().context("no standard input")?;
-    // sqlite3 ends early only after an error, which its exit status below shows.
+    let mut input = shell.stdin.take().context("cannot open the standard input of sqlite3")?;
+    // sqlite3 exits early only after an error, and its exit status is checked below.
     let _ = input.write_all(commands.as_bytes());
     drop(input);
     ensure!(shell.wait()?.success(), "sqlite3 failed on {}", database.display());
     Ok(())
 }
 
-/// A running server with pgbench's tables.
+/// A running PostgreSQL server that holds pgbench's tables.
 pub(super) struct DatabaseServer {
     postgresql: PostgreSql,
     data: PathBuf,
@@ -58,12 +60,13 @@ pub(super) struct DatabaseServer {
 }
 
 impl DatabaseServer {
-    /// Whether pgbench can be run.
+    /// Returns whether PostgreSQL and pgbench are installed.
     pub(super) fn is_installed() -> bool {
         PostgreSql::installed().is_some_and(|found| found.bin().join("pgbench").is_file())
     }
 
-    /// Makes a database below `directory` and starts it; its sockets are in `outside`.
+    /// Creates a database under `directory` and starts the server. The server's sockets go under
+    /// `outside`.
     pub(super) fn start(directory: &Path, outside: &Path) -> Result<Self> {
         let postgresql = PostgreSql::installed().context("PostgreSQL is not installed")?;
         postgresql.create(directory)?;
@@ -74,7 +77,8 @@ impl DatabaseServer {
         let options = format!("-k {} -c listen_addresses=", sockets.display());
         let mut start = postgresql.as_owner("pg_ctl");
         start.args(["start", "-w", "-s", "-o", &options, "-D"]).arg(&data);
-        // The server inherits these descriptors: the end of a pipe would never come.
+        // Do not use pipes: the server inherits these descriptors, so a reader would never see end
+        // of file.
         start.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         ensure!(start.status().context("pg_ctl")?.success(), "PostgreSQL does not start");
         let server = Self { postgresql, data, sockets };
@@ -88,14 +92,15 @@ impl DatabaseServer {
         command
     }
 
-    /// Transactions per second.
+    /// Runs pgbench and returns transactions per second.
     pub(super) fn measure(&self, clients: u32, time: Duration) -> Result<f64> {
         let seconds = time.max(PGBENCH_MIN).as_secs_f64().ceil().to_string();
         let clients = clients.to_string();
-        let said = output(self.pgbench().args(["-n", "-c", &clients, "-j", "1", "-T", &seconds]))?;
-        let tps = said.lines().find_map(|line| line.strip_prefix("tps = "));
+        let printed =
+            output(self.pgbench().args(["-n", "-c", &clients, "-j", "1", "-T", &seconds]))?;
+        let tps = printed.lines().find_map(|line| line.strip_prefix("tps = "));
         let tps = tps.and_then(|rest| rest.split(' ').next()?.parse().ok());
-        let Some(tps) = tps else { bail!("pgbench says no rate: {said}") };
+        let Some(tps) = tps else { bail!("pgbench printed no rate: {printed}") };
         Ok(tps)
     }
 }

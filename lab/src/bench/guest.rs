@@ -1,8 +1,9 @@
-//! What a virtual machine with `cache=none` does to its raw image, without the machine.
+//! A *guest*: a process that writes to a raw disk image like a virtual machine with `cache=none`.
 //!
-//! `havre bench modules --images` gives each mirror such a process. It holds the image open with
-//! `O_DIRECT`, and numbers its flushes: in the image, and once acknowledged in a note outside the
-//! nodes. The next guest on the image compares the two.
+//! `havre bench modules --images` runs one guest for each mirror. The guest keeps the image open
+//! with `O_DIRECT` and numbers its flushes. Before each flush, it writes the number into the image.
+//! After the flush has returned, it also writes the number into a *note*, a file outside the nodes.
+//! The next guest that opens the image compares the two numbers to detect lost flushes.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -20,14 +21,15 @@ use super::{
     work::{Offsets, direct},
 };
 
-/// Blocks that a guest writes before each flush, besides the one with the flush's number.
+/// The number of data blocks that a guest writes before each flush. One more block holds the
+/// flush's number.
 const BLOCKS_PER_FLUSH: usize = 4;
-/// Pause after each flush: 32 guests and both nodes have to share one disk.
+/// The pause after each flush. It is needed because 32 guests and both nodes share one disk.
 const PAUSE: Duration = Duration::from_millis(100);
 const MIB: usize = 1 << 20;
 const IMAGE: &str = "guest.raw";
 
-/// The start script ends when the guest has flushed for the first time.
+/// The start script. It exits after the guest's first flush.
 const START: &str = r#"#!/bin/sh
 { "$PROGRAM" bench run-guest "$DIRECTORY" "$NOTES" & echo $! >"$SAFEUSERVAR/pid"; } | read -r _
 "#;
@@ -40,7 +42,8 @@ while grep -qsF "$NOTES" "/proc/$pid/cmdline"; do kill "$pid"; sleep 0.02; done
 #[derive(Debug, Clone, Copy)]
 pub struct GuestImage {
     pub size_mib: u32,
-    /// How much of it holds data at the start, spread evenly; the rest are holes.
+    /// How much of the image holds data at the start. The data is spread evenly, and the rest is
+    /// holes.
     pub filled_mib: u32,
 }
 
@@ -58,18 +61,19 @@ impl GuestImage {
     }
 }
 
-/// What guests found when they last started.
+/// The totals of what the guests measured at their latest start.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GuestFigures {
     /// The longest time from opening an image until its first flush had returned.
     pub start_max: Duration,
-    /// Flushes that had been acknowledged to their predecessors.
+    /// The number of flushes that had been acknowledged to the previous guests.
     pub acknowledged: u64,
-    /// Those of them that the images lacked.
+    /// The number of acknowledged flushes that were missing from the images.
     pub lost: u64,
 }
 
-/// Where the guests of one image leave notes for each other and for the measurement.
+/// The base path of the note files of one image. A guest writes these files for the next guest and
+/// for the benchmark.
 #[derive(Debug)]
 pub(super) struct GuestNotes(pub(super) PathBuf);
 
@@ -86,9 +90,12 @@ impl GuestNotes {
         self.0.with_extension("busy")
     }
 
-    /// Has the guest write from now on. Otherwise it rests after its first flush: scattered writes
-    /// to many images mark regions faster than one machine compares them, so that a copy would
-    /// take many passes.
+    /// Makes the guest write continuously. Until this call, the guest is idle after its first
+    /// flush.
+    ///
+    /// The load must not begin before the initial sync has ended. Scattered writes to many images
+    /// make regions dirty faster than one machine can compare them, so the sync would need many
+    /// passes.
     pub(super) fn begin_load(&self) -> io::Result<()> {
         fs::write(self.busy(), "")
     }
@@ -97,7 +104,7 @@ impl GuestNotes {
         fs::remove_file(self.busy())
     }
 
-    /// Adds what the guest that started last has found.
+    /// Adds the measurements from the latest start of the guest to `figures`.
     pub(super) fn add_to(&self, figures: &mut GuestFigures) -> Result<()> {
         let context = || format!("{}: the guest has not started", self.0.display());
         let text = fs::read(self.start()).with_context(context)?;
@@ -108,14 +115,15 @@ impl GuestNotes {
         Ok(())
     }
 
-    /// Removes the note of the last start, so that it cannot be taken for that of the next.
+    /// Removes the note of the latest start, so that it cannot be mistaken for the note of the next
+    /// start.
     pub(super) fn forget_start(&self) -> Result<()> {
         let context = || format!("{}: the guest has not started", self.0.display());
         fs::remove_file(self.start()).with_context(context)
     }
 }
 
-/// The scripts of a module that runs a guest.
+/// Returns the scripts of a module that runs a guest.
 pub(super) fn scripts(
     program: &Path,
     directory: &Path,
@@ -128,7 +136,7 @@ pub(super) fn scripts(
     [("start_prim", START), ("stop_prim", STOP)].map(script).into()
 }
 
-/// Is the guest until it is killed; prints a line after the first flush.
+/// Runs the guest until the process is killed. Prints a line after the first flush.
 pub(super) fn run(directory: &Path, notes: &GuestNotes) -> Result<ExitCode> {
     let begun = Instant::now();
     let mut guest = RunningGuest::open(directory, notes)?;
@@ -149,7 +157,7 @@ struct RunningGuest {
     flushes: File,
     memory: AlignedBlock,
     offsets: Offsets,
-    /// Of the last flush.
+    /// The number of the latest flush.
     number: u64,
 }
 

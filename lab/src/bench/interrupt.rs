@@ -1,4 +1,5 @@
-//! Ctrl-C ends a measurement between two steps, so that its mounts, modules and files are removed.
+//! Handles Ctrl-C: the benchmark stops between two steps, so that it can remove its mounts, modules
+//! and files.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,8 +11,8 @@ extern "C" fn note(_signal: libc::c_int) {
     INTERRUPTED.store(true, Ordering::Relaxed);
 }
 
-/// From now on the signals that ask this process to end are only noted. Programs that it starts
-/// end by them as usual.
+/// Makes SIGINT, SIGTERM and SIGHUP set a flag instead of terminating this process. Child processes
+/// still terminate on these signals.
 pub(super) fn catch() {
     for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
         // SAFETY: the handler only stores to an atomic, which a signal handler may do.
@@ -24,7 +25,8 @@ pub(super) fn check() -> Result<()> {
     Ok(())
 }
 
-/// Names the signal as the cause of whatever it has made fail.
+/// Replaces `result` with the error "interrupted" if a signal has arrived, because the signal is
+/// then the likely cause of any failure.
 pub(super) fn explain<T>(result: Result<T>) -> Result<T> {
     check().and(result)
 }

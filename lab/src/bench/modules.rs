@@ -1,9 +1,9 @@
-//! `havre bench modules`: many modules at once on a pair of real daemons in network namespaces.
+//! `havre bench modules`: runs many modules at once on two real daemons in network namespaces.
 //!
-//! Four of five are mirrors with a virtual address and a replicated directory each, the others
-//! farms and light modules; no application does anything, so what is measured is Havre's own.
-//! With `--images` all are mirrors, each with a writing guest ([`super::guest`]).
-//! Both nodes share the processors of one machine.
+//! Four modules in five are mirrors, each with a virtual IP address and a replicated directory. The
+//! rest are farms and light modules. The applications do nothing, so the figures show Havre's own
+//! overhead. With `--images`, every module is a mirror, and its application writes to a disk image
+//! ([`super::guest`]). Both nodes share the CPUs of one machine.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,7 @@ use havre_core::{
 
 use super::{
     guest::{self, GuestFigures, GuestImage, GuestNotes},
-    machine::{self, processor_time, status_of},
+    machine::{self, cpu_time, status_of},
     parse,
 };
 use crate::machines::{
@@ -32,43 +32,44 @@ use crate::machines::{
     directory::LaboratoryDirectory,
 };
 
-/// How long one phase may take.
+/// The timeout for one phase of the benchmark.
 const LIMIT: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(5);
 
-/// Runs many modules at once on two real daemons and measures what that takes.
+/// Runs many modules at once on two real daemons and measures the cost.
 #[derive(Debug, Parser)]
 #[command(name = "havre bench modules", max_term_width = 100)]
 #[command(after_help = "Examples:\n  havre bench modules --count 100\n  \
     havre bench modules --images 1024 --filled 256")]
 struct ModulesArguments {
-    /// How many modules.
+    /// The number of modules.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u8).range(5..=100))]
     count: u8,
-    /// Seconds for which the idle daemons are looked at.
+    /// How long the idle daemons are observed, in seconds.
     #[arg(long, default_value_t = 20)]
     idle: u64,
-    /// Silence after which a node is given up, in milliseconds.
+    /// A node counts as dead if it sends no heartbeat for this many milliseconds.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(500..))]
     timeout: u64,
-    /// Makes every module a mirror with a raw image of this size, which a process writes past the
-    /// page cache and flushes as a virtual machine does, during --idle and the takeover.
+    /// Makes every module a mirror with a raw image of this size. During --idle and the takeover, a
+    /// process writes to the image with direct I/O and flushes it, as a virtual machine does.
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     images: Option<u32>,
-    /// How much of each image holds data at the start, on each of the two nodes; default: all.
+    /// How much of each image holds data at the start. Each of the two nodes needs this much space.
+    /// Default: the whole image.
     #[arg(long, value_name = "MIB", requires = "images")]
     filled: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct ModulesPlan {
-    /// Modules, 5 to 100.
+    /// The number of modules, from 5 to 100.
     pub count: u8,
-    /// Time over which the idle daemon's use of the processor is measured.
+    /// How long the CPU use of the idle daemon is measured.
     pub idle: Duration,
-    /// Silence after which a node is given up.
+    /// A node counts as dead if it sends no heartbeat for this long.
     pub timeout: Duration,
-    /// With an image, every module is a mirror that runs a guest.
+    /// If set, every module is a mirror that runs a guest on such an image.
     pub image: Option<GuestImage>,
 }
 
@@ -77,19 +78,22 @@ pub struct ModulesPlan {
 pub struct ModulesFigures {
     /// Mirrors among the modules.
     pub mirrors: usize,
-    /// From the first order until every module serves and every mirror has an up-to-date secondary.
+    /// The time from the first command until every module runs and every mirror has an up-to-date
+    /// secondary.
     pub start: Duration,
-    /// Share of one processor that the daemon of the first node used while idle.
+    /// The fraction of one CPU that the first node's daemon used while idle.
     pub idle_share: f64,
     /// Resident memory of that daemon while idle.
     pub resident_bytes: u64,
     /// Threads of that daemon while idle.
     pub threads: u64,
-    /// From the death of the first node until each mirror serves on the other one, shortest first.
+    /// For each mirror, the time from killing the first node until the mirror runs on the second
+    /// node. The shortest time comes first.
     pub takeovers: Vec<Duration>,
-    /// From the first order to swap back until every mirror has an up-to-date secondary again.
+    /// The time from the first switchover command until every mirror is back on the first node and
+    /// has an up-to-date secondary.
     pub swap_back: Duration,
-    /// What the guests found after the takeover.
+    /// What the guests measured when they started after the takeover.
     pub guests: Option<GuestFigures>,
 }
 
@@ -103,7 +107,7 @@ impl fmt::Display for ModulesFigures {
         let load = if self.guests.is_some() { "busy" } else { "idle" };
         writeln!(
             f,
-            "{load} processor time          {:>7.2} % of one core",
+            "{load} CPU time                {:>7.2} % of one core",
             self.idle_share * 100.0
         )?;
         let megabytes = self.resident_bytes as f64 / 1e6;
@@ -124,10 +128,11 @@ impl fmt::Display for ModulesFigures {
     }
 }
 
-/// Measures and prints.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// Not root, or a phase takes too long; the text gives the states of the modules.
+/// Fails if the caller is not root or if a phase times out. After a timeout, the error lists the
+/// states of the modules.
 pub fn run(words: &[OsString]) -> Result<ExitCode> {
     let arguments: ModulesArguments = match parse("havre bench modules", words)? {
         Ok(arguments) => arguments,
@@ -145,7 +150,7 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
     };
     println!("{}", machine::description());
     if let Some(image @ GuestImage { size_mib, filled_mib }) = plan.image {
-        ensure_room(directory.path(), plan.count, image)?;
+        ensure_free_space(directory.path(), plan.count, image)?;
         println!("writing and copying images of {size_mib} MiB, {filled_mib} MiB of data in each");
     }
     let program = std::env::current_exe().context("this program")?;
@@ -155,8 +160,9 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn ensure_room(directory: &Path, count: u8, image: GuestImage) -> Result<()> {
-    /// What a guest writes into the holes of its image in some minutes.
+fn ensure_free_space(directory: &Path, count: u8, image: GuestImage) -> Result<()> {
+    /// An allowance for the data that a guest writes into the holes of its image within a few
+    /// minutes.
     const GROWTH_MIB: u32 = 64;
     ensure!(image.filled_mib <= image.size_mib, "--filled must not be more than --images");
     let needed =
@@ -171,10 +177,11 @@ fn ensure_room(directory: &Path, count: u8, image: GuestImage) -> Result<()> {
     Ok(())
 }
 
-/// Runs everything once. Files are kept under `directory`, which must exist and be empty.
+/// Runs every phase of the benchmark once. The files go under `directory`, which must exist and be
+/// empty.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub fn measure(directory: &Path, program: &Path, plan: ModulesPlan) -> Result<ModulesFigures> {
     let data = directory.join(DATA);
     fs::create_dir(&data).with_context(|| data.display().to_string())?;
@@ -200,11 +207,11 @@ pub fn measure(directory: &Path, program: &Path, plan: ModulesPlan) -> Result<Mo
     let start = begun.elapsed();
 
     guests.iter().try_for_each(GuestNotes::begin_load)?;
-    let pid = cluster.daemon_pid(0).context("the daemon runs")?;
-    let (before, looked) = (processor_time(pid)?, Instant::now());
+    let pid = cluster.daemon_pid(0).context("the daemon is not running")?;
+    let (before, idle_since) = (cpu_time(pid)?, Instant::now());
     std::thread::sleep(plan.idle);
-    let used = processor_time(pid)?.saturating_sub(before).as_secs_f64();
-    let idle_share = used / looked.elapsed().as_secs_f64();
+    let used = cpu_time(pid)?.saturating_sub(before).as_secs_f64();
+    let idle_share = used / idle_since.elapsed().as_secs_f64();
     let (resident_bytes, threads) = (1024 * status_of(pid, "VmRSS:")?, status_of(pid, "Threads:")?);
 
     let mirrors = modules.iter().filter(|module| module.name.starts_with(MIRROR)).count();
@@ -215,7 +222,8 @@ pub fn measure(directory: &Path, program: &Path, plan: ModulesPlan) -> Result<Mo
     guests.iter().try_for_each(|notes| notes.add_to(&mut found))?;
     let guests = plan.image.map(|_| found);
     cluster.revive(0)?;
-    // A returning node first cleans up after its last run; only then are its modules in STOP.
+    // A restarted node first cleans up after its previous run. Its modules reach STOP only
+    // afterwards.
     let stopped = |module: &ModuleStatus| module.state == State::Stop;
     reach(&cluster, 0, |status| status.len() == modules.len() && status.iter().all(stopped))?;
     send_to_all(&cluster, 0, to_mirrors(ModuleCommand::Start))?;
@@ -238,7 +246,7 @@ pub fn measure(directory: &Path, program: &Path, plan: ModulesPlan) -> Result<Mo
     })
 }
 
-/// Two running daemons with the modules, all stopped; the first node has the images.
+/// Starts two daemons, with the modules installed but stopped. Only the first node has the images.
 fn build(
     directory: &Path,
     program: &Path,
@@ -268,7 +276,7 @@ fn build(
     Ok(cluster)
 }
 
-/// The folder with the replicated directories.
+/// The directory that contains the replicated directories.
 const DATA: &str = "data";
 const MIRROR: &str = "mirror";
 
@@ -323,7 +331,7 @@ fn modules(data: &Path, plan: ModulesPlan) -> Vec<ModuleSpec> {
     (0..plan.count).map(module).collect()
 }
 
-/// This order for mirrors; other modules are started.
+/// Returns a function that chooses `command` for mirrors and `Start` for all other modules.
 fn to_mirrors(command: ModuleCommand) -> impl Fn(&ModuleStatus) -> ModuleCommand {
     move |module| if is_mirror(module) { command } else { ModuleCommand::Start }
 }
@@ -333,7 +341,7 @@ fn send_to_all(
     number: usize,
     command: impl Fn(&ModuleStatus) -> ModuleCommand,
 ) -> Result<()> {
-    let snapshot = cluster.snapshot(number).context("the daemon answers")?;
+    let snapshot = cluster.snapshot(number).context("the daemon does not respond")?;
     for module in &snapshot.node.modules {
         let command = command(module);
         if command != ModuleCommand::Start || module.state == State::Stop {
@@ -343,7 +351,7 @@ fn send_to_all(
     Ok(())
 }
 
-/// Waits until the modules of a node are as wanted.
+/// Waits until the modules of a node satisfy `wanted`.
 fn reach(cluster: &Cluster, number: usize, wanted: impl Fn(&[ModuleStatus]) -> bool) -> Result<()> {
     let begun = Instant::now();
     loop {
@@ -353,16 +361,16 @@ fn reach(cluster: &Cluster, number: usize, wanted: impl Fn(&[ModuleStatus]) -> b
             return Ok(());
         }
         if begun.elapsed() > LIMIT {
-            let words =
+            let describe =
                 |m: &ModuleStatus| format!("{} {} {} ({})", m.name, m.state, m.phase, m.reason);
-            let shown: Vec<String> = modules.iter().map(words).collect();
+            let shown: Vec<String> = modules.iter().map(describe).collect();
             bail!("node {number} after {LIMIT:?}: {}", shown.join(", "));
         }
         std::thread::sleep(POLL);
     }
 }
 
-/// Kills the first node. Returns how long each mirror took until it served on the second.
+/// Kills the first node. Returns how long each mirror took to run on the second node.
 fn fail_over(cluster: &mut Cluster, mirrors: usize) -> Result<Vec<Duration>> {
     let killed = Instant::now();
     cluster.power_off(0)?;

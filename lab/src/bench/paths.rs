@@ -1,5 +1,8 @@
-//! What serves a measured directory within this process: the mount alone, or two data paths, each
-//! in a network namespace of its own, joined by a virtual Ethernet cable.
+//! Serves a measured directory from inside the benchmark's process.
+//!
+//! The directory is served either by a mount that replicates nothing, or by two data paths (source
+//! and target). Each data path has its own network namespace, and a virtual Ethernet link connects
+//! the two namespaces.
 
 use std::{
     fs, io,
@@ -39,34 +42,36 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use super::{BenchmarkPlan, daemons::MeasuredSettings};
 use crate::machines::cable::Cable;
 
-/// Cluster of the two data paths, for the certificates with which they authenticate each other.
+/// The cluster configuration of the two data paths. It is needed only to create their TLS
+/// certificates.
 const CLUSTER: &str = "<cluster><lans><lan name=\"default\">\
     <node name=\"source\" addr=\"10.77.77.1\"/><node name=\"target\" addr=\"10.77.77.2\"/>\
     </lan></lans></cluster>";
-/// Longest wait for the two sides to be in sync.
+/// How long the source and the target may take to get in sync.
 const SYNC_LIMIT: Duration = Duration::from_secs(60);
 const FIRST: Generation =
     Generation { number: 1, creator: NodeId(0), nonce: 1, origin: Origin::Forced };
-/// Where the source listens.
+/// The port on which the source listens.
 pub(super) const PORT: u16 = 7000;
 
-/// Source and target, in sync.
+/// A source and a target that are in sync.
 pub(super) struct DataPathPair {
-    /// The source is dropped first: a target without its source would only try to reconnect.
+    /// The source and the target. The source is dropped first, which is harmless because the target
+    /// then only tries to reconnect.
     volumes: [Arc<VolumeHandle>; 2],
-    /// Why the source has gone on alone.
+    /// The reason why the source lost its target and became standalone, if that has happened.
     lost: Arc<OnceLock<String>>,
     _cable: Cable,
 }
 
 impl DataPathPair {
-    /// Each of `bases` has the directories `data` and `state`.
+    /// Starts both data paths. Each of `bases` must contain the directories `data` and `state`.
     pub(super) fn new(
         plan: &BenchmarkPlan,
         bases: &[PathBuf; 2],
         measured: MeasuredSettings,
     ) -> Result<Self> {
-        let cable = Cable::new().context("a cable between two network namespaces")?;
+        let cable = Cable::new().context("cannot connect two network namespaces")?;
         let [here, there] =
             [(0, &plan.security.0), (1, &plan.security.1)].map(|(end, security)| VolumeSettings {
                 module: ModuleId(1),
@@ -80,13 +85,14 @@ impl DataPathPair {
                 trust: SyncTrust::noted_in(bases[end].join("unsynced")),
                 seed: 1,
             });
-        let (source, mut event) = cable.at(0, || start(here))?;
+        let (source, mut events) = cable.at(0, || start(here))?;
         let (target, _) = cable.at(1, || start(there))?;
         let pair =
             Self { volumes: [source, target].map(Arc::new), lost: Arc::default(), _cable: cable };
-        get_in_sync(|end, request| ask(&pair.volumes[end], request), &mut event)?;
+        get_in_sync(|end, request| ask(&pair.volumes[end], request), &mut events)?;
         let (source, lost) = (Arc::downgrade(&pair.volumes[0]), Arc::clone(&pair.lost));
-        std::thread::Builder::new().spawn(move || go_on_alone(&source, event, &lost))?;
+        std::thread::Builder::new()
+            .spawn(move || go_standalone_on_peer_loss(&source, events, &lost))?;
         Ok(pair)
     }
 
@@ -99,16 +105,17 @@ impl DataPathPair {
     }
 }
 
-/// In place of the control loop: without it, barriers would wait for ever for a target that failed.
-fn go_on_alone(
+/// Makes the source standalone when it loses its target, as the daemon's control loop would.
+/// Otherwise barriers would wait for ever for a failed target.
+fn go_standalone_on_peer_loss(
     source: &Weak<VolumeHandle>,
-    mut event: UnboundedReceiver<VolumeEvent>,
+    mut events: UnboundedReceiver<VolumeEvent>,
     lost: &OnceLock<String>,
 ) {
-    while let Some(event) = event.blocking_recv() {
+    while let Some(event) = events.blocking_recv() {
         if let (VolumeEvent::PeerLost { reason }, Some(source)) = (event, source.upgrade()) {
             lost.get_or_init(|| reason);
-            // It fails only if the source has ended too.
+            // The request fails only if the source has stopped too.
             let _ = ask(
                 &source,
                 VolumeRequest::Standalone { generation: Generation { number: 2, ..FIRST } },
@@ -117,10 +124,11 @@ fn go_on_alone(
     }
 }
 
-/// Has end 0 serve and end 1 follow. `news` are those of end 0.
+/// Makes end 0 the source and end 1 the target, and waits until they are in sync. `events` receives
+/// the events of end 0.
 pub(super) fn get_in_sync(
     ask: impl Fn(usize, VolumeRequest) -> Result<()>,
-    event: &mut UnboundedReceiver<VolumeEvent>,
+    events: &mut UnboundedReceiver<VolumeEvent>,
 ) -> Result<()> {
     let generation = FIRST;
     ask(0, VolumeRequest::Prepare)?;
@@ -132,9 +140,9 @@ pub(super) fn get_in_sync(
         VolumeRequest::Follow { source: NodeId(0), generation, quarantine_as: None, full: false },
     )?;
     let end = Instant::now() + SYNC_LIMIT;
-    while !matches!(event.try_recv(), Ok(VolumeEvent::CaughtUp { .. })) {
+    while !matches!(events.try_recv(), Ok(VolumeEvent::CaughtUp { .. })) {
         if Instant::now() > end {
-            bail!("source and target do not get in sync");
+            bail!("the source and the target did not get in sync in time");
         }
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -170,10 +178,10 @@ impl PlainMount {
         let session =
             FuseSession::mount(directory, MountOptions::new(0, write)).context("mount")?;
         let ended = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&ended);
+        let ended_for_thread = Arc::clone(&ended);
         let thread = std::thread::Builder::new()
             .name("mount".into())
-            .spawn(move || serve(session, &told))?;
+            .spawn(move || serve(session, &ended_for_thread))?;
         Ok(Self { directory: directory.to_owned(), ended, thread: Some(thread) })
     }
 }
@@ -188,7 +196,7 @@ fn serve(mut session: FuseSession, ended: &AtomicBool) {
             TurnOutcome::Idle if !idle.rests(clock::now()) => std::thread::yield_now(),
             TurnOutcome::Idle => {
                 let fd = session.fd();
-                // An interrupted wait is no error: the loop looks again.
+                // An interrupted wait is harmless, because the loop tries again.
                 let _ = poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&SECOND));
             }
         }
@@ -215,7 +223,7 @@ impl Drop for PlainMount {
     }
 }
 
-/// Certificates of a cluster that exists for this run only.
+/// Creates the certificates of a cluster that exists only for this run.
 pub(super) fn secured() -> Result<(ConnectionSecurity, ConnectionSecurity)> {
     let made = cluster::create(Path::new("cluster.xml"), CLUSTER, "source", now_ms())?;
     let other = made.others.into_iter().next().context("no second node")?;
@@ -228,7 +236,7 @@ pub(super) fn secured() -> Result<(ConnectionSecurity, ConnectionSecurity)> {
 }
 
 fn security(streams: &StreamSecurity, peer: NodeId) -> Result<ConnectionSecurity> {
-    let peer = streams.name_of(peer).context("the peer's name")?;
+    let peer = streams.name_of(peer).context("the peer has no name")?;
     let (client, server) = (streams.client(), streams.server());
     Ok(ConnectionSecurity::Tls { client, server, peer, whereabouts: PeerAddresses::default() })
 }

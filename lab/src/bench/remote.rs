@@ -1,5 +1,5 @@
-//! `havre bench --remote`: a module on this node and another one of a running cluster, made and
-//! removed by the commands that an administrator would give.
+//! `havre bench --remote`: measures a temporary module on this node and another node of a running
+//! cluster. The module is installed and removed with the commands that an administrator would use.
 
 use std::{
     fs::File,
@@ -29,28 +29,31 @@ use crate::machines::{
     directory::LaboratoryDirectory,
 };
 
-/// Longest wait for the two empty copies to be in sync.
+/// How long the two empty copies may take to get in sync.
 const SYNC_LIMIT: Duration = Duration::from_secs(20);
 
-/// The other node, and the way to it.
+/// The other node, and the network that connects it to this node.
 #[derive(Debug, Clone)]
 pub(super) struct RemoteNode {
     state_dir: PathBuf,
     pub(super) name: String,
     lan: String,
-    /// Held for as long as the measurement runs.
+    /// A lock that keeps a second benchmark from running on this node at the same time.
     _lock: Arc<File>,
 }
 
 impl RemoteNode {
     pub(super) fn find(state_dir: &Path, name: &str, lan: Option<&str>) -> Result<Self> {
         let membership = ClusterMembership::load(state_dir)
-            .context("--remote measures with another node of this node's cluster")?;
+            .context("--remote needs this node to be a member of a cluster")?;
         let (cluster, own) = (membership.config(), membership.node());
         let Some(node) = cluster.node_named(name).filter(|node| *node != own) else {
             let others = cluster.node_ids().filter(|node| *node != own);
             let others = Vec::from_iter(others.map(|node| cluster.name_of(node))).join(", ");
-            bail!("--remote {name}: the other nodes of this cluster are: {others}");
+            bail!(
+                "--remote {name}: no other node has this name; the other nodes of this cluster \
+                are: {others}"
+            );
         };
         let joins = |one: &&Lan| {
             let on = |node| one.nodes.iter().any(|known| known.node == node);
@@ -59,40 +62,46 @@ impl RemoteNode {
         let lan = cluster.lans.iter().find(joins).with_context(|| {
             let which = lan.map_or(String::new(), |lan| format!(" called {lan}"));
             format!(
-                "cluster.xml has no <lan>{which} with just this node and {name}, as a mirror needs"
+                "a mirror needs a <lan>{which} that contains only this node and {name}, but \
+                 cluster.xml has none"
             )
         })?;
         let path = state_dir.join("bench.lock");
         let lock = File::create(&path).with_context(|| path.display().to_string())?;
-        ensure!(lock.try_lock().is_ok(), "another measurement runs on this node: wait for its end");
+        ensure!(
+            lock.try_lock().is_ok(),
+            "another benchmark is running on this node: wait until it has finished"
+        );
         let (state_dir, _lock) = (state_dir.to_owned(), Arc::new(lock));
         let found = Self { state_dir, name: name.to_owned(), lan: lan.name.clone(), _lock };
         if found.has_module()? {
             bail!(
-                "there is a module {MODULE}. Unless {name} is measuring, remove it:\n{}",
-                found.removal()
+                "the module {MODULE} already exists. Unless {name} is running a benchmark, remove \
+                 the module:\n{}",
+                found.removal_text()
             );
         }
         Ok(found)
     }
 
-    /// Whether either node has the module.
+    /// Returns whether the benchmark's module is installed on either node.
     fn has_module(&self) -> Result<bool> {
         let lists =
             [self.havre(&["module", "list"])?, self.havre(&["-H", &self.name, "module", "list"])?];
         Ok(lists.iter().flat_map(|list| list.split_whitespace()).any(|word| word == MODULE))
     }
 
-    /// Gives a command, and returns what it printed.
+    /// Runs a `havre` command and returns its output.
     fn havre(&self, words: &[&str]) -> Result<String> {
         let mut command = Command::new(std::env::current_exe().context("this program")?);
         command.arg("--state-dir").arg(&self.state_dir).args(words);
-        // A group of its own: Ctrl-C must not leave a change half made.
+        // Use a separate process group, so that Ctrl-C cannot interrupt the command in the middle
+        // of a change.
         let done = command.stdin(Stdio::null()).process_group(0).output()?;
-        let said = [done.stdout, done.stderr].concat();
-        let said = String::from_utf8_lossy(&said).replace("havre: ", "");
-        ensure!(done.status.success(), "`havre {}` says: {}", words.join(" "), said.trim());
-        Ok(said)
+        let printed = [done.stdout, done.stderr].concat();
+        let printed = String::from_utf8_lossy(&printed).replace("havre: ", "");
+        ensure!(done.status.success(), "`havre {}` failed: {}", words.join(" "), printed.trim());
+        Ok(printed)
     }
 
     fn status(&self) -> Option<ModuleStatus> {
@@ -101,8 +110,9 @@ impl RemoteNode {
         snapshot.node.modules.into_iter().find(|status| status.name == MODULE)
     }
 
-    /// The commands that remove the module: the secondary first, so that it does not take over.
-    fn removing(&self) -> Vec<Vec<&str>> {
+    /// Returns the commands that remove the module. The secondary comes first, so that it does not
+    /// take over.
+    fn removal_commands(&self) -> Vec<Vec<&str>> {
         let steps: [&[&str]; 4] =
             [&["stop"], &["waitstop"], &["module", "deconfig"], &["module", "uninstall"]];
         let nodes: [&[&str]; 2] = [&["-H", &self.name], &[]];
@@ -110,17 +120,20 @@ impl RemoteNode {
         nodes.into_iter().flat_map(on).collect()
     }
 
-    fn removal(&self) -> String {
-        let lines = self.removing().into_iter().map(|words| format!("  havre {}", words.join(" ")));
+    fn removal_text(&self) -> String {
+        let lines =
+            self.removal_commands().into_iter().map(|words| format!("  havre {}", words.join(" ")));
         Vec::from_iter(lines).join("\n")
     }
 }
 
-/// The module, in sync. Dropping it removes it from both nodes, with its data.
+/// The benchmark's module, in sync on both nodes. Dropping this value removes the module and its
+/// data from both nodes.
 pub(super) struct RemoteModule(RemoteNode);
 
 impl RemoteModule {
-    /// `directory` is made on both nodes; it is the only entry of its parent.
+    /// Installs and starts the module. `directory` is created on both nodes, and must be the only
+    /// entry of its parent.
     pub(super) fn start(
         node: &RemoteNode,
         directory: &Path,
@@ -130,7 +143,7 @@ impl RemoteModule {
         let userconfig = settings.userconfig(&node.lan, directory)?;
         let module = ModuleSpec { name: MODULE.into(), userconfig, scripts: scripts(directory)? };
         write_module(folder.path(), &module)?;
-        let from = folder.path().to_str().context("the temporary directory's name")?;
+        let from = folder.path().to_str().context("the temporary directory's name is not UTF-8")?;
         node.havre(&["module", "install", "-m", MODULE, from])?;
         let module = Self(node.clone());
         node.havre(&["module", "config", "-m", MODULE])?;
@@ -141,7 +154,7 @@ impl RemoteModule {
         Ok(module)
     }
 
-    /// The process of this node's daemon.
+    /// Returns the PID of this node's daemon.
     pub(super) fn daemon_pid(&self) -> Option<u32> {
         let socket = UnixStream::connect(api::socket(&self.0.state_dir)).ok()?;
         let peer = rustix::net::sockopt::socket_peercred(socket).ok()?;
@@ -169,7 +182,7 @@ impl RemoteModule {
     }
 }
 
-/// Scripts that make the directory on each node, and remove it.
+/// Returns the module's scripts, which create and remove the directory on each node.
 fn scripts(directory: &Path) -> Result<Vec<(String, String)>> {
     let quoted = |path: Option<&Path>| {
         let path = path.and_then(Path::to_str).context("the directory's name is not UTF-8")?;
@@ -194,11 +207,16 @@ fn scripts(directory: &Path) -> Result<Vec<(String, String)>> {
 impl Drop for RemoteModule {
     fn drop(&mut self) {
         let node = &self.0;
-        // A step fails also where the module never came.
-        let failures = Vec::from_iter(node.removing().iter().filter_map(|w| node.havre(w).err()));
+        // A step also fails on a node where the module was never installed. So errors are printed
+        // only if the module is still installed afterwards.
+        let failures =
+            Vec::from_iter(node.removal_commands().iter().filter_map(|w| node.havre(w).err()));
         if node.has_module().unwrap_or(true) {
             failures.iter().for_each(|error| eprintln!("{error:#}"));
-            eprintln!("{MODULE} may be left. Remove it:\n{}", node.removal());
+            eprintln!(
+                "{MODULE} may still be installed. To remove it, run:\n{}",
+                node.removal_text()
+            );
         }
     }
 }

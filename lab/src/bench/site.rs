@@ -1,4 +1,5 @@
-//! Directories to work in: plain, behind the mount alone, replicated.
+//! The directories in which the benchmark runs its workloads: plain, behind the mount without
+//! replication, or replicated.
 
 use std::{
     fs,
@@ -23,21 +24,21 @@ use super::{
 };
 use crate::machines::directory::LaboratoryDirectory;
 
-/// Where a kind of work is measured.
+/// A place in which the workloads are measured. Each place is one column of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DirectoryKind {
     /// The plain directory.
     Native,
-    /// Through the mount, not replicated: what interception costs.
+    /// Through the mount, without replication. This shows the cost of intercepting the calls.
     Mount(WriteMode),
     Replicated(BarrierAcknowledgement, WriteMode),
-    /// With `directwrites="parallel"`.
+    /// Replicated with `directwrites="parallel"`.
     Parallel,
     /// Replicated by another release.
     Beside(BarrierAcknowledgement),
-    /// A directory that something else serves.
+    /// A directory that other software serves, such as NFS.
     Other,
-    /// A virtual disk over iSCSI; without a contract, not replicated.
+    /// A virtual disk over iSCSI. With `None`, the disk is not replicated.
     Disk(Option<BarrierAcknowledgement>),
 }
 
@@ -53,13 +54,13 @@ impl DirectoryKind {
         Self::Disk(Some(BarrierAcknowledgement::Durable)),
     ];
 
-    /// Whether the columns after it are ratios to it.
+    /// Returns whether this column is a baseline: the following columns show ratios to its rate.
     pub(super) const fn is_base(self) -> bool {
         matches!(self, Self::Native | Self::Disk(None))
     }
 
-    /// The places with the default `write="back"`; with `through`, those with `write="through"`
-    /// too.
+    /// Returns the places with the default `write="back"`. If `through` is set, the places with
+    /// `write="through"` are added.
     pub(super) fn list(through: bool) -> Vec<Self> {
         let with = |mode| {
             let contracts = [BarrierAcknowledgement::Received, BarrierAcknowledgement::Durable];
@@ -71,7 +72,7 @@ impl DirectoryKind {
         all
     }
 
-    /// Heading of its column in the table.
+    /// Returns the heading of this place's column.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Native => "native",
@@ -91,24 +92,30 @@ impl DirectoryKind {
         }
     }
 
-    /// Its line beneath the table.
+    /// Returns the line under the table that explains this place's column.
     pub(super) const fn meaning(self) -> &'static str {
         match self {
-            Self::Native => "native: operations per second; the other columns: ratios to that.",
+            Self::Native => {
+                "native: operations per second. The other columns are ratios to that rate."
+            }
             Self::Mount(WriteMode::Back) => "mount: through Havre's mount, not replicated.",
-            Self::Replicated(_, WriteMode::Back) => "second, none: replicated with that `async`.",
+            Self::Replicated(_, WriteMode::Back) => {
+                "second, none: replicated with async=\"second\" or async=\"none\"."
+            }
             Self::Mount(_) | Self::Replicated(..) => "thr: with write=\"through\".",
-            Self::Parallel => "parallel: as second, with directwrites=\"parallel\".",
-            Self::Beside(_) => "old: replicated by the program of --beside.",
-            Self::Other => "other: the directory of --other.",
+            Self::Parallel => {
+                "parallel: like the column `second`, but with directwrites=\"parallel\"."
+            }
+            Self::Beside(_) => "old: replicated by the release given with --beside.",
+            Self::Other => "other: the directory given with --other.",
             Self::Disk(_) => {
-                "disk: operations per second on a virtual disk that is not replicated; after it,\n\
-                 ratios to that. Their processor time includes the initiator's."
+                "disk: operations per second on a virtual disk that is not replicated. The later\n\
+                 columns are ratios to that rate. CPU time includes the iSCSI initiator's."
             }
         }
     }
 
-    /// `None`: it is no replicated directory.
+    /// Returns the replication settings, or `None` if this place is not a replicated directory.
     const fn settings(self) -> Option<MeasuredSettings> {
         let usual = MeasuredSettings::DEFAULT;
         match self {
@@ -122,7 +129,7 @@ impl DirectoryKind {
     }
 }
 
-/// What serves a directory, for as long as it is kept.
+/// The component that serves a directory. It stops when this value is dropped.
 enum DirectoryServer {
     Kernel,
     Mount { _kept: PlainMount },
@@ -131,7 +138,8 @@ enum DirectoryServer {
     Remote(RemoteModule),
 }
 
-/// A directory to work in, with whatever serves it. The fields end in their order.
+/// A directory for the workloads, and the component that serves it. The fields are dropped in the
+/// order of their declaration.
 pub(super) struct BenchmarkDirectory {
     database: Option<DatabaseServer>,
     pub(super) disk: Option<BenchmarkDisk>,
@@ -141,7 +149,7 @@ pub(super) struct BenchmarkDirectory {
 }
 
 impl BenchmarkDirectory {
-    /// Opens a place, empty.
+    /// Creates an empty directory of the given kind.
     pub(super) fn open(plan: &BenchmarkPlan, place: DirectoryKind) -> Result<Self> {
         let [here, there] = &plan.directories;
         let here = plan.other.as_ref().filter(|_| place == DirectoryKind::Other).unwrap_or(here);
@@ -185,7 +193,7 @@ impl BenchmarkDirectory {
         &self.directory
     }
 
-    /// Runs `job` where the directory can be seen.
+    /// Runs `job` in the mount namespace in which the directory is visible.
     pub(super) fn within<T: Send>(&self, job: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         match &self.server {
             DirectoryServer::Daemons(pair) => pair.on_primary(job),
@@ -193,7 +201,7 @@ impl BenchmarkDirectory {
         }
     }
 
-    /// Starts the database server of this place, unless it runs.
+    /// Starts the database server in this directory, unless it is already running.
     pub(super) fn start_server(&mut self) -> Result<()> {
         if self.database.is_none() {
             let (directory, outside) = (&self.directory, self.bases[1].path());
@@ -202,31 +210,35 @@ impl BenchmarkDirectory {
         Ok(())
     }
 
-    /// Transactions per second.
+    /// Runs pgbench and returns transactions per second.
     pub(super) fn pgbench(&self, clients: u32, time: Duration) -> Result<f64> {
-        self.database.as_ref().context("it has been started")?.measure(clients, time)
+        self.database
+            .as_ref()
+            .context("the database server has not been started")?
+            .measure(clients, time)
     }
 
-    /// Writes back everything that the last work left in caches, so that the next one does not pay
-    /// for it.
+    /// Flushes everything that the previous workload left in caches. Otherwise the writeback would
+    /// slow down the next workload.
     pub(super) fn settle(&self) -> Result<()> {
         let all = [&self.directory, self.bases[0].path(), self.bases[1].path()];
         self.within(|| all.iter().try_for_each(|at| Ok(rustix::fs::syncfs(fs::File::open(at)?)?)))
     }
 
-    /// Fails if the source has gone on alone: it would be measured as faster than it is.
+    /// Fails if the source has lost its target. Without replication the measured rate would be too
+    /// high.
     pub(super) fn ensure_replicated(&self) -> Result<()> {
         let lost = match &self.server {
             DirectoryServer::Daemons(pair) => (pair.cluster.status(0, daemons::MODULE))
                 .is_none_or(|status| status.state != State::Prim)
-                .then_some("is its disk full?"),
+                .then_some("check whether the secondary's disk is full"),
             DirectoryServer::Remote(module) => {
                 (!module.is_in_sync()).then_some("`havre log -m havre-bench` says why")
             }
             DirectoryServer::DataPaths(pair) => pair.lost(),
             DirectoryServer::Kernel | DirectoryServer::Mount { .. } => None,
         };
-        lost.map_or(Ok(()), |why| bail!("the secondary was lost meanwhile: {why}"))
+        lost.map_or(Ok(()), |why| bail!("the secondary was lost during the measurement: {why}"))
     }
 
     fn pids(&self) -> Vec<u32> {
@@ -237,20 +249,20 @@ impl BenchmarkDirectory {
         }
     }
 
-    /// Processor time so far of the processes in which the data paths run.
-    pub(super) fn processor_time(&self) -> Duration {
+    /// Returns the CPU time used so far by the processes in which the data paths run.
+    pub(super) fn cpu_time(&self) -> Duration {
         match self.pids() {
             pids if pids == [std::process::id()] => machine::own_time(),
-            pids => pids.into_iter().filter_map(|pid| machine::processor_time(pid).ok()).sum(),
+            pids => pids.into_iter().filter_map(|pid| machine::cpu_time(pid).ok()).sum(),
         }
     }
 
-    /// The most memory that they have had resident.
+    /// Returns the sum of the peak resident memory of the processes in which the data paths run.
     pub(super) fn memory_peak_kib(&self) -> u64 {
         self.pids().into_iter().filter_map(|pid| machine::status_of(pid, "VmHWM:").ok()).sum()
     }
 
-    /// Ends what serves the place and removes what was made in it.
+    /// Stops serving the directory and removes the files that were created in it.
     pub(super) fn close(mut self) -> Result<()> {
         self.stop_database();
         match &self.server {
@@ -261,7 +273,7 @@ impl BenchmarkDirectory {
 
     fn stop_database(&mut self) {
         if let Some(database) = self.database.take() {
-            // Fails only if the machine is gone, and the server's files with it.
+            // `within` fails only if the machine is off, and then the server's files are gone too.
             let _ = self.within(|| {
                 drop(database);
                 Ok(())

@@ -4,25 +4,27 @@ use std::fmt;
 
 use super::{site::DirectoryKind, work::BenchmarkWork};
 
-/// Result of one kind of work in one place.
+/// The result of one workload in one place.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BenchmarkResult {
     /// Operations per second.
     pub(super) rate: f64,
-    /// Processor time for each operation in microseconds: of the data paths, and of everything.
+    /// CPU time per operation in microseconds. `paths_us` counts the data paths, and `machine_us`
+    /// counts the whole machine.
     pub(super) paths_us: f64,
     pub(super) machine_us: f64,
 }
 
 pub(super) struct BenchmarkTable {
     places: Vec<DirectoryKind>,
-    /// For each work and place, the rounds.
+    /// For each workload and place, the result of every round.
     rows: Vec<(BenchmarkWork, Vec<Vec<BenchmarkResult>>)>,
-    /// Peak resident memory of what runs the data paths, for each place.
+    /// For each place, the peak resident memory of the processes that run the data paths.
     memory_kib: Vec<u64>,
 }
 
-/// The middle one, or the mean of the two in the middle; there must be one.
+/// Returns the median of `values`, which must not be empty. For an even count, the median is the
+/// mean of the two middle values.
 pub(super) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values = Vec::from_iter(values);
     values.sort_by(f64::total_cmp);
@@ -46,10 +48,10 @@ impl BenchmarkTable {
     fn times(
         &self,
         f: &mut fmt::Formatter<'_>,
-        whose: &str,
+        scope: &str,
         time: fn(&BenchmarkResult) -> f64,
     ) -> fmt::Result {
-        writeln!(f, "processor time of {whose}, us per operation")?;
+        writeln!(f, "CPU time of {scope}, us per operation")?;
         for (work, cells) in &self.rows {
             write!(f, "{:36}", work.name())?;
             for rounds in cells {

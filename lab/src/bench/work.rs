@@ -1,7 +1,7 @@
-//! The kinds of work that `havre bench` measures, and how each is done in a directory.
+//! The workloads that `havre bench` measures, and how each one runs in a directory.
 //!
-//! Work on files runs in a process of its own, as applications do, so that the daemon's memory
-//! can be told from theirs.
+//! A file workload runs in a separate process, like a real application, so that its memory is not
+//! counted as the daemon's memory.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -15,30 +15,32 @@ use super::aio::{self, AlignedBlock, BLOCK, WriteRhythm};
 
 /// Size of the file that is written at random.
 pub(super) const FILE_BYTES: u64 = 64 << 20;
-/// Size of the file that is written from start to end, then synced, again and again.
+/// The size of the sequential workload's file. The workload repeatedly writes the whole file and
+/// syncs it.
 pub(super) const SEQUENTIAL_BYTES: u64 = 256 << 20;
-/// Size of a guest's image, and the writes that the guest has under way before each flush.
+/// The size of a virtual machine's disk image. `IMAGE_DEPTH` is the number of writes in flight
+/// before each flush.
 const IMAGE_BYTES: u64 = 1 << 30;
 const IMAGE_DEPTH: usize = 16;
-/// Files of the small-files work.
+/// The number of files that the small-files workload creates.
 const SMALL_FILES: usize = 10_000;
 
-/// One kind of work.
+/// One workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BenchmarkWork {
-    /// Overwrite a block, make it durable.
+    /// Overwrite a block and sync it.
     WriteSync,
-    /// Append a block, make it durable.
+    /// Append a block and sync it.
     AppendSync,
     /// Overwrite blocks at random.
     Random,
-    /// Overwrite blocks at random past the page cache (`O_DIRECT`), `depth` of them under way from
-    /// one thread.
+    /// Overwrite random blocks with `O_DIRECT`, from one thread that keeps `depth` writes in
+    /// flight.
     Direct { depth: usize },
-    /// Overwrite blocks at random past the page cache (`O_DIRECT`) from `count` threads.
+    /// Overwrite random blocks with `O_DIRECT`, from `count` threads.
     Threads { count: usize },
-    /// What QEMU does to a sparse raw image with `cache=none,aio=native`: blocks at random past
-    /// the page cache, [`IMAGE_DEPTH`] at once, then a flush.
+    /// Write like QEMU does to a sparse raw image with `cache=none,aio=native`: [`IMAGE_DEPTH`]
+    /// random blocks at a time with `O_DIRECT`, then a flush.
     GuestImage,
     /// Write a file from start to end and sync it.
     Sequential { bytes: usize },
@@ -62,7 +64,7 @@ pub(super) enum SqliteJournal {
 }
 
 impl BenchmarkWork {
-    /// All, in the order of the table.
+    /// All workloads, in the order of the table.
     pub(super) const ALL: [Self; 15] = [
         Self::WriteSync,
         Self::AppendSync,
@@ -81,7 +83,7 @@ impl BenchmarkWork {
         Self::PgBench { clients: 8 },
     ];
 
-    /// Unique name, shown in the table and understood by `--work`.
+    /// Returns the unique name that the table shows and that `--work` accepts.
     pub(super) fn name(self) -> String {
         match self {
             Self::WriteSync => "4 KiB write + fdatasync".into(),
@@ -99,15 +101,17 @@ impl BenchmarkWork {
         }
     }
 
-    /// Whether it first fills a file, unless that is there.
+    /// Returns whether the workload overwrites an existing file. Such a workload first creates and
+    /// fills the file if necessary.
     pub(super) const fn overwrites(self) -> bool {
         matches!(self, Self::WriteSync | Self::Random | Self::Direct { .. } | Self::Threads { .. })
     }
 
-    /// Does the work in `directory` for about `time`; operations per second.
+    /// Runs the workload in `directory` for about `time`. Returns operations per second.
     ///
     /// # Errors
-    /// The operating system refuses; databases are not measured here, but in `database.rs`.
+    /// Fails if a system call fails. Also fails for the database workloads, which `database.rs`
+    /// measures instead.
     pub(super) fn measure(self, directory: &Path, time: Duration) -> io::Result<f64> {
         match self {
             Self::WriteSync => {
@@ -154,7 +158,7 @@ pub(super) struct Offsets {
 }
 
 impl Offsets {
-    /// Offsets in a file of this size.
+    /// Returns a generator of block offsets within a file of this size.
     pub(super) const fn within(bytes: u64, seed: u64) -> Self {
         Self { state: seed, blocks: bytes / BLOCK as u64 }
     }
@@ -182,7 +186,7 @@ pub(super) const fn direct() -> i32 {
     rustix::fs::OFlags::DIRECT.bits().cast_signed()
 }
 
-/// Opens a file whose blocks are all allocated and durable: writing to it changes nothing but data.
+/// Opens a file whose blocks are all allocated and durable, so that writes to it allocate nothing.
 pub(super) fn filled(directory: &Path, flags: i32) -> io::Result<File> {
     let path = directory.join("random");
     if fs::metadata(&path).map_or(0, |about| about.len()) < FILE_BYTES {
@@ -256,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_works_differ() {
+    fn workload_names_are_unique() {
         let names: std::collections::BTreeSet<String> =
             BenchmarkWork::ALL.iter().map(|work| work.name()).collect();
         assert_eq!(names.len(), BenchmarkWork::ALL.len());

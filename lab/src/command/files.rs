@@ -1,4 +1,4 @@
-//! `havre lab run`: scenario files of the simulator on real daemons.
+//! `havre lab run`: runs the simulator's scenario files on real daemons.
 
 use std::{
     path::PathBuf,
@@ -25,13 +25,14 @@ pub(super) struct ScenarioArguments {
     /// Files or folders.
     #[arg(required = true)]
     paths: Vec<PathBuf>,
-    /// Stretch every span of the file, and the module's time-outs, on a busy machine.
+    /// Multiply every duration in the file, and the module's timeouts, by this factor. Use this on
+    /// a busy machine.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     scale: f64,
-    /// Print what happens, and which properties only the simulator can judge.
+    /// Print what happens, and list the properties that only the simulator can check.
     #[arg(short, long)]
     verbose: bool,
-    /// Keep the files of the machines (states, logs, traces), and say where.
+    /// Keep the machines' files (states, logs, traces), and print their location.
     #[arg(long)]
     keep: bool,
     #[command(flatten)]
@@ -39,7 +40,7 @@ pub(super) struct ScenarioArguments {
 }
 
 impl ScenarioArguments {
-    /// Returns the exit code.
+    /// Runs the scenarios and returns the exit code.
     pub(super) fn run(&self) -> Result<u8> {
         let mut failure = None;
         let code = with_results(&self.reports, "lab", |results| {
@@ -76,16 +77,16 @@ impl ScenarioArguments {
     }
 
     fn run_one(&self, name: &str, scenario: &Scenario, results: &mut RunResults<'_>) -> Result<u8> {
-        let program = std::env::current_exe().context("the path of this program")?;
+        let program = std::env::current_exe().context("cannot find the path of this program")?;
         let directory = LaboratoryDirectory::create("lab", self.keep)?;
         let began = Instant::now();
-        let mut tell = |at, text: &str| {
+        let mut log = |at, text: &str| {
             if self.verbose {
                 println!("{at} {text}");
             }
         };
         let outcome =
-            scenario::run(&scenario.plan, directory.path(), &program, self.scale, &mut tell);
+            scenario::run(&scenario.plan, directory.path(), &program, self.scale, &mut log);
         let took = began.elapsed();
         let code = match outcome {
             Err(error) => {
@@ -96,7 +97,7 @@ impl ScenarioArguments {
             Ok(outcome) => {
                 if self.verbose && !outcome.not_judged.is_empty() {
                     let names: Vec<&str> = outcome.not_judged.iter().map(|p| p.name()).collect();
-                    println!("judged by the simulator only: {}", names.join(", "));
+                    println!("properties that only the simulator checks: {}", names.join(", "));
                 }
                 let code =
                     print(name, &outcome, scenario.plan.setup.farm.is_some(), took.as_secs_f64());

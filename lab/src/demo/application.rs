@@ -1,5 +1,4 @@
-//! The application that the demonstration makes highly available: the bundled ledger, or
-//! PostgreSQL.
+//! The application that the demo makes highly available: either the bundled ledger or PostgreSQL.
 
 use std::{
     net::IpAddr,
@@ -18,20 +17,20 @@ use crate::machines::pair::{LaboratoryPair, PairSpec};
 /// An application that acknowledges records.
 #[derive(Debug, Clone)]
 pub enum Application {
-    /// The bundled one: appends lines to a file, each made durable.
+    /// The bundled ledger, which appends lines to a file and syncs each line.
     Ledger,
     /// A database server, run by the scripts of `modules/postgresql`.
     PostgreSql(PostgreSql),
 }
 
 impl Application {
-    /// PostgreSQL if it is installed, unless the ledger is wanted.
+    /// Chooses PostgreSQL if it is installed and `ledger` is false. Otherwise chooses the ledger.
     pub fn choose(ledger: bool) -> Self {
         let installed = if ledger { None } else { PostgreSql::installed() };
         installed.map_or(Self::Ledger, Self::PostgreSql)
     }
 
-    /// Description for the user.
+    /// Returns a description for the user.
     pub fn name(&self) -> String {
         match self {
             Self::Ledger => "a ledger that appends lines and makes each durable".to_owned(),
@@ -39,10 +38,11 @@ impl Application {
         }
     }
 
-    /// What the pair runs; its replicated directory is made in `directory`.
+    /// Returns the specification of a pair that runs this application. Creates the replicated
+    /// directory inside `directory`.
     ///
     /// # Errors
-    /// The directory cannot be made.
+    /// Fails if the directory cannot be created.
     pub fn spec(&self, directory: &Path, program: &Path) -> Result<PairSpec> {
         let mut spec = super::spec(directory, program)?;
         if let Self::PostgreSql(server) = self {
@@ -53,10 +53,11 @@ impl Application {
         Ok(spec)
     }
 
-    /// Makes the first data, on the disk of the node that becomes primary first.
+    /// Creates the application's initial data on the disk of the node that will be the first
+    /// primary.
     ///
     /// # Errors
-    /// The application's own programs refuse.
+    /// Fails if one of the application's programs fails.
     pub fn prepare(&self, disk: &Path) -> Result<()> {
         match self {
             Self::Ledger => Ok(()),
@@ -71,11 +72,11 @@ impl Application {
         }
     }
 
-    /// Lets the application check its data for damage; returns what was checked. The service is
-    /// stopped afterwards if the check needs that.
+    /// Runs the application's own integrity checks and returns a summary of them. If a check needs
+    /// the service to be stopped, the service stays stopped.
     ///
     /// # Errors
-    /// The data are damaged; the text is the application's own.
+    /// Fails with the application's own message if the data is corrupt.
     pub fn verify(&self, pair: &LaboratoryPair) -> Result<String> {
         match self {
             Self::Ledger => Ok(String::new()),

@@ -1,5 +1,5 @@
-//! `havre demo --keep`: the consoles of the laboratory's nodes at this machine's loopback address,
-//! and a power switch for each node.
+//! `havre demo --keep`: forwards each node's web console to a port on this machine's loopback
+//! address, and lets the user switch the nodes off and on.
 
 use std::{
     io,
@@ -16,23 +16,23 @@ use super::{say, say_how_to_enter};
 use crate::machines::{ClientNamespace, cluster::Cluster};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-/// Connections to one node at once; each takes two threads.
+/// The maximum number of simultaneous connections to one node. Each connection takes two threads.
 const CONNECTIONS_MAX: usize = 128;
 
-/// Makes an account, and says where and how to sign in.
+/// Forwards the consoles and creates an account. Prints the addresses and the password.
 pub(super) fn offer(cluster: &Cluster) -> Result<()> {
     say("open the console in a browser, and accept the cluster's own certificate:");
     for node in 0..cluster.nodes() {
         let machine = cluster.lab().machine(node);
-        let listener =
-            TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("a port for browsers")?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+            .context("cannot open a port for the browser")?;
         let url = format!("https://{}", listener.local_addr()?);
         cluster.havre(0, &["console", "address", machine.name(), &url])?;
         let console = SocketAddr::from((machine.v4(0), CONSOLE_PORT_DEFAULT));
         let place = Arc::new(cluster.lab().client_namespace()?);
         thread::spawn(move || {
-            let has_room = |_: &TcpStream| Arc::strong_count(&place) <= CONNECTIONS_MAX;
-            for browser in listener.incoming().map_while(Result::ok).filter(has_room) {
+            let is_below_limit = |_: &TcpStream| Arc::strong_count(&place) <= CONNECTIONS_MAX;
+            for browser in listener.incoming().map_while(Result::ok).filter(is_below_limit) {
                 let place = Arc::clone(&place);
                 thread::spawn(move || relay(&browser, &place, console));
             }
@@ -56,12 +56,12 @@ fn relay(browser: &TcpStream, place: &ClientNamespace, console: SocketAddr) -> i
     })
 }
 
-/// Switches nodes off and on as the user says, until an empty line or the end of the input. All
-/// are on afterwards.
+/// Switches nodes off and on as the user requests, until an empty line or the end of the input.
+/// Afterwards all nodes are on.
 pub(super) fn switch_power(cluster: &mut Cluster) -> Result<()> {
     let count = cluster.nodes();
     let hint =
-        format!("type 1 to {count} to pull that node's plug or put it back; Enter alone ends");
+        format!("type 1 to {count} to switch that node off or on; an empty line ends the demo");
     say(&hint);
     for line in io::stdin().lines().map_while(Result::ok).take_while(|line| !line.is_empty()) {
         match line

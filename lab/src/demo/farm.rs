@@ -1,5 +1,5 @@
-//! `havre demo --farm`: three nodes that share one address, a crowd of clients, a node that dies
-//! and comes back, and the count of what the clients noticed.
+//! `havre demo --farm`: three nodes share one virtual IP address and serve many clients. The demo
+//! kills a node, brings it back, and reports what the clients noticed.
 
 use std::{
     fmt,
@@ -23,26 +23,26 @@ use crate::{
 };
 
 const NODES: usize = 3;
-/// Clients in all, and how many of them keep a connection.
+/// The total number of clients. `STANDING` of them keep their connection open.
 const CLIENTS: usize = 400;
 const STANDING: usize = 200;
-/// Requests answered before and after each fault.
+/// The number of requests that must be answered before and after each fault.
 const REQUESTS: usize = 1_500;
-/// Longest wait for any one step of the demonstration.
+/// The timeout for each step of the demo.
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Runs the demonstration. The exit code is not zero if a request was answered twice or a
-/// connection of a living node broke.
+/// Runs the demo. The exit code is non-zero if a request was answered twice, or if a connection to
+/// a surviving node broke.
 ///
 /// # Errors
-/// The farm does not come up.
+/// Fails if the farm does not start.
 pub(super) fn run(args: &DemoArgs) -> Result<ExitCode> {
     if !rustix::process::geteuid().is_root() {
         return simulated::farm();
     }
     let directory = LaboratoryDirectory::create("demo", false)?;
-    let program = std::env::current_exe().context("the path of this program")?;
+    let program = std::env::current_exe().context("cannot find the path of this program")?;
     let server =
         if args.ledger { WebServer::Own(program.clone()) } else { WebServer::choose(&program) };
     say(match server {
@@ -56,14 +56,17 @@ pub(super) fn run(args: &DemoArgs) -> Result<ExitCode> {
     let mut farm = LaboratoryFarm::build(directory.path(), &program, spec)?;
     say("starting the daemons; every node takes a third of the clients");
     farm.start_all()?;
-    say(&format!("they share the address {}", farm.address().ip()));
+    say(&format!("the nodes share the virtual IP address {}", farm.address().ip()));
     let addresses: Vec<IpAddr> = farm.add_clients(CLIENTS)?.into_iter().map(IpAddr::from).collect();
     shares(&farm, &addresses)?;
     let spec = CrowdSpec::of(&addresses, STANDING);
-    // So few clients may all retry quickly: the measured time of the takeover is the more exact.
+    // With so few clients, all of them can retry quickly. That makes the measured takeover time
+    // more precise.
     let spec = CrowdSpec { passing_retry: spec.standing_retry, ..spec };
     let crowd = farm.crowd(spec)?;
-    say(&format!("{CLIENTS} clients ask, {STANDING} of them on connections that stay open"));
+    say(&format!(
+        "{CLIENTS} clients send requests, {STANDING} of them on connections that stay open"
+    ));
     let mut rounds = Vec::new();
     for number in 1..=args.rounds {
         rounds.push(round(&mut farm, &crowd, number)?);
@@ -71,7 +74,7 @@ pub(super) fn run(args: &DemoArgs) -> Result<ExitCode> {
     let report = FarmReport::new(&farm, &crowd.stop(), &rounds)?;
     print!("{report}");
     if args.keep {
-        say("the farm runs on. From another terminal, as root:");
+        say("the farm keeps running. From another terminal, as root:");
         let first = farm.cluster.lab().machine(farm.client()).first_process();
         let address = farm.address().ip();
         let clients = first.map(|f| format!("clients: nsenter -n -t {f} curl http://{address}/"));
@@ -85,13 +88,13 @@ fn name(node: usize) -> String {
     format!("node{}", node + 1)
 }
 
-/// Says how many of the clients each node takes.
+/// Prints how many of the clients each node serves.
 fn shares(farm: &LaboratoryFarm, clients: &[IpAddr]) -> Result<()> {
     let mut counts = [0; NODES];
     for answer in farm.ask_each(clients)? {
-        let (node, _) = answer.context("a client is not answered")?;
+        let (node, _) = answer.context("a client got no reply")?;
         let number = (0..NODES).find(|number| name(*number) == node);
-        counts[number.context("an answer of a node that there is not")?] += 1;
+        counts[number.context("a reply came from an unknown node")?] += 1;
     }
     let words: Vec<String> =
         counts.iter().enumerate().map(|(node, count)| format!("{} {count}", name(node))).collect();
@@ -99,7 +102,7 @@ fn shares(farm: &LaboratoryFarm, clients: &[IpAddr]) -> Result<()> {
     Ok(())
 }
 
-/// A fault and its end.
+/// One fault: the node that was killed, when it was killed and when it was brought back.
 #[derive(Debug, Clone)]
 struct FarmFault {
     node: String,
@@ -109,7 +112,7 @@ struct FarmFault {
 
 fn round(farm: &mut LaboratoryFarm, crowd: &Crowd, number: u32) -> Result<FarmFault> {
     await_requests(crowd, "before the fault")?;
-    // From the last node to the first, so that with three rounds the leader dies too.
+    // Kill the nodes from the last to the first, so that three rounds also kill the leader.
     let node = NODES - 1 - (number as usize - 1) % NODES;
     let others: Vec<usize> = (0..NODES).filter(|other| *other != node).collect();
     say(&format!(
@@ -121,17 +124,20 @@ fn round(farm: &mut LaboratoryFarm, crowd: &Crowd, number: u32) -> Result<FarmFa
     farm.cluster.power_off(node)?;
     farm.wait_shared(&others, LIMIT)?;
     say(&format!(
-        "{} share its clients among them after {} ms",
+        "{} have taken over the dead node's clients after {} ms",
         others.iter().map(|other| name(*other)).collect::<Vec<_>>().join(" and "),
         died.elapsed().as_millis()
     ));
-    await_requests(crowd, "after the death")?;
-    say(&format!("bringing {} back: new clients come to it, open connections stay", name(node)));
+    await_requests(crowd, "after the node was killed")?;
+    say(&format!(
+        "bringing {} back: it takes new connections, and open connections stay where they are",
+        name(node)
+    ));
     let returned = Instant::now();
     farm.cluster.revive(node)?;
     farm.wait_shared(&(0..NODES).collect::<Vec<_>>(), LIMIT)?;
-    say("all three nodes share again");
-    await_requests(crowd, "after the return")?;
+    say("all three nodes share the clients again");
+    await_requests(crowd, "after the node came back")?;
     Ok(FarmFault { node: name(node), died, returned })
 }
 
@@ -140,7 +146,7 @@ fn await_requests(crowd: &Crowd, when: &str) -> Result<()> {
     let begun = Instant::now();
     while crowd.answered() < goal || crowd.standing() < STANDING as u64 {
         if begun.elapsed() > LIMIT {
-            bail!("the clients are not answered any more {when}");
+            bail!("the clients no longer get replies {when}");
         }
         std::thread::sleep(POLL);
     }
@@ -159,15 +165,16 @@ struct FarmReport {
 struct FarmFaultFigures {
     node: String,
     served_again: Option<Duration>,
-    /// Connections that ended with the node.
+    /// The number of connections that the killed node was serving. They ended when the node died.
     ended: usize,
-    /// Connections that broke: those of other nodes after the death, and any after the return.
+    /// Two counts of broken connections. The first counts connections to the other nodes while the
+    /// killed node was off. The second counts all connections after that node came back.
     broken: (usize, usize),
 }
 
 impl FarmReport {
     fn new(farm: &LaboratoryFarm, seen: &CrowdRecord, rounds: &[FarmFault]) -> Result<Self> {
-        let twice = farm.ledger().context("what the servers noted")?.repeated();
+        let twice = farm.ledger().context("cannot read the servers' request logs")?.repeated();
         let until = |index: usize| rounds.get(index + 1).map(|next| next.died);
         let figures = rounds.iter().enumerate().map(|(index, round)| {
             let until = until(index);
@@ -176,11 +183,11 @@ impl FarmReport {
             let (before, after): (Vec<_>, Vec<_>) =
                 broken.partition(|broken| broken.at < round.returned);
             let ended = before.iter().filter(|broken| broken.node == round.node).count();
-            let its = seen.clients_of(&round.node, round.died);
+            let its_clients = seen.clients_of(&round.node, round.died);
             FarmFaultFigures {
                 node: round.node.clone(),
                 served_again: seen
-                    .served_again(round.died, &round.node, |client| its.contains(&client)),
+                    .served_again(round.died, &round.node, |client| its_clients.contains(&client)),
                 ended,
                 broken: (before.len() - ended, after.len()),
             }
@@ -208,14 +215,14 @@ impl fmt::Display for FarmReport {
                 )?,
                 None => writeln!(f, "    none of its clients noticed")?,
             }
-            writeln!(f, "    its connections, ended with it        {:>10}", round.ended)?;
-            writeln!(f, "    broken connections of the others      {:>10}", round.broken.0)?;
-            writeln!(f, "    broken connections after its return   {:>10}", round.broken.1)?;
+            writeln!(f, "    connections that ended with the node  {:>10}", round.ended)?;
+            writeln!(f, "    broken connections to other nodes     {:>10}", round.broken.0)?;
+            writeln!(f, "    broken connections after node restart {:>10}", round.broken.1)?;
         }
         if !self.is_good() {
             writeln!(
                 f,
-                "  FAILED: nothing should be answered twice, nothing of the others broken"
+                "  FAILED: a request was answered twice, or a connection to a running node broke"
             )?;
         }
         writeln!(f)
@@ -227,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_says_when_something_is_wrong() {
+    fn the_report_shows_failures() {
         let round = |broken| FarmFaultFigures {
             node: "node3".to_owned(),
             served_again: Some(Duration::from_millis(1_040)),

@@ -1,5 +1,6 @@
-//! PostgreSQL as the application of a demonstration or a test: the module's own scripts, a new
-//! database with data checksums, and a client that inserts one row per transaction.
+//! PostgreSQL as the application of a demo or a test. This file provides the scripts of
+//! `modules/postgresql`, a new database with data checksums, and a client that inserts one row per
+//! transaction.
 
 mod client;
 
@@ -20,7 +21,7 @@ use crate::machines::pair::LaboratoryPair;
 
 /// Where Debian keeps one directory per version.
 const VERSIONS: &str = "/usr/lib/postgresql";
-/// The system user and the database user.
+/// The name of both the system user and the database user.
 pub(crate) const OWNER: &str = "postgres";
 /// How long the service may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
@@ -38,7 +39,8 @@ pub struct PostgreSql {
 }
 
 impl PostgreSql {
-    /// The newest that is installed as Debian does it, with a system user of its own.
+    /// Finds the newest PostgreSQL that is installed in Debian's layout. Returns `None` if there is
+    /// none, or if its system user does not exist.
     pub fn installed() -> Option<Self> {
         let passwords = std::fs::read_to_string("/etc/passwd").ok()?;
         if !passwords.lines().any(|line| line.split(':').next() == Some(OWNER)) {
@@ -58,12 +60,13 @@ impl PostgreSql {
         Some(Self { bin })
     }
 
-    /// Directory of its programs.
+    /// Returns the directory that holds PostgreSQL's programs.
     pub fn bin(&self) -> &Path {
         &self.bin
     }
 
-    /// The `<var>`s of the module, for a database below the replicated directory `replicated`.
+    /// Returns the module's `<var>` values for a database under the replicated directory
+    /// `replicated`.
     pub fn variables(&self, replicated: &Path) -> Vec<(String, String)> {
         vec![
             ("PGDATA".to_owned(), data_in(replicated).display().to_string()),
@@ -72,8 +75,8 @@ impl PostgreSql {
         ]
     }
 
-    /// The scripts of `modules/postgresql`. Both nodes share this machine's files, so sockets and
-    /// logs are kept in one directory per network namespace below `directory`.
+    /// Returns the scripts of `modules/postgresql`. Both nodes share this machine's files, so each
+    /// network namespace gets a separate directory for sockets and logs under `directory`.
     pub fn scripts(&self, directory: &Path) -> Vec<(String, String)> {
         let places = format!(
             "PGSOCKETS={}/run-$(readlink /proc/self/ns/net | tr -dc 0-9)\n\
@@ -90,10 +93,10 @@ impl PostgreSql {
         scripts.map(|(name, text)| (name.to_owned(), text)).to_vec()
     }
 
-    /// Makes a database with data checksums and an empty table, in the directory `disk` of a node.
+    /// Creates a database with data checksums and an empty table in a node's directory `disk`.
     ///
     /// # Errors
-    /// A program of PostgreSQL fails; the text is its own.
+    /// Fails with PostgreSQL's own message if one of its programs fails.
     pub fn create(&self, disk: &Path) -> Result<()> {
         let data = data_in(disk);
         std::fs::create_dir(&data).with_context(|| data.display().to_string())?;
@@ -108,11 +111,12 @@ impl PostgreSql {
         single.arg("--single").arg("-D").arg(&data).arg("postgres");
         single.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut single = single.spawn().context("postgres --single")?;
-        let mut command = single.stdin.take().context("no standard input")?;
+        let mut command =
+            single.stdin.take().context("cannot open the standard input of postgres")?;
         command.write_all(b"CREATE TABLE records (record text PRIMARY KEY)\n")?;
         drop(command);
         if !single.wait()?.success() {
-            bail!("postgres --single cannot make the table");
+            bail!("postgres --single cannot create the table");
         }
         Ok(())
     }
@@ -122,11 +126,11 @@ impl PostgreSql {
         Box::new(move |limit| Ok(Box::new(PostgreSqlClient::connect(address, OWNER, limit)?)))
     }
 
-    /// Compares every table with its indexes, stops the service, and verifies the checksum of
-    /// every page on the node that served last. Says what was looked at.
+    /// Checks every table against its indexes, stops the service, and verifies the checksum of
+    /// every page on the node that was primary. Returns a summary of the checks.
     ///
     /// # Errors
-    /// The data are damaged, or the service does not stop.
+    /// Fails if the data is corrupt or if the service does not stop.
     pub fn verify(&self, pair: &LaboratoryPair) -> Result<String> {
         let mut compare = Command::new(self.bin.join("pg_amcheck"));
         compare.args(["--install-missing", "--heapallindexed", "-U", OWNER, "-d", "postgres"]);
@@ -135,28 +139,30 @@ impl PostgreSql {
             .lab()
             .as_client(|| output(&mut compare))
             .context("the check of tables and indexes failed")?;
-        let primary = pair.primary().context("exactly one node should be primary")?;
+        let primary = pair.primary().context("the pair does not have exactly one primary")?;
         for node in [1 - primary, primary] {
             pair.command(node, ModuleCommand::Stop)?;
             pair.wait_for(node, State::Stop, STOP_LIMIT)?;
         }
         let mut sums = self.as_owner("pg_checksums");
         sums.arg("--check").arg("-D").arg(data_in(&pair.disk(primary)));
-        let said = output(&mut sums).context("pages are damaged")?;
+        let printed = output(&mut sums).context("pages are damaged")?;
         let number = |name: &str| {
-            let line = said.lines().find_map(|line| line.strip_prefix(name));
+            let line = printed.lines().find_map(|line| line.strip_prefix(name));
             line.and_then(|rest| rest.trim_start_matches(':').trim().parse::<u64>().ok())
         };
-        let blocks = number("Blocks scanned").context("pg_checksums says no number of pages")?;
+        let blocks =
+            number("Blocks scanned").context("pg_checksums did not print the number of pages")?;
         if number("Bad checksums") != Some(0) {
-            bail!("pg_checksums: {said}");
+            bail!("pg_checksums: {printed}");
         }
         Ok(format!(
-            "pg_amcheck finds tables and indexes sound; the checksums of {blocks} pages are right"
+            "pg_amcheck found no damage in tables or indexes; the checksums of {blocks} pages are \
+             correct"
         ))
     }
 
-    /// A program of PostgreSQL, run as its system user.
+    /// Returns a command that runs one of PostgreSQL's programs as its system user.
     pub(crate) fn as_owner(&self, program: &str) -> Command {
         let mut command = Command::new("runuser");
         command.current_dir("/").args(["-u", OWNER, "--"]).arg(self.bin.join(program));
@@ -164,20 +170,21 @@ impl PostgreSql {
     }
 }
 
-/// Directory of the database. It lies below the replicated one because it must belong to
-/// PostgreSQL's user, and the replicated one stays open to the daemon's.
+/// Returns the database's directory, which is a subdirectory of the replicated directory. A
+/// subdirectory is needed because the database must belong to PostgreSQL's user, while the
+/// replicated directory must stay accessible to the daemon's user.
 pub(crate) fn data_in(replicated: &Path) -> PathBuf {
     replicated.join("database")
 }
 
-/// Runs a program to its end and returns what it printed.
+/// Runs a program, waits for it to exit and returns its standard output.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let name = command.get_program().display().to_string();
     let done = command.stdin(Stdio::null()).output().with_context(|| name.clone())?;
     if !done.status.success() {
-        let said = String::from_utf8_lossy(&done.stderr);
+        let printed = String::from_utf8_lossy(&done.stderr);
         let also = String::from_utf8_lossy(&done.stdout);
-        bail!("{name}: {}: {}{}", done.status, also, said);
+        bail!("{name}: {}: {}{}", done.status, also, printed);
     }
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }

@@ -7,14 +7,14 @@ use std::{
 
 use super::AcknowledgedRecords;
 
-/// One fault and what came of it.
+/// One fault and its outcome.
 #[derive(Debug, Clone)]
 pub(super) struct FailoverRound {
     /// When the primary was killed.
     pub(super) fault_at: Instant,
     /// When the killed node was up to date again.
     pub(super) whole_at: Instant,
-    /// Longest time without an acknowledgement in between.
+    /// The longest time without an acknowledgement between `fault_at` and `whole_at`.
     pub(super) gap: Duration,
     /// Bytes copied to the node that came back.
     pub(super) copied: u64,
@@ -38,7 +38,7 @@ impl FailoverReport {
         Self { acknowledged: seen.acknowledged.len(), lost, rounds }
     }
 
-    /// Number of acknowledged records that are not there.
+    /// Returns the number of acknowledged records that are missing.
     pub(super) fn lost(&self) -> usize {
         self.lost.len()
     }

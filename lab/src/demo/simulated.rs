@@ -1,4 +1,4 @@
-//! The demonstration without root: the same fault in the simulator, on simulated time, network and
+//! The demo without root: runs the same fault in the simulator, with simulated time, network and
 //! disks.
 
 use std::process::ExitCode;
@@ -13,33 +13,33 @@ use havre_sim::{
 
 use super::say;
 
-/// A scenario for the simulator, and what is shown of its runs.
+/// A scenario for the simulator, and what the demo prints about its runs.
 struct DemoScenario {
     /// Path of the scenario file.
     name: &'static str,
     source: &'static str,
-    /// Number of runs, each with delays and losses from a seed of its own.
+    /// The number of runs. Each run has a different seed for delays and packet losses.
     runs: u32,
-    /// Only lines of the timeline that contain one of these words are shown; `havre-sim replay`
-    /// shows all.
-    told: &'static [&'static str],
-    /// What the runs have shown if they passed.
+    /// The demo prints only the timeline lines that contain one of these words. `havre-sim replay`
+    /// prints all lines.
+    keywords: &'static [&'static str],
+    /// The conclusion that is printed if all runs pass.
     passed: &'static str,
 }
 
 const BASE_SEED: u64 = 1;
 
-/// The death of a primary.
+/// Simulates the power failure of a primary.
 pub(super) fn pair() -> Result<ExitCode> {
     run(&DemoScenario {
         name: "scenarios/mirror/t-mir-09-power-off-of-primary.toml",
         source: include_str!("../../../scenarios/mirror/t-mir-09-power-off-of-primary.toml"),
         runs: 100,
-        told: &[
+        keywords: &[
             "power off",
             "daemon starts",
             "StateChanged",
-            "RightObtained",
+            "LeaseObtained",
             "AddressChanged",
             "ResyncEnded",
         ],
@@ -47,24 +47,27 @@ pub(super) fn pair() -> Result<ExitCode> {
     })
 }
 
-/// The death of a node of a farm.
+/// Simulates the power failure of one node of a farm.
 pub(super) fn farm() -> Result<ExitCode> {
     run(&DemoScenario {
         name: "scenarios/farm/t-farm-9-power-off-of-one.toml",
         source: include_str!("../../../scenarios/farm/t-farm-9-power-off-of-one.toml"),
         runs: 5,
-        told: &["power off", "daemon starts", "StateChanged", "FarmChanged", "ShareChanged"],
-        passed: "the others took its clients in time, and its return broke no connection",
+        keywords: &["power off", "daemon starts", "StateChanged", "FarmChanged", "ShareChanged"],
+        passed: "the other nodes took over the dead node's clients in time, and no connection \
+            broke when that node came back",
     })
 }
 
-/// Runs the scenario and prints what it showed.
+/// Runs the scenario and prints the result.
 fn run(shown: &DemoScenario) -> Result<ExitCode> {
-    say("real nodes need network namespaces, which need root: run this with sudo to see them");
-    say(&format!("without root, the same happens in the simulator: {}", shown.name));
+    say("real nodes need network namespaces, which only root can create: run this command with \
+        sudo to use real nodes");
+    say(&format!("without root, the demo runs this scenario in the simulator: {}", shown.name));
     let scenario =
-        Scenario::parse(shown.name, shown.source).context("the scenario of this program")?;
-    // A panic in a run is a violation; its text is in the verdict.
+        Scenario::parse(shown.name, shown.source).context("cannot parse the built-in scenario")?;
+    // Silence the panic hook. A panic in a run counts as a violation, and the verdict contains its
+    // message.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let verdict = fuzz::run_scenario(Engine::Direct, &scenario, BASE_SEED, shown.runs);
@@ -76,9 +79,9 @@ fn run(shown: &DemoScenario) -> Result<ExitCode> {
     let report = fuzz::perform(Engine::Direct, &scenario.plan, seed, options);
     std::panic::set_hook(hook);
     let timeline = report::timeline(&report, false);
-    let told = |line: &&str| shown.told.iter().any(|word| line.contains(word));
-    timeline.lines().filter(told).for_each(|line| println!("{line}"));
-    say(&format!("that was the run of seed {seed}"));
+    let is_shown = |line: &&str| shown.keywords.iter().any(|word| line.contains(word));
+    timeline.lines().filter(is_shown).for_each(|line| println!("{line}"));
+    say(&format!("the timeline above shows the run with seed {seed}"));
     Ok(match verdict {
         ScenarioResult::Passed => {
             say(&format!("PASSED: in {} runs {}", shown.runs, shown.passed));
@@ -89,7 +92,7 @@ fn run(shown: &DemoScenario) -> Result<ExitCode> {
             ExitCode::FAILURE
         }
         ScenarioResult::Inconclusive(why) => {
-            say(&format!("FAILED: the runs show nothing: {why}"));
+            say(&format!("FAILED: the runs are inconclusive: {why}"));
             ExitCode::FAILURE
         }
     })

@@ -1,4 +1,4 @@
-//! A client that writes records one after the other and remembers which were acknowledged.
+//! A client that writes records one at a time and remembers which records were acknowledged.
 
 use std::{
     io,
@@ -13,24 +13,26 @@ use std::{
 
 use crate::{ledger, machines::ClientNamespace};
 
-/// Longest wait for a connection or an answer.
+/// The initial timeout for a connection or a reply.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
-/// Upper limit of that wait, which doubles with each late answer: a slow disk is no failure.
+/// The upper limit of the timeout. The timeout doubles after each late reply, because a slow disk
+/// is not a failure.
 const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(2);
-/// Pause before the next attempt when nobody answers.
+/// The pause before the next attempt after a connection has failed.
 const RETRY: Duration = Duration::from_millis(5);
 
-/// What the client saw.
+/// The records that the client wrote.
 #[derive(Debug, Clone, Default)]
 pub struct AcknowledgedRecords {
-    /// Records whose durability was acknowledged, and when.
+    /// Each record that was acknowledged as durable, with the time of the acknowledgement.
     pub acknowledged: Vec<(u64, Instant)>,
-    /// The last record that was tried.
+    /// The last record that the client tried to write.
     pub last: u64,
 }
 
 impl AcknowledgedRecords {
-    /// Longest time between two successive acknowledgements, the later of which came after `from`.
+    /// Returns the longest time between two successive acknowledgements. Only gaps that end at or
+    /// after `from` count.
     pub fn longest_gap(&self, from: Instant) -> Duration {
         self.acknowledged
             .windows(2)
@@ -40,13 +42,13 @@ impl AcknowledgedRecords {
             .unwrap_or_default()
     }
 
-    /// As [`longest_gap`](Self::longest_gap), without the acknowledgements after `until`.
+    /// Like [`longest_gap`](Self::longest_gap), but ignores the acknowledgements after `until`.
     pub fn longest_gap_between(&self, from: Instant, until: Instant) -> Duration {
         let within = self.acknowledged.iter().copied().filter(|(_, at)| *at <= until).collect();
         Self { acknowledged: within, last: self.last }.longest_gap(from)
     }
 
-    /// The acknowledged records that `found` lacks.
+    /// Returns the acknowledged records that are missing from `found`.
     pub fn lost<'a>(&'a self, found: &'a [String]) -> impl Iterator<Item = u64> + 'a {
         let found: std::collections::BTreeSet<&str> = found.iter().map(String::as_str).collect();
         self.acknowledged
@@ -62,16 +64,16 @@ pub fn text(record: u64) -> String {
 
 /// A connection to the application.
 pub trait ApplicationConnection {
-    /// Adds a record; without error, the record is durable.
+    /// Adds a record. If the call succeeds, the record is durable.
     ///
     /// # Errors
-    /// It was not acknowledged: it may or may not be there.
+    /// Fails if the record was not acknowledged. The record may or may not have been stored.
     fn append(&mut self, text: &str) -> io::Result<()>;
 
     /// Reads every record.
     ///
     /// # Errors
-    /// The connection broke.
+    /// Fails if the connection breaks.
     fn read(&mut self) -> io::Result<Vec<String>>;
 }
 
@@ -85,8 +87,8 @@ impl ApplicationConnection for ledger::LedgerClient {
     }
 }
 
-/// Connects to the application. The argument limits the wait for the connection and for each
-/// answer.
+/// A function that connects to the application. Its argument is the timeout for the connection and
+/// for each reply.
 pub type ApplicationConnector =
     Box<dyn Fn(Duration) -> io::Result<Box<dyn ApplicationConnection>> + Send>;
 
@@ -109,7 +111,7 @@ impl Workload {
         Self::start_paced(place, connect, Duration::ZERO, 0)
     }
 
-    /// Starts a client that pauses after each record; its records have numbers above `last`.
+    /// Starts a client that pauses after each record. The record numbers start above `last`.
     pub fn start_paced(
         place: ClientNamespace,
         connect: ApplicationConnector,
@@ -121,17 +123,17 @@ impl Workload {
         let (end, counter) = (Arc::clone(&ending), Arc::clone(&count));
         let thread = thread::spawn(move || {
             place.move_in().expect("root may enter a namespace that it made");
-            write_on(&connect, pause, last, &end, &counter)
+            write_records(&connect, pause, last, &end, &counter)
         });
         Self { ending, count, thread }
     }
 
-    /// How many records are acknowledged.
+    /// Returns the number of records that have been acknowledged.
     pub fn acknowledged(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Waits until `more` further records are acknowledged; false if that takes longer than
+    /// Waits until `more` further records are acknowledged. Returns false if that takes longer than
     /// `limit`.
     pub fn wait_for(&self, more: u64, limit: Duration) -> bool {
         let goal = self.acknowledged() + more;
@@ -145,7 +147,7 @@ impl Workload {
         true
     }
 
-    /// Stops the client and returns what it saw.
+    /// Stops the client and returns the records that it wrote.
     pub fn stop(self) -> AcknowledgedRecords {
         self.ending.store(true, Ordering::Relaxed);
         match self.thread.join() {
@@ -155,12 +157,12 @@ impl Workload {
     }
 }
 
-/// Connects to the ledger at `address`.
+/// Returns a function that connects to the ledger at `address`.
 pub fn to_ledger(address: SocketAddr) -> ApplicationConnector {
     Box::new(move |limit| Ok(Box::new(ledger::LedgerClient::connect(address, limit)?)))
 }
 
-fn write_on(
+fn write_records(
     connect: &ApplicationConnector,
     pause: Duration,
     last: u64,
@@ -176,13 +178,13 @@ fn write_on(
             match connect(limit) {
                 Ok(client) => connection = Some(client),
                 Err(error) => {
-                    limit = after(&error, limit);
+                    limit = next_timeout(&error, limit);
                     thread::sleep(RETRY);
                 }
             }
             continue;
         };
-        // A record without an acknowledgement may exist or not; its number is not used again.
+        // An unacknowledged record may or may not exist, so its number is never reused.
         record += 1;
         match client.append(&text(record)) {
             Ok(()) => {
@@ -191,7 +193,7 @@ fn write_on(
                 limit = ANSWER_TIMEOUT;
             }
             Err(error) => {
-                limit = after(&error, limit);
+                limit = next_timeout(&error, limit);
                 connection = None;
             }
         }
@@ -203,9 +205,12 @@ fn write_on(
     seen
 }
 
-/// The time limit of the next attempt after an error. It doubles if a server is there but was too
-/// slow. It stays if nobody has the address: frequent attempts find the next holder sooner.
-fn after(error: &io::Error, limit: Duration) -> Duration {
+/// Returns the timeout for the next attempt after an error.
+///
+/// If a server was reached but was too slow, the timeout doubles. If no node holds the virtual IP
+/// address, the timeout stays the same. Frequent attempts then find the address's next holder
+/// sooner.
+fn next_timeout(error: &io::Error, limit: Duration) -> Duration {
     match error.kind() {
         io::ErrorKind::WouldBlock => (limit * 2).min(ANSWER_TIMEOUT_MAX),
         _ => limit,
@@ -216,7 +221,7 @@ fn after(error: &io::Error, limit: Duration) -> Duration {
 mod tests {
     use super::*;
 
-    /// Makes a record durable in a second.
+    /// An application that takes one second to make a record durable.
     struct Slow {
         limit: Duration,
         ending: Arc<AtomicBool>,
@@ -242,16 +247,19 @@ mod tests {
         let end = Arc::clone(&ending);
         let tries = AtomicU64::new(0);
         let connect: ApplicationConnector = Box::new(move |limit| {
-            assert!(tries.fetch_add(1, Ordering::Relaxed) < 10, "never enough: {limit:?}");
+            assert!(
+                tries.fetch_add(1, Ordering::Relaxed) < 10,
+                "the timeout never became long enough: {limit:?}"
+            );
             Ok(Box::new(Slow { limit, ending: Arc::clone(&end) }))
         });
-        let seen = write_on(&connect, Duration::ZERO, 0, &ending, &AtomicU64::new(0));
+        let seen = write_records(&connect, Duration::ZERO, 0, &ending, &AtomicU64::new(0));
         let acknowledged: Vec<u64> = seen.acknowledged.iter().map(|(record, _)| *record).collect();
         assert_eq!(acknowledged, [5], "100, 200, 400 and 800 ms were too short");
     }
 
     #[test]
-    fn gaps_and_losses_are_those_after_the_fault() {
+    fn gaps_after_the_fault_and_lost_records_are_found() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let seen = AcknowledgedRecords {

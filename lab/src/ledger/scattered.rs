@@ -1,7 +1,14 @@
-//! Records kept in four ways that applications use, in turn: appended to a file, in place in a
-//! table, in a file of their own, and in a file that gets its name when it is whole. In between,
-//! parts of another file change that no barrier ever covers. If there is a folder `shuffled`, files
-//! in it are written, linked, renamed and removed too.
+//! Stores the ledger's records in a directory. This lets tests cover the different ways in which
+//! applications write files.
+//!
+//! Four methods are used in turn:
+//! - append the record to a file;
+//! - write the record in place in a table;
+//! - create a file for the record;
+//! - write a temporary file and then rename it.
+//!
+//! Between records, parts of a scratch file are overwritten and never synced. If the subdirectory
+//! `shuffled` exists, files in it are also written, linked, renamed and removed.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -12,13 +19,13 @@ use std::{
 
 use havre_core::rng::mix;
 
-/// Bytes of a place in the table.
+/// The size of one slot in the table.
 const SLOT_BYTES: usize = 128;
-/// Size of the file that changes without barriers.
+/// The size of the scratch file, which is never synced.
 const SCRATCH_BYTES: u64 = 8 << 20;
 const PAGE_BYTES: u64 = 4096;
 
-/// A folder with records.
+/// A directory that holds records.
 #[derive(Debug)]
 pub(super) struct ScatteredRecords {
     folder: PathBuf,
@@ -31,8 +38,8 @@ pub(super) struct ScatteredRecords {
 
 impl ScatteredRecords {
     pub(super) fn open(folder: &Path) -> io::Result<Self> {
-        for below in ["own", "named"] {
-            fs::create_dir_all(folder.join(below))?;
+        for subdirectory in ["own", "named"] {
+            fs::create_dir_all(folder.join(subdirectory))?;
         }
         let open = |name: &str| {
             let mut options = OpenOptions::new();
@@ -47,7 +54,7 @@ impl ScatteredRecords {
         Ok(Self { folder: folder.to_owned(), lines, table, scratch, slots, turn: 0 })
     }
 
-    /// Makes a line durable.
+    /// Stores a line durably.
     pub(super) fn append(&mut self, text: &str) -> io::Result<()> {
         let line = format!("{text}\n");
         self.turn += 1;
@@ -74,19 +81,19 @@ impl ScatteredRecords {
                 File::open(self.folder.join("named"))?.sync_all()?;
             }
         }
-        self.scribble()
+        self.write_unsynced()
     }
 
-    fn write_file(&self, below: &str, name: &str, line: &str) -> io::Result<()> {
-        let folder = self.folder.join(below);
+    fn write_file(&self, subdirectory: &str, name: &str, line: &str) -> io::Result<()> {
+        let folder = self.folder.join(subdirectory);
         let file = File::create(folder.join(name.replace('/', "_")))?;
         file.write_all_at(line.as_bytes(), 0)?;
         file.sync_all()?;
         File::open(folder)?.sync_all()
     }
 
-    /// Changes what no barrier covers.
-    fn scribble(&self) -> io::Result<()> {
+    /// Makes changes that are never synced.
+    fn write_unsynced(&self) -> io::Result<()> {
         let place = mix(self.turn) % (SCRATCH_BYTES / PAGE_BYTES) * PAGE_BYTES;
         self.scratch.write_all_at(&[self.turn.to_le_bytes()[0]; PAGE_BYTES as usize], place)?;
         self.shuffle();
@@ -94,7 +101,8 @@ impl ScatteredRecords {
         if self.turn.is_multiple_of(2) { fs::write(passing, "") } else { remove(&passing) }
     }
 
-    /// Makes one change to a few names. Many are impossible at the moment, and fail.
+    /// Applies one random operation to a small set of file names. Errors are ignored, because many
+    /// operations are impossible in the current state of the directory.
     fn shuffle(&self) {
         const NAMES: [&str; 8] = ["a", "b", "d/a", "d/b", "e/a", "e/b", "local/a", "local/b"];
         let (top, drawn) = (self.folder.join("shuffled"), mix(mix(self.slots) ^ self.turn));
@@ -111,12 +119,12 @@ impl ScatteredRecords {
         };
     }
 
-    /// Every whole record.
+    /// Returns every complete record.
     pub(super) fn lines(&self) -> io::Result<Vec<String>> {
         let mut texts = vec![fs::read(self.folder.join("lines"))?];
         texts.extend(fs::read(self.folder.join("table"))?.chunks(SLOT_BYTES).map(<[u8]>::to_vec));
-        for below in ["own", "named"] {
-            for entry in fs::read_dir(self.folder.join(below))? {
+        for subdirectory in ["own", "named"] {
+            for entry in fs::read_dir(self.folder.join(subdirectory))? {
                 texts.push(fs::read(entry?.path())?);
             }
         }

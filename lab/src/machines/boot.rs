@@ -1,4 +1,5 @@
-//! One life of a machine, from power-on to power-off: a process namespace and a mount namespace.
+//! One boot of a laboratory machine: the PID namespace and the mount namespace that exist from
+//! power-on to power-off.
 
 use std::{
     fs::{self, File},
@@ -21,24 +22,26 @@ use crate::machines::{
     services,
 };
 
-/// How long killed processes may take to end.
+/// How long killed processes may take to exit.
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
-/// After this time, a killed process is taken to wait for a mount that nobody serves any more.
+/// If a killed process still exists after this time, it is assumed to be blocked on a FUSE mount
+/// whose daemon is dead.
 const ABORT_AFTER: Duration = Duration::from_millis(500);
 
-/// A running machine. Its first process ends when this value does, and everything with it.
+/// A running machine. Dropping this value kills the machine's init process, and with it all other
+/// processes of the machine.
 #[derive(Debug)]
 pub(super) struct RunningMachine {
     first: Child,
     network: NetworkNamespace,
     mounts: File,
     processes: File,
-    /// Control group of the machine's own service manager, if it has one.
+    /// The control group of the machine's own service manager, if it has one.
     group: Option<PathBuf>,
 }
 
 impl RunningMachine {
-    /// Starts the first process and waits until the disks are mounted.
+    /// Starts the init process and waits until it has mounted the disks.
     pub(super) fn start(
         program: &Path,
         network: &NetworkNamespace,
@@ -61,7 +64,7 @@ impl RunningMachine {
         if answer.trim_end() != init::READY {
             let _ = first.kill();
             let _ = first.wait();
-            let text = format!("the first process did not start: {}", answer.trim_end());
+            let text = format!("the machine's init process did not start: {}", answer.trim_end());
             return Err(io::Error::other(text));
         }
         let namespaces = PathBuf::from(format!("/proc/{}/ns", first.id()));
@@ -74,8 +77,8 @@ impl RunningMachine {
         })
     }
 
-    /// Starts programs from now on in the namespaces of a service manager that runs within this
-    /// machine. `group`: the manager's control group.
+    /// Makes all further programs start in the namespaces of the machine's service manager. `group`
+    /// is the manager's control group.
     pub(super) fn adopt(&mut self, manager: u32, group: PathBuf) -> io::Result<()> {
         let namespaces = PathBuf::from(format!("/proc/{manager}/ns"));
         self.mounts = File::open(namespaces.join("mnt"))?;
@@ -88,7 +91,7 @@ impl RunningMachine {
         self.first.id()
     }
 
-    /// Runs `job` on a thread in the machine's network, with its mounts.
+    /// Runs `job` on a thread in the machine's network and mount namespaces.
     pub(super) fn enter<T: Send>(
         &self,
         job: impl FnOnce() -> io::Result<T> + Send,
@@ -102,8 +105,8 @@ impl RunningMachine {
     /// Starts a program in all of the machine's namespaces.
     pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Child> {
         on_own_thread(|| {
-            // A thread whose children belong to another process namespace cannot start threads:
-            // it only starts the program.
+            // After joining another PID namespace, a thread can no longer create threads. This
+            // thread therefore only starts the program.
             join(self.processes.as_fd(), LinkNameSpaceType::ProcessID)?;
             self.move_in()?;
             command.spawn()
@@ -112,13 +115,14 @@ impl RunningMachine {
 
     fn move_in(&self) -> io::Result<()> {
         self.network.move_in()?;
-        // A thread may change its mount namespace only with a working directory of its own.
+        // A thread may change its mount namespace only if it does not share its working directory
+        // with other threads.
         unshare(UnshareFlags::FS)?;
         join(self.mounts.as_fd(), LinkNameSpaceType::Mount)
     }
 
-    /// Kills the first process; the kernel kills all others of its namespace with it. Returns
-    /// when none of them runs any more.
+    /// Kills the init process, which makes the kernel kill all other processes in the PID
+    /// namespace. Returns when none of them is running.
     pub(super) fn kill(mut self) -> io::Result<()> {
         self.first.kill()?;
         let begun = Instant::now();
@@ -127,7 +131,9 @@ impl RunningMachine {
                 abort_mounts(*survivor);
             }
             if begun.elapsed() > DEATH_LIMIT {
-                return Err(io::Error::other("processes of the machine survive its power cut"));
+                return Err(io::Error::other(
+                    "some processes of the machine survived its power cut",
+                ));
             }
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -137,16 +143,16 @@ impl RunningMachine {
         Ok(())
     }
 
-    /// Sends a signal to every process but the first.
+    /// Sends a signal to every process except the init process.
     pub(super) fn signal_all(&self, signal: Signal) -> io::Result<()> {
         for pid in self.living()? {
-            // It may have ended since it was listed.
+            // The process may have exited since it was listed.
             let _ = kill_process(pid, signal);
         }
         Ok(())
     }
 
-    /// The processes of the machine without the first one and without those that have ended.
+    /// Returns the machine's live processes, except the init process.
     fn living(&self) -> io::Result<Vec<Pid>> {
         let own = format!("pid:[{}]", self.processes.metadata()?.ino());
         let mut living = Vec::new();
@@ -164,14 +170,15 @@ impl RunningMachine {
     }
 }
 
-/// Ends the connections of the replicated directories that were mounted in this process's machine.
+/// Aborts the FUSE connections of all replicated directories on one machine. `process` is any
+/// process of that machine.
 fn abort_mounts(process: Pid) {
     let table = |process: &str| fs::read_to_string(format!("/proc/{process}/mountinfo"));
     let mounts = |process: &str| -> Vec<MountedFileSystem> {
         let all = table(process).unwrap_or_default();
         all.lines().filter_map(MountedFileSystem::parse).collect()
     };
-    // The machine also sees the mounts of its host, which must go on.
+    // The machine also sees the host's mounts, which must not be aborted.
     let host = mounts("self");
     for mount in mounts(&process.as_raw_nonzero().to_string()) {
         if is_replicated(&mount.kind) && !host.contains(&mount) {
@@ -180,10 +187,10 @@ fn abort_mounts(process: Pid) {
     }
 }
 
-/// Whether a process has ended, reaped by its parent or not.
+/// Returns whether a process has exited, whether or not its parent has reaped it.
 fn has_ended(pid: i32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The state follows the name, which is in parentheses and may hold any character.
+    // The state follows the name, which is in parentheses and may contain any character.
     let state = stat.rsplit_once(')').and_then(|(_, rest)| rest.trim_start().chars().next());
     matches!(state, None | Some('Z' | 'X'))
 }
@@ -191,8 +198,9 @@ fn has_ended(pid: i32) -> bool {
 impl Drop for RunningMachine {
     fn drop(&mut self) {
         let _ = self.first.kill();
-        // The first process of a process namespace ends only after all others have been reaped, and
-        // the caller may be the parent that still has to do that: never wait without a limit here.
+        // Never wait without a limit here. The init process of a PID namespace exits only after all
+        // other processes in the namespace have been reaped. The caller may be the parent of some
+        // of those processes, and cannot reap them while it waits here.
         for _ in 0..100 {
             if !matches!(self.first.try_wait(), Ok(None)) {
                 return;

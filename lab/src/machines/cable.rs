@@ -1,4 +1,5 @@
-//! Two network namespaces joined by one cable, without a switch: for measurements.
+//! Two network namespaces that are connected directly by a virtual Ethernet cable (a veth pair).
+//! Benchmarks use this instead of a switch.
 
 use std::{
     io,
@@ -7,17 +8,17 @@ use std::{
 
 use super::{namespace::NetworkNamespace, wiring};
 
-/// The interface at each end.
+/// The name of the interface at each end.
 const INTERFACE: &str = "net0";
 
-/// The cable with a network namespace at each end. They exist as long as this value.
+/// A cable with a network namespace at each end. The namespaces exist as long as this value does.
 #[derive(Debug)]
 pub struct Cable {
     ends: [NetworkNamespace; 2],
 }
 
 impl Cable {
-    /// Makes it, switched on, with an address at each end. Needs root.
+    /// Creates the cable, brings it up and gives each end an address. Needs root.
     pub fn new() -> io::Result<Self> {
         let ends = [NetworkNamespace::new()?, NetworkNamespace::new()?];
         ends[0].enter(|| wiring::create_veth(INTERFACE, INTERFACE, &ends[1]))?;
@@ -31,18 +32,19 @@ impl Cable {
         Ok(Self { ends })
     }
 
-    /// Makes an end fetch frames in batches, as the driver of a real card does. Without that it
-    /// receives none that an XDP program sends. Returns the index of its interface.
+    /// Makes one end receive frames in batches (NAPI), as the driver of a real network interface
+    /// does. Without this call, that end does not receive the frames that an XDP program sends.
+    /// Returns the index of the end's interface.
     pub fn poll(&self, end: usize) -> io::Result<u32> {
         self.ends[end].enter(|| wiring::poll(INTERFACE))
     }
 
-    /// The address of an end, 0 or 1.
+    /// Returns the address of end 0 or 1.
     pub const fn address(end: usize) -> IpAddr {
         IpAddr::V4(Ipv4Addr::new(10, 77, 77, 1 + end as u8))
     }
 
-    /// Runs `job` at an end, 0 or 1; threads that it starts stay there.
+    /// Runs `job` in the namespace of end 0 or 1. Threads that `job` starts stay in that namespace.
     pub fn at<T: Send>(&self, end: usize, job: impl FnOnce() -> T + Send) -> T {
         self.ends[end].enter(job)
     }

@@ -1,5 +1,5 @@
-//! A cluster in a laboratory: real daemons on any number of nodes, a witness, and further machines
-//! without a daemon (clients, a router); what can be done to them, and what can be seen.
+//! A cluster in the laboratory: real daemons on any number of nodes, an optional witness, and
+//! machines without a daemon (clients, a router). Tests use it to inject faults and to read status.
 
 use std::{
     cmp::Ordering,
@@ -32,7 +32,7 @@ use super::{
 };
 
 pub const WITNESS_NAME: &str = "witness";
-/// How long a daemon may take to answer.
+/// How long a daemon may take to reply.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How long a command may take.
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
@@ -42,62 +42,62 @@ const POLL: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModuleSpec {
     pub name: String,
-    /// Text of its `userconfig.xml`.
+    /// The text of the module's `userconfig.xml`.
     pub userconfig: String,
-    /// Its scripts: name and text.
+    /// The name and the text of each script.
     pub scripts: Vec<(String, String)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterSpec {
-    /// Names of the nodes; machines 0 and up.
+    /// The names of the nodes. Their machines are numbered from 0.
     pub nodes: Vec<String>,
-    /// Whether there is a witness; its machine has the number after the last node's.
+    /// Whether there is a witness. Its machine comes after those of the nodes.
     pub witness: bool,
-    /// Names of machines without a daemon; their numbers follow.
+    /// The names of the machines without a daemon. They come after the nodes and the witness.
     pub others: Vec<String>,
-    /// Networks, named `net0` and up in `cluster.xml`.
+    /// The number of networks. `cluster.xml` names them `net0`, `net1` and so on.
     pub networks: u8,
-    /// Existing directories that are each node's own at the same path.
+    /// Existing directories that have the same path on every node but separate contents.
     pub own_directories: Vec<PathBuf>,
     /// Modules, numbered from 1.
     pub modules: Vec<ModuleSpec>,
 }
 
-/// A built cluster.
+/// A cluster whose machines have been built.
 #[derive(Debug)]
 pub struct Cluster {
     lab: Lab,
     /// The `havre` executable of each node, and then of the witness.
     programs: Vec<PathBuf>,
     spec: ClusterSpec,
-    /// The one of the nodes' own directories that holds the state directories, if they are on
-    /// disks.
+    /// If the state directories are on disks, this is the entry of `own_directories` that holds
+    /// them.
     state_on: Option<PathBuf>,
     daemons: Vec<Option<Child>>,
     runtime: tokio::runtime::Runtime,
 }
 
 impl Cluster {
-    /// Builds the machines and installs everything; no daemon runs yet. Files are kept under
-    /// `directory`, which must exist and belong to this cluster alone.
+    /// Builds the machines and installs everything, but starts no daemon. The files go under
+    /// `directory`, which must exist and must not be used for anything else.
     ///
     /// # Errors
-    /// The laboratory cannot be built (needs root), or a module is wrong.
+    /// Fails if the laboratory cannot be built (it needs root), or if a module is invalid.
     pub fn build(directory: &Path, program: &Path, spec: ClusterSpec) -> Result<Self> {
         let cluster = Self::prepare(directory, program, spec, None)?;
-        cluster.install().context("installing the cluster and its modules")?;
+        cluster.install().context("cannot install the cluster and its modules")?;
         Ok(cluster)
     }
 
     /// Builds the machines and installs nothing on them.
     ///
-    /// `state_on`: one of the nodes' own directories, which then holds the state directories, the
-    /// witness's too. All of these directories are then on disks that lose in a power cut what they
-    /// have not written.
+    /// If `state_on` names one of the spec's `own_directories`, that directory holds the state
+    /// directories of the nodes and of the witness. All `own_directories` are then on disks that
+    /// lose unwritten data in a power cut.
     ///
     /// # Errors
-    /// As [`build`](Self::build).
+    /// See [`build`](Self::build).
     pub fn prepare(
         directory: &Path,
         program: &Path,
@@ -131,14 +131,14 @@ impl Cluster {
         Ok(Self { lab, programs, spec, state_on, daemons, runtime })
     }
 
-    /// Makes every machine a member, and installs the modules.
+    /// Makes the nodes and the witness members of the cluster, and installs the modules.
     ///
     /// # Errors
-    /// A module is wrong.
+    /// Fails if a module is invalid.
     pub fn install(&self) -> Result<()> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        let first = self.spec.nodes.first().context("a cluster has nodes")?;
+        let first = self.spec.nodes.first().context("the cluster has no nodes")?;
         let made = cluster::create(Path::new("cluster.xml"), &self.cluster_xml(), first, now_ms)?;
         let others =
             made.others.into_iter().map(ClusterMembership::of).collect::<Result<Vec<_>, _>>()?;
@@ -148,13 +148,13 @@ impl Cluster {
                 continue;
             }
             let number = self.spec.nodes.iter().position(|name| *name == member.name());
-            let state = self.state_dir(number.context("a member without a machine")?);
+            let state = self.state_dir(number.context("a member of the cluster has no machine")?);
             member.install(&state, false)?;
             let modules = ModuleFolders::of(&state);
             for (index, module) in self.spec.modules.iter().enumerate() {
                 let folder = self.lab.directory.join(format!("module-{}", module.name));
                 write_module(&folder, module)?;
-                let id = u16::try_from(index + 1).context("few modules")?;
+                let id = u16::try_from(index + 1).context("too many modules")?;
                 modules.install(&module.name, &folder, Some(id), member.config())?;
                 modules.apply(&module.name, member.config())?;
             }
@@ -162,10 +162,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// As [`install`](Self::install), by the commands that an administrator gives on each machine.
+    /// Like [`install`](Self::install), but runs the commands that an administrator would run.
     ///
     /// # Errors
-    /// One of them fails.
+    /// Fails if one of the commands fails.
     pub fn install_by_commands(&self) -> Result<()> {
         let folder = &self.lab.directory;
         let place = |name: &str| folder.join(name).display().to_string();
@@ -196,12 +196,12 @@ impl Cluster {
         super::servers::cluster_xml(&names, &lans)
     }
 
-    /// Number of nodes; they are machines 0 and up.
+    /// Returns the number of nodes. Their machines are numbered from 0.
     pub fn nodes(&self) -> usize {
         self.spec.nodes.len()
     }
 
-    /// Number of the witness's machine.
+    /// Returns the number of the witness's machine.
     pub fn witness(&self) -> Option<usize> {
         self.spec.witness.then_some(self.spec.nodes.len())
     }
@@ -214,24 +214,24 @@ impl Cluster {
         &self.lab
     }
 
-    /// The laboratory, to add machines.
+    /// Returns the laboratory mutably, so that machines can be added.
     pub const fn lab_mut(&mut self) -> &mut Lab {
         &mut self.lab
     }
 
-    /// The state directory of a node or of the witness, as this process reaches it. On a disk it
-    /// can be reached only while the machine is on.
+    /// Returns the path by which this process reaches the state directory of a node or of the
+    /// witness. If the directory is on a disk, the path works only while the machine is on.
     pub fn state_dir(&self, number: usize) -> PathBuf {
         let own = self.own_state_dir(number);
         let outside = self.machine(number).seen_from_outside(&own);
         if self.is_on_disk(number) { outside.unwrap_or(own) } else { own }
     }
 
-    /// The state directory of a node or of the witness, as the machine's own programs see it.
+    /// Returns the state directory of a node or of the witness, as programs on that machine see it.
     pub fn own_state_dir(&self, number: usize) -> PathBuf {
         match &self.state_on {
-            // A path of its own for each machine: the names of the modules' control groups depend
-            // on it.
+            // Each machine needs a different path, because the names of the modules' control groups
+            // are derived from the path.
             Some(disk) if self.is_on_disk(number) => disk.join(self.machine(number).name()),
             _ => self.machine(number).directory().to_owned(),
         }
@@ -243,17 +243,17 @@ impl Cluster {
     }
 
     fn program(&self, number: usize) -> &Path {
-        // Machines without a daemon have the first node's commands.
+        // Machines without a daemon use the first node's executable.
         self.programs.get(number).unwrap_or(&self.programs[0])
     }
 
-    /// Sets the `havre` executable of a node or of the witness: for commands at once, for the
-    /// daemon from its next start on.
+    /// Sets the `havre` executable of a node or of the witness. Commands use it immediately, and
+    /// the daemon uses it from its next start.
     pub fn set_program(&mut self, number: usize, program: &Path) {
         program.clone_into(&mut self.programs[number]);
     }
 
-    /// Where the daemon of a node writes its trace.
+    /// Returns the file to which the daemon of a node writes its trace.
     pub fn trace_file(&self, number: usize) -> PathBuf {
         self.machine(number).directory().join("trace.log")
     }
@@ -265,7 +265,7 @@ impl Cluster {
     /// Starts the daemon of a node, or the witness.
     ///
     /// # Errors
-    /// The machine is off, or the program cannot be started.
+    /// Fails if the machine is off, or if the program cannot be started.
     pub fn start(&mut self, number: usize) -> Result<()> {
         let trace = File::options().create(true).append(true).open(self.trace_file(number))?;
         let mut command = Command::new(self.program(number));
@@ -279,77 +279,77 @@ impl Cluster {
     /// Starts a program on a machine.
     ///
     /// # Errors
-    /// The machine is off, or the program cannot be started.
+    /// Fails if the machine is off, or if the program cannot be started.
     pub fn spawn(&self, number: usize, command: &mut Command) -> io::Result<Child> {
         self.machine(number).spawn(command)
     }
 
-    /// Gives a command of `havre` on a node, as an administrator there would; returns what it
-    /// printed.
+    /// Runs a `havre` command on a node, as an administrator would, and returns its output.
     ///
     /// # Errors
-    /// It fails; the text is what it said.
+    /// Fails if the command fails. The error contains the command's output.
     pub fn havre(&self, number: usize, words: &[&str]) -> Result<String> {
         let mut command = Command::new(self.program(number));
         command.arg("--state-dir").arg(self.own_state_dir(number)).args(words);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let done = output_within(self.spawn(number, &mut command)?, COMMAND_LIMIT)
             .with_context(|| format!("havre {}", words.join(" ")))?;
-        let said = String::from_utf8_lossy(&done.stdout).into_owned();
+        let printed = String::from_utf8_lossy(&done.stdout).into_owned();
         if !done.status.success() {
             let errors = String::from_utf8_lossy(&done.stderr);
-            bail!("havre {}: {}: {said}{errors}", words.join(" "), done.status);
+            bail!("havre {}: {}: {printed}{errors}", words.join(" "), done.status);
         }
-        Ok(said)
+        Ok(printed)
     }
 
-    /// Makes an account of the console; returns its password.
+    /// Creates a console account and returns its password.
     ///
     /// # Errors
-    /// The first node's daemon refuses, or does not answer.
+    /// Fails if the first node's daemon refuses or does not reply.
     pub fn add_account(&self, name: &str, role: &str) -> Result<String> {
-        let said = self.havre(0, &["console", "add", name, "--role", role, "--generate"])?;
-        said.split_whitespace().last().map(str::to_owned).context("no password was printed")
+        let printed = self.havre(0, &["console", "add", name, "--role", role, "--generate"])?;
+        printed.split_whitespace().last().map(str::to_owned).context("no password was printed")
     }
 
-    /// Exit status of a daemon that has ended by itself. Returned once; then no daemon runs there.
+    /// If the daemon has exited, returns its exit status. The status is returned only once.
     pub fn ended(&mut self, number: usize) -> Option<ExitStatus> {
         let status = self.daemons[number].as_mut()?.try_wait().ok()??;
         self.daemons[number] = None;
         Some(status)
     }
 
-    /// Whether the daemon of a node was started and has not ended; it may be stopped (SIGSTOP).
+    /// Returns whether a node's daemon has been started and has not been reaped yet. The daemon may
+    /// be frozen.
     pub fn runs(&self, number: usize) -> bool {
         self.daemons[number].is_some()
     }
 
-    /// The status of a node as its daemon reports it; `None` if it does not answer.
+    /// Returns the status that a node's daemon reports, or `None` if the daemon does not reply.
     pub fn snapshot(&self, number: usize) -> Option<NodeSnapshot> {
         let client = AdminClient::of(&self.state_dir(number));
-        let asked = async { tokio::time::timeout(ANSWER_LIMIT, client.status()).await };
-        self.runtime.block_on(asked).ok()?.ok()
+        let request = async { tokio::time::timeout(ANSWER_LIMIT, client.status()).await };
+        self.runtime.block_on(request).ok()?.ok()
     }
 
-    /// A module on a node, as its daemon says; `None` if it does not answer.
+    /// Returns the status of a module on a node, or `None` if the daemon does not report it.
     pub fn status(&self, number: usize, module: &str) -> Option<ModuleStatus> {
         let snapshot = self.snapshot(number)?;
         snapshot.node.modules.into_iter().find(|status| status.name == module)
     }
 
-    /// Gives an order to a module on a node.
+    /// Sends a command to a module on a node.
     ///
     /// # Errors
-    /// The daemon refuses, or does not answer.
+    /// Fails if the daemon refuses or does not reply.
     pub fn command(&self, number: usize, module: &str, command: ModuleCommand) -> Result<()> {
         self.ask(number, async |client| client.give(module, command, None).await)
             .with_context(|| format!("{} on {}", word_of(command), self.machine(number).name()))
     }
 
-    /// Asks the daemon of a node anything.
+    /// Runs an arbitrary API exchange with the daemon of a node.
     ///
     /// # Errors
-    /// The daemon refuses, or does not answer.
+    /// Fails if the daemon refuses or does not reply.
     pub fn ask<T, E>(
         &self,
         number: usize,
@@ -362,11 +362,11 @@ impl Cluster {
         Ok(self.runtime.block_on(exchange(client))?)
     }
 
-    /// Waits until a module on a node is in one of these states and ready; in STOP it need not be
-    /// ready.
+    /// Waits until a module on a node is in one of these states and is Ready. In STOP the module
+    /// need not be Ready.
     ///
     /// # Errors
-    /// It is not within `limit`; the text says what it is instead.
+    /// Fails if that takes longer than `limit`. The error gives the module's actual state.
     pub fn wait_for(
         &self,
         number: usize,
@@ -395,10 +395,10 @@ impl Cluster {
         }
     }
 
-    /// Waits until a mirror has a primary and a secondary; returns the primary.
+    /// Waits until a mirror has a primary and a secondary, and returns the primary.
     ///
     /// # Errors
-    /// It takes longer than `limit`; the text says what the nodes are instead.
+    /// Fails if that takes longer than `limit`. The error gives the nodes' actual states.
     pub fn wait_until_whole(&self, module: &str, limit: Duration) -> Result<usize> {
         let begun = Instant::now();
         loop {
@@ -410,33 +410,33 @@ impl Cluster {
                 return Ok(primary);
             }
             if begun.elapsed() > limit {
-                bail!("module {module} is not whole after {limit:?}: {shown:?}");
+                bail!("module {module} is not PRIM and SECOND after {limit:?}: {shown:?}");
             }
             std::thread::sleep(POLL);
         }
     }
 
-    /// A probe that tells from any thread whether a node holds an address, even while the node is
-    /// off.
+    /// Returns a probe that checks whether a node holds an address. The probe works from any
+    /// thread, even while the node is off.
     ///
     /// # Errors
-    /// This process has no descriptors left.
+    /// Fails if this process has no file descriptors left.
     pub fn holder_probe(&self, number: usize, addr: IpAddr) -> Result<HolderProbe> {
         Ok(HolderProbe::new(self.machine(number), addr)?)
     }
 
-    /// A handle with which threads of any lifetime can act from a machine's network.
+    /// Returns a handle with which any thread can enter a machine's network namespace.
     ///
     /// # Errors
-    /// This process has no descriptors left.
+    /// Fails if this process has no file descriptors left.
     pub fn place(&self, number: usize) -> io::Result<ClientNamespace> {
         Ok(ClientNamespace(self.machine(number).namespace.try_clone()?))
     }
 
-    /// The first moment of a power cut: cables are cut and disks stop.
+    /// Performs the first part of a power cut: unplugs the machine's cables and stops its disks.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// Fails if a system call fails.
     pub fn lose_power(&self, number: usize) -> Result<()> {
         for network in 0..self.spec.networks {
             self.lab.unplug(number, network)?;
@@ -444,10 +444,10 @@ impl Cluster {
         Ok(self.machine(number).stop_disks()?)
     }
 
-    /// Kills every process on a machine at once and cuts its cables.
+    /// Unplugs a machine's cables and kills all its processes at the same time.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// Fails if a system call fails.
     pub fn power_off(&mut self, number: usize) -> Result<()> {
         self.lose_power(number)?;
         self.lab.machine_mut(number).power_off()?;
@@ -455,10 +455,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Brings a machine back: power and cables, no daemon.
+    /// Powers a machine on and reconnects its cables, but does not start its daemon.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// Fails if a system call fails.
     pub fn power_on(&mut self, number: usize) -> Result<()> {
         self.lab.machine_mut(number).power_on()?;
         for network in 0..self.spec.networks {
@@ -467,55 +467,61 @@ impl Cluster {
         Ok(())
     }
 
-    /// Brings a machine back with its daemon.
+    /// Powers a machine on and starts its daemon.
     ///
     /// # Errors
-    /// The kernel refuses, or the daemon cannot be started.
+    /// Fails if a system call fails, or if the daemon cannot be started.
     pub fn revive(&mut self, number: usize) -> Result<()> {
         self.power_on(number)?;
         self.start(number)
     }
 
-    /// Kills the daemon of a node alone, with SIGKILL.
+    /// Kills only the daemon of a node, with SIGKILL.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the daemon is not running.
     pub fn kill_daemon(&mut self, number: usize) -> Result<()> {
-        let daemon = self.daemons[number].as_mut().context("no daemon runs there")?;
+        let daemon =
+            self.daemons[number].as_mut().context("no daemon is running on that machine")?;
         daemon.kill()?;
         self.reap(number);
         Ok(())
     }
 
-    /// Ends the daemon of a node, or the witness, as the service manager does (SIGTERM).
+    /// Stops the daemon of a node, or the witness, with SIGTERM, as the service manager does.
     ///
     /// # Errors
-    /// It does not run, or not end within `limit`.
+    /// Fails if the daemon is not running, or if it does not exit within `limit`.
     pub fn stop(&mut self, number: usize, limit: Duration) -> Result<()> {
-        let daemon = self.daemons[number].as_ref().context("no daemon runs there")?;
+        let daemon =
+            self.daemons[number].as_ref().context("no daemon is running on that machine")?;
         kill_process(Pid::from_child(daemon), Signal::TERM)?;
         let begun = Instant::now();
         while self.ended(number).is_none() {
             if begun.elapsed() > limit {
-                bail!("{} does not end within {limit:?}", self.machine(number).name());
+                bail!(
+                    "the daemon of {} did not exit within {limit:?}",
+                    self.machine(number).name()
+                );
             }
             std::thread::sleep(POLL);
         }
         Ok(())
     }
 
-    /// Stops (SIGSTOP) or continues the daemon of a node alone.
+    /// Freezes (SIGSTOP) or resumes only the daemon of a node.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the daemon is not running.
     pub fn freeze_daemon(&self, number: usize, frozen: bool) -> Result<()> {
-        let daemon = self.daemons[number].as_ref().context("no daemon runs there")?;
+        let daemon =
+            self.daemons[number].as_ref().context("no daemon is running on that machine")?;
         let signal = if frozen { Signal::STOP } else { Signal::CONT };
         kill_process(Pid::from_child(daemon), signal)?;
         Ok(())
     }
 
-    /// The daemon's process of a node or of the witness, as seen from outside.
+    /// Returns the PID of a node's daemon, or of the witness, as the host sees it.
     pub fn daemon_pid(&self, number: usize) -> Option<u32> {
         self.daemons.get(number)?.as_ref().map(Child::id)
     }
@@ -542,12 +548,12 @@ pub(crate) fn write_module(folder: &Path, module: &ModuleSpec) -> io::Result<()>
 impl Drop for Cluster {
     fn drop(&mut self) {
         for number in 0..self.lab.machines.len() {
-            // Every process on the machine, so that nothing writes into the directory any more.
+            // Kill every process on the machine, so that nothing writes into the directory.
             let _ = self.lab.machine_mut(number).power_off();
             self.reap(number);
         }
         for number in 0..self.nodes() {
-            // A killed daemon leaves its control groups behind, for the next one to find.
+            // Remove the control groups that a killed daemon leaves behind for the next daemon.
             let var = self.own_state_dir(number).join("var");
             let found = fs::read_dir(&var).into_iter().flatten().flatten();
             let found = found.map(|place| place.file_name().to_string_lossy().into_owned());

@@ -1,4 +1,4 @@
-//! Where the machines of one run keep their files.
+//! The temporary directory in which the machines of one run keep their files.
 
 use std::{
     io,
@@ -9,7 +9,8 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// A new temporary directory that is removed at the end, unless it is kept.
+/// A new temporary directory. It is removed when this value is dropped, unless it is marked as
+/// kept.
 #[derive(Debug)]
 pub(crate) struct LaboratoryDirectory {
     path: PathBuf,
@@ -18,15 +19,15 @@ pub(crate) struct LaboratoryDirectory {
 }
 
 impl LaboratoryDirectory {
-    /// Makes one whose name begins with `havre-WHAT`.
+    /// Creates a directory whose name begins with `havre-WHAT`.
     pub(crate) fn create(what: &str, kept: bool) -> Result<Self> {
         let mut made = Self::create_in(&std::env::temp_dir(), what)?;
         made.kept = kept;
         Ok(made)
     }
 
-    /// The same in another directory than the system's temporary one, with a
-    /// [sweeper](Self::with_sweeper).
+    /// Creates a directory inside `within` instead of the system's temporary directory. Also starts
+    /// a [sweeper](Self::with_sweeper) for the new directory.
     pub(crate) fn swept_in(within: &Path, what: &str) -> Result<Self> {
         Self::create_in(within, what)?.with_sweeper().context("sh")
     }
@@ -44,7 +45,8 @@ impl LaboratoryDirectory {
         bail!("too many directories havre-{what}-* in {}", within.display())
     }
 
-    /// Has it removed also if this process is interrupted or killed, once its machines have died.
+    /// Starts a *sweeper*: a process that removes the directory if this process is interrupted or
+    /// killed. The sweeper first waits two seconds for the machines to die.
     pub(crate) fn with_sweeper(mut self) -> io::Result<Self> {
         let mut sweeper = Command::new("sh");
         sweeper
@@ -68,11 +70,12 @@ impl LaboratoryDirectory {
 impl Drop for LaboratoryDirectory {
     fn drop(&mut self) {
         if let Some(mut sweeper) = self.sweeper.take() {
-            // The next directory may get this name.
+            // Kill the sweeper. Otherwise it could remove a later directory that gets the same
+            // name.
             let _ = sweeper.kill().and_then(|()| sweeper.wait());
         }
         if !self.kept {
-            // What cannot be removed stays among the system's temporary files.
+            // Files that cannot be removed are left behind among the system's temporary files.
             let _ = std::fs::remove_dir_all(&self.path);
         }
     }

@@ -1,9 +1,11 @@
-//! Disks of machines that can lose their power. Each is an ext4 file system in an image file, which
-//! the machine itself mounts at its start. A power cut shuts the file system down
-//! (`EXT4_IOC_SHUTDOWN`): what was not written yet never reaches the disk, not even the journal.
+//! Disks for laboratory machines. These disks lose unwritten data in a power cut.
 //!
-//! Loop devices and mounts belong to the machine's first process alone; the kernel takes both back
-//! when that ends, however it ends.
+//! Each disk is an ext4 file system in an image file. The machine mounts the image when it boots. A
+//! power cut shuts the file system down with `EXT4_IOC_SHUTDOWN`, so that nothing more reaches the
+//! disk, not even the journal.
+//!
+//! The loop devices and the mounts belong only to the machine's init process. The kernel releases
+//! both when that process exits or is killed.
 //!
 //! Source: Linux 6.1 `fs/ext4/ext4.h`, `fs/ext4/ioctl.c` `ext4_shutdown`; loop(4).
 
@@ -21,23 +23,23 @@ use rustix::{
     ioctl::{Setter, ioctl, opcode},
 };
 
-/// Usual size of an image. It takes room only for what is written.
+/// The default size of an image. Images are sparse, so only written data takes space.
 pub(super) const BYTES: u64 = 2 << 30;
-/// Room on a disk for each file that it can hold.
+/// The bytes-per-inode ratio of the file system.
 const BYTES_PER_FILE: &str = "32768";
-/// How long the kernel may take to let go of the disks of a machine without power.
+/// How long the kernel may take to release the disks of a machine that was powered off.
 const RELEASE_LIMIT: Duration = Duration::from_secs(30);
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH`.
 const WITHOUT_FLUSH: u32 = 2;
 const SHUTDOWN: rustix::ioctl::Opcode = opcode::read::<u32>(b'X', 125);
 
-/// What makes disks.
+/// The programs that are needed to create and mount disks.
 pub(crate) const PROGRAMS: [&str; 2] = ["mkfs.ext4", "mount"];
 
 /// Where the files of a node are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Disks {
-    /// In directories of this machine: a power cut loses nothing that was written.
+    /// In directories of the host. A power cut loses nothing that was written.
     #[default]
     Directories,
     /// On one disk, which holds the state directory and the data.
@@ -46,41 +48,43 @@ pub enum Disks {
     Two,
 }
 
-/// Makes an empty disk.
+/// Creates an empty disk.
 pub(super) fn format(image: &Path, bytes: u64) -> io::Result<()> {
     File::create(image)?.set_len(bytes)?;
     let mut command = Command::new("mkfs.ext4");
-    // No lazy initialisation: nothing is left for the kernel to write in the background.
+    // Turn off lazy initialisation, so that the kernel has nothing to write in the background.
     command.args(["-q", "-F", "-E", "nodiscard,lazy_itable_init=0", "-i", BYTES_PER_FILE]);
     command.args(["-J", "size=64"]).arg(image);
-    succeed(&mut command)
+    run_checked(&mut command)
 }
 
-/// Mounts a disk for the calling process's mount namespace; the journal is replayed if need be.
+/// Mounts a disk in the calling process's mount namespace. The journal is replayed if necessary.
 pub(super) fn mount(image: &Path, at: &Path) -> io::Result<()> {
-    succeed(Command::new("mount").args(["-t", "ext4", "-o", "loop"]).arg(image).arg(at))
+    run_checked(Command::new("mount").args(["-t", "ext4", "-o", "loop"]).arg(image).arg(at))
 }
 
-fn succeed(command: &mut Command) -> io::Result<()> {
+fn run_checked(command: &mut Command) -> io::Result<()> {
     let done = command.stdin(Stdio::null()).output()?;
     if done.status.success() {
         return Ok(());
     }
-    let (program, said) = (command.get_program().display(), String::from_utf8_lossy(&done.stderr));
-    Err(io::Error::other(format!("{program}: {}", said.trim())))
+    let (program, errors) =
+        (command.get_program().display(), String::from_utf8_lossy(&done.stderr));
+    Err(io::Error::other(format!("{program}: {}", errors.trim())))
 }
 
-/// Shuts the file system at a path down: what it has not written is lost, and every later access
-/// fails.
+/// Shuts down the file system that is mounted at `at`. Unwritten data is lost, and every later
+/// access fails.
 pub(super) fn lose_power(at: &Path) -> io::Result<()> {
     let top = File::open(at)?;
-    // SAFETY: the kernel reads one `__u32` for this order, and the file is of the ext4 that
-    // `mount` above put there; another file system refuses the order.
+    // SAFETY: the kernel reads one `__u32` for this ioctl. The file is on the ext4 file system that
+    // `mount` above mounted, and other file systems refuse the ioctl.
     unsafe { ioctl(&top, Setter::<SHUTDOWN, u32>::new(WITHOUT_FLUSH)) }?;
     Ok(())
 }
 
-/// Makes a file that takes all free room of its disk. The image does not grow by it.
+/// Creates a file that takes all the free space of its disk. The disk's image file does not grow,
+/// because the space is allocated but never written.
 pub(super) fn fill(ballast: &Path) -> io::Result<()> {
     let file = File::create(ballast)?;
     let (mut taken, mut piece) = (0, 1 << 30);
@@ -94,13 +98,14 @@ pub(super) fn fill(ballast: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until no loop device has any of the images: only then may they be mounted again.
+/// Waits until no loop device uses any of the images. Only then may the images be mounted again.
 pub(super) fn wait_released<'a>(images: impl Iterator<Item = &'a Path>) -> io::Result<()> {
     let begun = Instant::now();
     for image in images {
         while is_used(image) {
             if begun.elapsed() > RELEASE_LIMIT {
-                let text = format!("{} is still in use without a machine", image.display());
+                let text =
+                    format!("{} is still in use although its machine is off", image.display());
                 return Err(io::Error::other(text));
             }
             std::thread::sleep(Duration::from_millis(2));

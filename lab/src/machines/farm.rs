@@ -1,5 +1,6 @@
-//! A farm in a laboratory: real daemons on some nodes, a small web server on each that says its
-//! node's name, one shared address, and a machine with any number of clients.
+//! A farm in the laboratory: real daemons on several nodes that share one virtual IP address. Each
+//! node runs a small web server that replies with the node's name. One more machine runs any number
+//! of clients.
 
 pub mod clients;
 pub mod crowd;
@@ -34,36 +35,38 @@ use crowd::{Crowd, CrowdSpec, RequestLedger};
 pub const MODULE: &str = "web";
 /// Port of the web servers.
 pub const PORT: u16 = 80;
-/// Where a server notes what it was asked, among its module's files.
+/// The name of a server's request log. The file is in the module's `var` directory.
 const NOTES: &str = "requests";
 const CLIENT: &str = "client";
-/// Longest wait until all nodes share the clients.
+/// How long the nodes may take until all of them share the clients.
 const START_LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone)]
 pub struct FarmSpec {
     pub nodes: usize,
-    /// Number of networks; the shared address is in the first.
+    /// The number of networks. The virtual IP is on the first network.
     pub networks: u8,
-    /// Powers of nodes by name; the others have 1.
+    /// The `power` (relative weight) of nodes, by name. Nodes that are not listed have the power 1.
     pub powers: Vec<(String, u32)>,
-    /// `vmac_invisible` or `vmac_directed`; `None`: no address and no filter.
+    /// `vmac_invisible` or `vmac_directed`. With `None`, the farm has no virtual IP and no packet
+    /// filter.
     pub interface: Option<&'static str>,
     /// `on_addr` or `on_port`.
     pub filter: &'static str,
-    /// Period of heartbeats.
+    /// The interval between heartbeats.
     pub pulse: Duration,
-    /// Heartbeats missing before a follower counts as lost, and before the leader does.
+    /// How many missed heartbeats make a node count as lost. The first number applies to a
+    /// follower, and the second to the leader.
     pub lost_counts: (u32, u32),
-    /// Scripts of the module: name and text.
+    /// The name and the text of each of the module's scripts.
     pub scripts: Vec<(String, String)>,
-    /// Names of further machines without a daemon.
+    /// The names of additional machines without a daemon.
     pub others: Vec<String>,
 }
 
 impl FarmSpec {
-    /// Nodes that share by the client's address, with the given web server.
+    /// Returns a farm that runs the given web server and distributes clients by their address.
     pub fn of(nodes: usize, interface: Option<&'static str>, server: &WebServer) -> Self {
         Self {
             nodes,
@@ -86,7 +89,7 @@ impl FarmSpec {
         }
     }
 
-    /// Makes the servers note each request, for [`LaboratoryFarm::ledger`].
+    /// Makes the servers log each request, for [`LaboratoryFarm::ledger`].
     #[must_use]
     pub fn noting(mut self, server: &WebServer) -> Self {
         self.scripts = server.scripts(true);
@@ -121,30 +124,32 @@ impl FarmSpec {
         )
     }
 
-    /// Silence after which a node counts as lost, the leader included.
+    /// Returns the heartbeat timeout. If any node, even the leader, sends no heartbeat for this
+    /// long, it counts as lost.
     pub fn timeout(&self) -> Duration {
         self.pulse * self.lost_counts.0.max(self.lost_counts.1)
     }
 }
 
-/// The web server of each node: answers every request with the node's name.
+/// The web server on each node. It replies to every request with the node's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WebServer {
-    /// nginx of the distribution.
+    /// The distribution's nginx.
     Nginx,
-    /// That of this program ([`server`]), where there is no nginx.
+    /// The server that is built into this program ([`server`]), for hosts without nginx.
     Own(PathBuf),
 }
 
 impl WebServer {
-    /// nginx if it is installed, or else this program.
+    /// Chooses nginx if it is installed, and otherwise the built-in server.
     pub fn choose(program: &Path) -> Self {
         if super::is_installed("nginx") { Self::Nginx } else { Self::Own(program.to_owned()) }
     }
 
-    /// The module's scripts: name and text. `notes`: each request is noted in a file.
+    /// Returns the name and the text of each of the module's scripts. If `notes` is set, the server
+    /// logs each request in a file.
     pub fn scripts(&self, notes: bool) -> Vec<(String, String)> {
-        // .../NAME-OF-MACHINE/state/var/MODULE
+        // `$SAFEUSERVAR` has the form .../NAME-OF-MACHINE/state/var/MODULE.
         let head = "#!/bin/sh\nnode=$(basename \"${SAFEUSERVAR%/state/var/*}\")\n\
              cd \"$SAFEUSERVAR\" || exit 1\n";
         let log = match (self, notes) {
@@ -165,7 +170,7 @@ impl WebServer {
                  nginx -p \"$SAFEUSERVAR\" -c nginx.conf\n"
             ),
             Self::Own(program) => format!(
-                // The node gets clients when this script ends: by then the server must listen.
+                // The node gets clients when this script exits, so wait until the server listens.
                 "{head}{} {} \"$node\" 0.0.0.0:{PORT} {log} &\necho $! >pid\n\
                  until grep -q ':{PORT:04X} 00000000:0000 0A' /proc/net/tcp; do\n\
                  kill -0 \"$!\" || exit 1; sleep 0.02\ndone\n",
@@ -184,17 +189,17 @@ impl WebServer {
 /// A running farm.
 #[derive(Debug)]
 pub struct LaboratoryFarm {
-    /// Its machines and daemons, and what can be done to them.
+    /// The farm's machines and daemons, through which tests inject faults.
     pub cluster: Cluster,
     spec: FarmSpec,
 }
 
 impl LaboratoryFarm {
-    /// Builds the machines and installs everything; nothing runs yet. Files are kept under
-    /// `directory`, which must exist and belong to this farm alone.
+    /// Builds the machines and installs everything, but starts nothing. The files go under
+    /// `directory`, which must exist and must not be used for anything else.
     ///
     /// # Errors
-    /// The laboratory cannot be built (needs root), or the module is wrong.
+    /// Fails if the laboratory cannot be built (it needs root), or if the module is invalid.
     pub fn build(directory: &Path, program: &Path, spec: FarmSpec) -> Result<Self> {
         let cluster = ClusterSpec {
             nodes: (1..=spec.nodes).map(|number| format!("node{number}")).collect(),
@@ -219,15 +224,15 @@ impl LaboratoryFarm {
         self.cluster.machine_named(CLIENT).expect("built above")
     }
 
-    /// The shared address.
+    /// Returns the virtual IP and the port of the web servers.
     pub fn address(&self) -> SocketAddr {
         (Lab::virtual_v4(0), PORT).into()
     }
 
-    /// Starts every daemon and the module; returns when all nodes share.
+    /// Starts every daemon and the module, and waits until all nodes share the clients.
     ///
     /// # Errors
-    /// They do not in time.
+    /// Fails if that takes too long.
     pub fn start_all(&mut self) -> Result<()> {
         for node in 0..self.spec.nodes {
             self.cluster.start(node)?;
@@ -243,18 +248,20 @@ impl LaboratoryFarm {
         self.cluster.status(node, MODULE)
     }
 
-    /// The leader, as the node `asked` sees it.
+    /// Returns the leader, as reported by the node `asked`.
     pub fn leader(&self, asked: usize) -> Option<usize> {
         let seen = self.status(asked)?.farm?;
         let leader = seen.members.iter().find(|member| Some(member.node) == seen.leader)?;
         self.cluster.machine_named(&leader.name)
     }
 
-    /// Waits until exactly these nodes share the clients, each of them reports so, and none waits
-    /// with a bucket until its last owner has released it.
+    /// Waits until exactly these nodes share the clients, according to the status of each node.
+    ///
+    /// Also waits until no node is withholding a bucket (a part of the clients). A node withholds a
+    /// new bucket until the bucket's previous owner has released it.
     ///
     /// # Errors
-    /// Not within `limit`; the text shows what is instead.
+    /// Fails if that takes longer than `limit`. The error shows the nodes' actual status.
     pub fn wait_shared(&self, nodes: &[usize], limit: Duration) -> Result<()> {
         let begun = Instant::now();
         loop {
@@ -264,42 +271,42 @@ impl LaboratoryFarm {
                 return Ok(());
             }
             if begun.elapsed() > limit {
-                bail!("{nodes:?} do not share after {limit:?}: {statuses:#?}");
+                bail!("nodes {nodes:?} do not share the clients after {limit:?}: {statuses:#?}");
             }
             std::thread::sleep(POLL);
         }
     }
 
-    /// Gives the client machine addresses, see [`clients::add_addresses`].
+    /// Adds client addresses to the client machine.
     ///
     /// # Errors
-    /// As there.
+    /// See [`clients::add_addresses`].
     pub fn add_clients(&self, count: usize) -> Result<Vec<Ipv4Addr>> {
         clients::add_addresses(&self.cluster, self.client(), count)
     }
 
-    /// Starts a crowd of clients at addresses from [`add_clients`](Self::add_clients).
+    /// Starts many clients, at addresses from [`add_clients`](Self::add_clients).
     ///
     /// # Errors
-    /// The kernel refuses a thread or a descriptor.
+    /// Fails if a thread or a file descriptor cannot be created.
     pub fn crowd(&self, spec: CrowdSpec) -> Result<Crowd> {
         Crowd::start(self.cluster.place(self.client())?, self.address(), spec)
     }
 
-    /// Sends one request for every client, on new connections. Returns for each the node that
-    /// answered and the request's number.
+    /// Sends one request for every client, on new connections. Returns, for each client, the node
+    /// that replied and the request's number.
     ///
     /// # Errors
-    /// The kernel refuses a descriptor.
+    /// Fails if a file descriptor cannot be created.
     pub fn ask_each(&self, clients: &[IpAddr]) -> Result<Vec<io::Result<(String, u64)>>> {
         let (machine, to) = (self.cluster.lab().machine(self.client()), self.address());
         Ok(machine.in_network(|| crowd::ask_each(clients, to))?)
     }
 
-    /// What the servers have noted ([`FarmSpec::noting`]).
+    /// Returns the requests that the servers have logged ([`FarmSpec::noting`]).
     ///
     /// # Errors
-    /// A file cannot be read.
+    /// Fails if a log file cannot be read.
     pub fn ledger(&self) -> io::Result<RequestLedger> {
         let nodes = (0..self.spec.nodes).map(|node| self.cluster.state_dir(node));
         let files: Vec<PathBuf> =
@@ -307,10 +314,10 @@ impl LaboratoryFarm {
         RequestLedger::read(files.iter().map(PathBuf::as_path))
     }
 
-    /// The node that takes a client's new connections, as a daemon explains it.
+    /// Asks the daemon of node `asked` which node takes a client's new connections.
     ///
     /// # Errors
-    /// The daemon does not answer, or nobody takes them.
+    /// Fails if the daemon does not reply, or if no node takes the connections.
     pub fn owner(&self, asked: usize, client: SocketAddr) -> Result<usize> {
         let question = PacketQuestion {
             client: PacketSource { addr: client.ip(), port: client.port(), ipid: 0 },
@@ -322,14 +329,14 @@ impl LaboratoryFarm {
             self.cluster.ask(asked, async |daemon| daemon.explain(MODULE, question).await)?;
         match explained.explanation {
             Explanation::Shared { owner: Some(slot), .. } => Ok(usize::from(slot.0)),
-            _ => bail!("nobody takes {client}: {}", explained.words),
+            _ => bail!("no node accepts the client {client}: {}", explained.words),
         }
     }
 }
 
-/// Whether a node is up and reports that `count` nodes own all buckets among them. It is not so
-/// while buckets still belong to a node that was lost, as they do until a silent leader is
-/// replaced.
+/// Returns whether a node is up and reports that `count` nodes together own all buckets. Returns
+/// false while buckets still belong to a lost node. For example, a lost leader keeps its buckets
+/// until a new leader has replaced it.
 fn shared(status: &ModuleStatus, count: usize) -> bool {
     let Some(farm) = &status.farm else { return false };
     let sharing: Vec<_> = (farm.members.iter())

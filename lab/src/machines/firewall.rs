@@ -1,9 +1,11 @@
-//! Faults between any two machines of a laboratory, in one direction: its switches drop all frames
-//! or a share of them. What passes and what is dropped is counted, because a fault that hit nothing
+//! One-way network faults between any two machines of a laboratory: the switch drops all frames or
+//! a fraction of them.
+//!
+//! The switch counts the frames that it sees and drops, because a fault that affected no frame
 //! proves nothing.
 //!
-//! Done with the `nft` program in the switch's namespace: one table of the bridge family, replaced
-//! as a whole. Source: nft(8), Linux 6.1.
+//! The faults are rules in one nftables table of the bridge family, in the switch's namespace.
+//! Every change replaces the whole table, using the `nft` program. Source: nft(8), Linux 6.1.
 
 use std::{
     collections::BTreeMap,
@@ -20,71 +22,72 @@ const TABLE: &str = "havre_lab";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MachineLink {
     pub network: u8,
-    /// Number of the machine that sends.
+    /// The number of the sending machine.
     pub from: usize,
-    /// Number of the machine that receives.
+    /// The number of the receiving machine.
     pub to: usize,
 }
 
-/// What happens to the frames of a link.
+/// The fault that is applied to the frames of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct LinkFault {
     cut: bool,
     loss_ppm: u32,
 }
 
-/// Frames of a link since the first fault on it.
+/// The frames that were counted on a link since its first fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FrameCounts {
-    /// Frames that arrived at the switch for the receiver.
+    /// The frames that reached the switch on their way to the receiver.
     pub seen: u64,
-    /// Frames dropped of these.
+    /// How many of the seen frames were dropped.
     pub dropped: u64,
 }
 
-/// The faults of one laboratory.
+/// The link faults of one laboratory.
 #[derive(Debug, Default)]
 pub struct LinkFaults {
-    fates: BTreeMap<MachineLink, LinkFault>,
-    /// Counts of rules that were replaced since; the kernel's counters go with their rules.
+    faults: BTreeMap<MachineLink, LinkFault>,
+    /// The counts from rules that have been replaced. They are saved here because the kernel
+    /// deletes a counter together with its rule.
     hits: BTreeMap<MachineLink, FrameCounts>,
 }
 
 impl LinkFaults {
-    /// Whether faults can be made on this machine.
+    /// Returns whether link faults can be injected on this host.
     pub fn is_possible() -> bool {
         super::is_installed("nft")
     }
 
-    /// Drops every frame of these links, or none.
+    /// Cuts these links, so that every frame is dropped. If `cut` is false, ends the cut instead.
     ///
     /// # Errors
-    /// `nft` is missing, or the kernel refuses.
+    /// Fails if `nft` is missing or the kernel rejects the rules.
     pub fn cut(&mut self, lab: &Lab, links: &[MachineLink], cut: bool) -> io::Result<()> {
-        self.change(lab, links, |fate| fate.cut = cut)
+        self.change(lab, links, |fault| fault.cut = cut)
     }
 
-    /// Drops a share of the frames of these links, in millionths.
+    /// Drops a fraction of the frames on these links. `ppm` is in parts per million.
     ///
     /// # Errors
-    /// As [`cut`](Self::cut).
+    /// See [`cut`](Self::cut).
     pub fn lose(&mut self, lab: &Lab, links: &[MachineLink], ppm: u32) -> io::Result<()> {
-        self.change(lab, links, |fate| fate.loss_ppm = ppm)
+        self.change(lab, links, |fault| fault.loss_ppm = ppm)
     }
 
-    /// Ends every cut; shares of losses stay.
+    /// Ends every cut. Packet loss that was set with [`lose`](Self::lose) stays in effect.
     ///
     /// # Errors
-    /// As [`cut`](Self::cut).
+    /// See [`cut`](Self::cut).
     pub fn heal(&mut self, lab: &Lab) -> io::Result<()> {
-        let links: Vec<MachineLink> = self.fates.keys().copied().collect();
-        self.change(lab, &links, |fate| fate.cut = false)
+        let links: Vec<MachineLink> = self.faults.keys().copied().collect();
+        self.change(lab, &links, |fault| fault.cut = false)
     }
 
-    /// Share of the frames of a link that are dropped, in millionths.
+    /// Returns the fraction of a link's frames that are dropped, in parts per million.
     pub fn loss_of(&self, link: MachineLink) -> u32 {
-        let fate = self.fates.get(&link).copied().unwrap_or_default();
-        if fate.cut { 1_000_000 } else { fate.loss_ppm }
+        let fault = self.faults.get(&link).copied().unwrap_or_default();
+        if fault.cut { 1_000_000 } else { fault.loss_ppm }
     }
 
     fn change(
@@ -94,23 +97,24 @@ impl LinkFaults {
         change: impl Fn(&mut LinkFault),
     ) -> io::Result<()> {
         self.hits = self.counted(lab)?;
-        let had_faults = !self.fates.is_empty();
+        let had_faults = !self.faults.is_empty();
         for link in links {
-            change(self.fates.entry(*link).or_default());
+            change(self.faults.entry(*link).or_default());
         }
-        self.fates.retain(|_, fate| *fate != LinkFault::default());
-        // A scenario that only heals must not need nft.
-        if !had_faults && self.fates.is_empty() {
+        self.faults.retain(|_, fault| *fault != LinkFault::default());
+        // Skip `nft` if there were no faults before and there are none now. A scenario that only
+        // heals links then does not need `nft`.
+        if !had_faults && self.faults.is_empty() {
             return Ok(());
         }
         let text = self.table(lab);
         nft(lab, &["-f", "-"], &text).map(drop)
     }
 
-    /// Sum of the frames of these links since the first fault on each.
+    /// Returns the total frame counts of these links since the first fault on each.
     ///
     /// # Errors
-    /// As [`cut`](Self::cut).
+    /// See [`cut`](Self::cut).
     pub fn hits(&self, lab: &Lab, links: &[MachineLink]) -> io::Result<FrameCounts> {
         let all = self.counted(lab)?;
         let mut sum = FrameCounts::default();
@@ -125,15 +129,15 @@ impl LinkFaults {
         let mut text = format!("table bridge {TABLE}\ndelete table bridge {TABLE}\n");
         let _ = writeln!(text, "table bridge {TABLE} {{\n chain forward {{");
         text.push_str("  type filter hook forward priority 0; policy accept;\n");
-        for (link, fate) in &self.fates {
+        for (link, fault) in &self.faults {
             let port = |machine: usize| &lab.machine(machine).ports[usize::from(link.network)].name;
             let place = format!("iifname \"{}\" oifname \"{}\"", port(link.from), port(link.to));
             let name = format!("{} {} {}", link.network, link.from, link.to);
             let _ = writeln!(text, "  {place} counter comment \"seen {name}\"");
-            if fate.cut {
+            if fault.cut {
                 let _ = writeln!(text, "  {place} counter drop comment \"dropped {name}\"");
-            } else if fate.loss_ppm > 0 {
-                let chance = format!("numgen random mod 1000000 < {}", fate.loss_ppm);
+            } else if fault.loss_ppm > 0 {
+                let chance = format!("numgen random mod 1000000 < {}", fault.loss_ppm);
                 let _ =
                     writeln!(text, "  {place} {chance} counter drop comment \"dropped {name}\"");
             }
@@ -142,10 +146,10 @@ impl LinkFaults {
         text
     }
 
-    /// Everything counted so far.
+    /// Returns the counts of all links so far.
     fn counted(&self, lab: &Lab) -> io::Result<BTreeMap<MachineLink, FrameCounts>> {
         let mut hits = self.hits.clone();
-        if self.fates.is_empty() {
+        if self.faults.is_empty() {
             return Ok(hits);
         }
         let listing = nft(lab, &["list", "table", "bridge", TABLE], "")?;
@@ -160,7 +164,7 @@ impl LinkFaults {
     }
 }
 
-/// Reads a line such as `... counter packets 3 bytes 180 drop comment "dropped 0 1 2"`.
+/// Parses a line such as `... counter packets 3 bytes 180 drop comment "dropped 0 1 2"`.
 fn counter(line: &str) -> Option<(&str, MachineLink, u64)> {
     let (_, count) = line.split_once("counter packets ")?;
     let count = count.split_whitespace().next()?.parse().ok()?;
@@ -175,12 +179,12 @@ fn counter(line: &str) -> Option<(&str, MachineLink, u64)> {
     Some((what, link, count))
 }
 
-/// Runs `nft` where the switches are.
+/// Runs `nft` in the switch's namespace.
 fn nft(lab: &Lab, arguments: &[&str], input: &str) -> io::Result<String> {
     lab.as_client(|| nft_here(arguments, input))
 }
 
-/// Runs `nft` in the network namespace of the calling thread; returns what it prints.
+/// Runs `nft` in the calling thread's network namespace and returns its output.
 pub(crate) fn nft_here(arguments: &[&str], input: &str) -> io::Result<String> {
     super::require("nft")?;
     let mut command = Command::new("nft");

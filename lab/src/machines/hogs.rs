@@ -1,4 +1,4 @@
-//! Keeps processors busy during a test or a measurement, as on a machine that does other work too.
+//! Keeps CPUs busy during a test or a benchmark, to imitate a machine that has other work to do.
 
 use std::{
     hint,
@@ -6,7 +6,7 @@ use std::{
     thread,
 };
 
-/// Ends the hogs also when the job panics.
+/// Stops the busy threads even if the job panics.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -15,7 +15,7 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-/// Does a job while `count` threads of ordinary priority compute without a pause.
+/// Runs `job` while `count` threads spin at normal priority.
 pub fn beside<T>(count: usize, job: impl FnOnce() -> T) -> T {
     let ended = AtomicBool::new(false);
     thread::scope(|scope| {

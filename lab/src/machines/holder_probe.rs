@@ -1,4 +1,5 @@
-//! Who holds a virtual address, as the machines' kernels say, at any moment and from any thread.
+//! Asks the kernel which node holds a virtual IP address. This works at any time and from any
+//! thread.
 
 use std::{io, net::IpAddr};
 
@@ -9,7 +10,7 @@ use havre_linux::network::{
 
 use super::{LaboratoryMachine, namespace::NetworkNamespace};
 
-/// Looks whether one node's kernel has a virtual address.
+/// Checks whether the virtual IP is configured in one node's network namespace.
 #[derive(Debug)]
 pub struct HolderProbe {
     namespace: NetworkNamespace,
@@ -17,25 +18,25 @@ pub struct HolderProbe {
 }
 
 impl HolderProbe {
-    /// Looks at a machine.
+    /// Creates a probe for one machine.
     ///
     /// # Errors
-    /// This process has no descriptors left.
+    /// Fails if this process has no file descriptors left.
     pub fn new(machine: &LaboratoryMachine, addr: IpAddr) -> io::Result<Self> {
         Ok(Self { namespace: machine.namespace.try_clone()?, addr })
     }
 
-    /// Whether it is set there now.
+    /// Returns whether the address is configured on the machine now.
     pub fn holds(&self) -> bool {
         let read = || interface::addresses(&mut Netlink::open(NetlinkFamily::Route)?);
         let all: io::Result<Vec<_>> = self.namespace.enter(read);
         all.is_ok_and(|all| all.iter().any(|a| a.addr == self.addr))
     }
 
-    /// Whether two nodes have the address in the same moment.
+    /// Returns whether two nodes hold the address at the same time.
     pub fn both_hold([one, other]: &[Self; 2]) -> bool {
-        // The third look rules out that the address has moved between the first two, which may lie
-        // far apart on a busy machine.
+        // The address may simply have moved between the first two checks, which can be far apart on
+        // a busy host. The third check rules that out.
         one.holds() && other.holds() && one.holds()
     }
 }

@@ -1,5 +1,5 @@
-//! The first process of a machine of the laboratory: mounts its disks, then waits until the
-//! laboratory ends. Runs in a fresh process of the `havre` executable, under a hidden command.
+//! The init process of a laboratory machine. It mounts the machine's disks, then waits until the
+//! laboratory exits. It runs as a hidden command of the `havre` executable.
 
 use std::{
     ffi::OsString,
@@ -11,31 +11,31 @@ use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind, mount_
 
 use super::disks;
 
-/// The hidden command.
+/// The name of the hidden command.
 pub const COMMAND: &str = "lab-init";
 /// The line printed when the disks are mounted.
 pub const READY: &str = "ready";
 
-/// Mounts, says [`READY`], and returns when standard input ends. `arguments`: pairs of a
-/// directory, or the image of a disk, and the path at which it is mounted.
+/// Mounts the disks, prints [`READY`], and returns when standard input is closed. `arguments`
+/// consists of pairs: a directory or a disk image, followed by its mount point.
 pub fn run(arguments: &[OsString]) -> io::Result<()> {
     if let Err(error) = mount_disks(arguments) {
         println!("{error}");
         return Err(error);
     }
-    // SAFETY: setting a disposition to "ignore" installs no handler. Orphans that end are then
-    // removed by the kernel, as an init process must see to.
+    // SAFETY: setting a disposition to "ignore" installs no handler. The kernel then reaps orphans
+    // automatically, which is otherwise the duty of an init process.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
     println!("{READY}");
     io::stdout().flush()?;
-    // The laboratory holds the other end for as long as it lives.
+    // The laboratory keeps the other end of the pipe open for as long as it runs.
     let mut byte = [0];
     while io::stdin().read(&mut byte)? > 0 {}
     Ok(())
 }
 
 fn mount_disks(arguments: &[OsString]) -> io::Result<()> {
-    // Without this, mounts made here would appear on the whole machine.
+    // Without this call, mounts in this namespace would propagate to the host.
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     mount_change("/", private).map_err(|e| named("make mounts private", e))?;
     for pair in arguments.chunks_exact(2) {
@@ -46,7 +46,8 @@ fn mount_disks(arguments: &[OsString]) -> io::Result<()> {
             mount_bind(from, to).map_err(|e| named(&to.display().to_string(), e))?;
         }
     }
-    // A `/proc` for this process namespace: in the outer one, programs do not find themselves.
+    // Mount a `/proc` for this PID namespace, because programs cannot find their own PIDs in the
+    // host's `/proc`.
     mount("proc", "/proc", "proc", MountFlags::NOSUID | MountFlags::NODEV, None)
         .map_err(|e| named("/proc", e))
 }

@@ -1,4 +1,4 @@
-//! A network namespace without a name.
+//! An anonymous network namespace, which exists only while something refers to it.
 
 use std::{
     fs::File,
@@ -9,14 +9,15 @@ use std::{
 pub(super) use havre_linux::process::namespace::{join, on_own_thread, unshare};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags};
 
-/// A network namespace; it lives as long as this handle, a copy of it, or a process in it.
+/// A handle to a network namespace. The namespace exists as long as a handle refers to it or a
+/// process runs in it.
 #[derive(Debug)]
 pub(super) struct NetworkNamespace {
     file: File,
 }
 
 impl NetworkNamespace {
-    /// Makes an empty one.
+    /// Creates an empty namespace.
     pub(super) fn new() -> io::Result<Self> {
         on_own_thread(|| {
             unshare(UnshareFlags::NEWNET)?;
@@ -25,10 +26,11 @@ impl NetworkNamespace {
         })
     }
 
-    /// Runs `job` on a thread of its own in this namespace.
+    /// Runs `job` on a new thread in this namespace.
     ///
     /// # Panics
-    /// If the thread cannot be moved, which root always can, or if `job` panics.
+    /// Panics if `job` panics, or if the thread cannot enter the namespace. Root can always enter
+    /// it.
     pub(super) fn enter<T: Send>(&self, job: impl FnOnce() -> T + Send) -> T {
         on_own_thread(|| {
             self.move_in().expect("root may enter a namespace that it made");
@@ -36,12 +38,12 @@ impl NetworkNamespace {
         })
     }
 
-    /// Moves the calling thread into this namespace for the rest of its life.
+    /// Moves the calling thread into this namespace permanently.
     pub(super) fn move_in(&self) -> io::Result<()> {
         join(self.file.as_fd(), LinkNameSpaceType::Network)
     }
 
-    /// A second handle to the same namespace.
+    /// Returns a second handle to the same namespace.
     pub(super) fn try_clone(&self) -> io::Result<Self> {
         Ok(Self { file: self.file.try_clone()? })
     }

@@ -1,5 +1,5 @@
-//! Two nodes and a witness with one mirror module, whose virtual address is that of the laboratory:
-//! a [`Cluster`] for demonstrations and tests.
+//! A ready-made [`Cluster`] for demos and tests: two nodes, a witness, and one mirror module that
+//! uses the laboratory's virtual IP address.
 
 use std::{
     fs, io,
@@ -24,31 +24,31 @@ use super::{
 };
 
 pub const MODULE: &str = "demo";
-/// Number of the witness's machine, if there is one.
+/// The number of the witness's machine, if there is a witness.
 pub const WITNESS: usize = 2;
-/// How long a node may take to serve after its start.
+/// How long a node may take from its start until it is ready.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
 pub struct PairSpec {
-    /// Silence after which a node is given up.
+    /// A node counts as dead if it sends no heartbeat for this long.
     pub timeout: Duration,
-    /// Period of heartbeats.
+    /// The interval between heartbeats.
     pub pulse: Duration,
-    /// A directory that is replicated, at the same path on both nodes; it must exist.
+    /// The replicated directory, which has the same path on both nodes. It must exist.
     pub replicated: Option<PathBuf>,
-    /// A path below it that is not replicated.
+    /// A path under the replicated directory that is excluded from replication.
     pub excluded: Option<&'static str>,
-    /// Scripts of the module: name and text.
+    /// The name and the text of each of the module's scripts.
     pub scripts: Vec<(String, String)>,
-    /// `<var>`s of the module.
+    /// The module's `<var>` elements, as name and value.
     pub variables: Vec<(String, String)>,
 }
 
-/// Replication contract, witness and disks of a pair; the default is what most tests need.
+/// The replication contract, witness and disks of a pair. The default suits most tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PairSetup {
-    /// What a barrier waits for.
+    /// What a barrier (such as `fsync`) waits for.
     pub contract: BarrierAcknowledgement,
     /// Whether there is a witness.
     pub witness: bool,
@@ -62,7 +62,7 @@ impl Default for PairSetup {
     }
 }
 
-/// The word for a contract in `async=` of `<rfs>`.
+/// Returns the value of `async=` in `<rfs>` that selects a contract.
 pub(crate) const fn contract_word(contract: BarrierAcknowledgement) -> &'static str {
     match contract {
         BarrierAcknowledgement::Received => "second",
@@ -99,8 +99,9 @@ impl PairSpec {
     }
 }
 
-/// The nodes' own directories, and which of them holds the state directories if they are on disks.
-/// The disk with the data is mounted at the parent of the replicated directory.
+/// Returns the directories that have separate contents on each node. If these directories are on
+/// disks, also returns which of them holds the daemon's state directory. The data disk is mounted
+/// at the parent of the replicated directory.
 fn disks_of(
     disks: Disks,
     replicated: Option<&Path>,
@@ -121,52 +122,52 @@ fn disks_of(
 /// A running pair with its witness.
 #[derive(Debug)]
 pub struct LaboratoryPair {
-    /// Its machines and daemons, and what can be done to them.
+    /// The pair's machines and daemons, through which tests inject faults.
     pub cluster: Cluster,
 }
 
 impl LaboratoryPair {
-    /// Builds the machines and installs everything; nothing runs yet. Files are kept under
-    /// `directory`, which must exist and belong to this pair alone.
+    /// Builds the machines and installs everything, but starts nothing. The files go under
+    /// `directory`, which must exist and must not be used for anything else.
     ///
     /// # Errors
-    /// The laboratory cannot be built (needs root), or the module is wrong.
+    /// Fails if the laboratory cannot be built (it needs root), or if the module is invalid.
     pub fn build(directory: &Path, program: &Path, spec: PairSpec) -> Result<Self> {
         Self::build_on(PairSetup::default(), directory, program, spec)
     }
 
-    /// As [`build`](Self::build), with a contract, witness and disks of the caller's choice.
+    /// Like [`build`](Self::build), but the caller chooses the contract, the witness and the disks.
     ///
     /// # Errors
-    /// As there.
+    /// See [`build`](Self::build).
     pub fn build_on(
-        ground: PairSetup,
+        setup: PairSetup,
         directory: &Path,
         program: &Path,
         spec: PairSpec,
     ) -> Result<Self> {
-        let pair = Self::prepare(ground, directory, program, spec)?;
-        pair.cluster.install().context("installing the cluster and its module")?;
+        let pair = Self::prepare(setup, directory, program, spec)?;
+        pair.cluster.install().context("cannot install the cluster and its module")?;
         Ok(pair)
     }
 
-    /// Builds the machines alone, with an empty replicated directory.
+    /// Builds the machines with an empty replicated directory, and installs nothing.
     ///
     /// # Errors
-    /// As [`build`](Self::build).
+    /// See [`build`](Self::build).
     pub fn prepare(
-        ground: PairSetup,
+        setup: PairSetup,
         directory: &Path,
         program: &Path,
         spec: PairSpec,
     ) -> Result<Self> {
-        let userconfig = spec.userconfig(ground.contract);
+        let userconfig = spec.userconfig(setup.contract);
         let module = ModuleSpec { name: MODULE.to_owned(), userconfig, scripts: spec.scripts };
         let replicated = spec.replicated;
-        let (own, state_on) = disks_of(ground.disks, replicated.as_deref(), directory)?;
+        let (own, state_on) = disks_of(setup.disks, replicated.as_deref(), directory)?;
         let cluster = ClusterSpec {
             nodes: vec!["node1".to_owned(), "node2".to_owned()],
-            witness: ground.witness,
+            witness: setup.witness,
             others: Vec::new(),
             networks: 1,
             own_directories: own,
@@ -181,22 +182,22 @@ impl LaboratoryPair {
         Ok(Self { cluster })
     }
 
-    /// The virtual address of the module.
+    /// Returns the module's virtual IP.
     pub fn virtual_address(&self) -> IpAddr {
         Lab::virtual_v4(0).into()
     }
 
-    /// Where this machine keeps the replicated directory of a node. The nodes themselves see it at
-    /// the path that both have in common.
+    /// Returns the path on the host that holds a node's copy of the replicated directory. The nodes
+    /// do not use this path: each node sees its own copy at [`PairSpec::replicated`].
     pub fn disk(&self, number: usize) -> PathBuf {
         self.cluster.lab().machine(number).disk(0)
     }
 
-    /// Starts everything, and the module: as primary on node 1, as secondary on node 2; returns
-    /// when both serve.
+    /// Starts the daemons, then starts the module as primary on node 1 and as secondary on node 2.
+    /// Returns when the pair is in sync.
     ///
     /// # Errors
-    /// A daemon does not come up in time.
+    /// Fails if a daemon or the module does not start in time.
     pub fn start_all(&mut self) -> Result<()> {
         for number in self.cluster.witness().into_iter().chain([0, 1]) {
             self.cluster.start(number)?;
@@ -206,61 +207,63 @@ impl LaboratoryPair {
         }
         self.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })?;
         self.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false })?;
-        // Node 2 takes over if the machine is so busy that it hears nothing for a time-out.
+        // If the host is so busy that node 2 receives no heartbeat within the timeout, node 2 takes
+        // over. Switch back in that case.
         if self.wait_until_whole(START_LIMIT)? != 0 {
             self.command(1, ModuleCommand::Swap)?;
         }
         self.wait_for(0, State::Prim, START_LIMIT)
     }
 
-    /// Waits until a node that has just been started is in a state, and gives it the order that
-    /// leads there if it does not go there by itself.
+    /// Waits until a newly started node reaches `state`. Sends `command` if the node does not get
+    /// there automatically.
     ///
     /// # Errors
-    /// It does not get there in time.
+    /// Fails if the node does not reach the state in time.
     pub fn bring_to(&self, number: usize, state: State, command: ModuleCommand) -> Result<()> {
         let begun = Instant::now();
         loop {
             if self.wait_for_one_of(number, &[State::Stop, state], START_LIMIT)? == state {
                 return Ok(());
             }
-            // Refused while the other node is not heard yet, or if it has started by itself.
-            let commanded = self.command(number, command);
+            // The command is refused if no heartbeat has arrived from the other node yet, or if the
+            // module has already started automatically.
+            let command_result = self.command(number, command);
             let arrived = self.wait_for(number, state, Duration::from_secs(1));
             if arrived.is_ok() {
                 return Ok(());
             }
             if begun.elapsed() > START_LIMIT {
-                return commanded.and(arrived);
+                return command_result.and(arrived);
             }
         }
     }
 
-    /// The module on a node, as its daemon says; `None` if it does not answer.
+    /// Returns the status of the module on a node, or `None` if the daemon does not reply.
     pub fn status(&self, number: usize) -> Option<ModuleStatus> {
         self.cluster.status(number, MODULE)
     }
 
-    /// Gives an order to the module on a node.
+    /// Sends a command to the module on a node.
     ///
     /// # Errors
-    /// The daemon refuses, or does not answer.
+    /// Fails if the daemon refuses or does not reply.
     pub fn command(&self, number: usize, command: ModuleCommand) -> Result<()> {
         self.cluster.command(number, MODULE, command)
     }
 
-    /// Waits until the module on a node is in a state and ready (STOP: stopped).
+    /// Waits until the module on a node is in `state` and is Ready. In STOP it need not be Ready.
     ///
     /// # Errors
-    /// It is not within `limit`; the text says what it is instead.
+    /// Fails if that takes longer than `limit`. The error gives the module's actual state.
     pub fn wait_for(&self, number: usize, state: State, limit: Duration) -> Result<()> {
         self.wait_for_one_of(number, &[state], limit).map(drop)
     }
 
-    /// Waits until the module on a node is in one of some states and ready.
+    /// Waits until the module on a node is in one of `states` and is Ready.
     ///
     /// # Errors
-    /// As [`wait_for`](Self::wait_for).
+    /// See [`wait_for`](Self::wait_for).
     pub fn wait_for_one_of(
         &self,
         number: usize,
@@ -270,7 +273,7 @@ impl LaboratoryPair {
         self.cluster.wait_for(number, MODULE, states, limit)
     }
 
-    /// The node that serves as primary, if exactly one says so.
+    /// Returns the primary. Returns `None` if neither node, or both nodes, report being primary.
     pub fn primary(&self) -> Option<usize> {
         let serves = |number: &usize| {
             self.status(*number).is_some_and(|s| matches!(s.state, State::Prim | State::Alone))
@@ -282,19 +285,19 @@ impl LaboratoryPair {
         }
     }
 
-    /// Waits until one node is primary and the other one follows; returns the primary.
+    /// Waits until one node is primary and the other is secondary, and returns the primary.
     ///
     /// # Errors
-    /// It takes longer than `limit`; the text says what they are instead.
+    /// Fails if that takes longer than `limit`. The error gives the nodes' actual states.
     pub fn wait_until_whole(&self, limit: Duration) -> Result<usize> {
         self.cluster.wait_until_whole(MODULE, limit)
     }
 
-    /// Bytes that the last resynchronisation of a node copied to it, as its log says; 0 if none
-    /// has ended.
+    /// Returns the number of bytes that the latest resync copied to a node, according to the node's
+    /// log. Returns 0 if no resync has finished.
     ///
     /// # Errors
-    /// The daemon does not answer.
+    /// Fails if the daemon does not reply.
     pub fn bytes_resynchronised(&self, number: usize) -> Result<u64> {
         let read = async |client: havre_runtime::api::client::AdminClient| {
             client.log(Some(MODULE), 1_000, true).await
@@ -307,10 +310,10 @@ impl LaboratoryPair {
         Ok(copied.unwrap_or(0))
     }
 
-    /// A probe that tells from any thread whether a node holds the virtual address.
+    /// Returns a probe with which any thread can check whether a node holds the virtual IP.
     ///
     /// # Errors
-    /// This process has no descriptors left.
+    /// Fails if this process has no file descriptors left.
     pub fn holder_probe(&self, number: usize) -> Result<HolderProbe> {
         self.cluster.holder_probe(number, self.virtual_address())
     }

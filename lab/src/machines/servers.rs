@@ -1,9 +1,13 @@
-//! Whole servers in a laboratory: each boots a real systemd on a writable layer of its own over a
-//! root, so that packages, units and modules run as at a site and change nothing outside.
+//! Complete servers in the laboratory. Each server boots a real systemd on its own writable overlay
+//! of a root file system. Packages, units and modules therefore run as in production, but change
+//! nothing on the host.
 //!
-//! A server has two disks that lose power ([`disks`]): one for that layer and the state directory,
-//! one for the applications' data. `servers/boot.sh` puts them together. This keeps accidents in,
-//! not attacks: root on a server is root of this machine's kernel.
+//! A server has two disks that lose unwritten data in a power cut ([`disks`]). One holds the
+//! overlay and the state directory, and the other holds the applications' data. `servers/boot.sh`
+//! assembles them.
+//!
+//! The isolation protects against accidents, not against attacks, because root on a server is root
+//! for the host's kernel.
 
 mod data_disk;
 mod installation;
@@ -28,7 +32,7 @@ use super::{
     services::{self, RunningSystemd},
 };
 
-/// A folder that all servers see, by its path there.
+/// A directory that all servers share. This is its path on the servers.
 pub const SHARED: &str = "/.lab/shared";
 /// The environment of a program that is started on a server.
 pub const ENVIRONMENT: [(&str, &str); 3] = [
@@ -37,24 +41,24 @@ pub const ENVIRONMENT: [(&str, &str); 3] = [
     ("LANG", "C.UTF-8"),
 ];
 const BOOT: &str = include_str!("servers/boot.sh");
-/// Folders of the laboratory at which each server mounts its disks.
+/// The subdirectories of the laboratory at which each server mounts its disks.
 const DISKS: [&str; 2] = ["system", "data"];
 /// How long a command or an orderly shutdown may take.
 const COMMAND_LIMIT: Duration = Duration::from_secs(900);
-/// How long a daemon may take to answer.
+/// How long a daemon may take to reply.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
-/// What all servers of a laboratory are made of.
+/// The settings that all servers of a laboratory have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerSpec {
-    /// A system with systemd; it is only read.
+    /// A root file system with systemd installed. It is never written to.
     pub root: PathBuf,
-    /// Directories on the data disk. They begin with what the root has there.
+    /// The directories that go on the data disk. Their initial contents are copied from `root`.
     pub data: Vec<PathBuf>,
-    /// Names of the networks in `cluster.xml`.
+    /// The names of the networks in `cluster.xml`.
     pub lans: Vec<String>,
-    /// Size of each disk; it takes room only for what is written.
+    /// The size of each disk. Images are sparse, so only written data takes space.
     pub disk_bytes: u64,
 }
 
@@ -70,17 +74,17 @@ impl Default for ServerSpec {
 pub struct Servers {
     lab: Lab,
     spec: ServerSpec,
-    /// Of each server that is on.
+    /// The systemd of each server, or `None` while the server is off.
     managers: Vec<Option<RunningSystemd>>,
     runtime: tokio::runtime::Runtime,
 }
 
 impl Servers {
-    /// Boots a server for each name. Files are kept under `directory`, which must exist and belong
-    /// to this laboratory alone; `program` is the `havre` executable.
+    /// Boots a server for each name. The files go under `directory`, which must exist and must not
+    /// be used for anything else. `program` is the `havre` executable.
     ///
     /// # Errors
-    /// Not root, or the root does not boot.
+    /// Fails if the caller is not root, or if the root file system does not boot.
     pub fn boot(
         directory: &Path,
         program: &Path,
@@ -124,22 +128,23 @@ impl Servers {
         self.lab.machine(number).name()
     }
 
-    /// The folder that the servers see as [`SHARED`].
+    /// Returns the host's path of the directory that the servers see as [`SHARED`].
     pub fn shared(&self) -> PathBuf {
         self.lab.directory.join("shared")
     }
 
-    /// A folder with a command for each server, named like it, that runs its arguments there.
+    /// Returns the directory of *doors*. A door is a script that runs its arguments as a command on
+    /// one server. The script is named after that server.
     pub fn doors(&self) -> PathBuf {
         self.lab.directory.join("bin")
     }
 
-    /// A program on a server; it fails if the server is off.
+    /// Returns a command that runs a program on a server. The command fails if the server is off.
     pub fn command(&self, number: usize, program: impl AsRef<OsStr>) -> Command {
         Self::through(&self.doors().join(self.name(number)), program)
     }
 
-    /// A program behind one of the [`doors`](Self::doors).
+    /// Returns a command that runs a program through one of the [`doors`](Self::doors).
     pub fn through(door: &Path, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("sh");
         command.arg(door).arg(program);
@@ -147,38 +152,40 @@ impl Servers {
         command
     }
 
-    /// Runs a script on a server up to its first failure; returns its standard output.
+    /// Runs a shell script on a server and returns its standard output. The script stops at the
+    /// first command that fails.
     ///
     /// # Errors
-    /// It fails; the text is what it said.
+    /// Fails if the script fails. The error contains the script's output.
     pub fn shell(&self, number: usize, script: &str) -> Result<String> {
         output_of(self.command(number, "sh").args(["-ec", script]))
             .with_context(|| format!("{}# {script}", self.name(number)))
     }
 
-    /// A file of a server as this process reaches it, while the server is on.
+    /// Translates a path on a server to the path by which this process reaches it. The server must
+    /// be on.
     pub fn path(&self, number: usize, path: impl AsRef<Path>) -> PathBuf {
         let (path, pid) = (path.as_ref(), self.managers[number].as_ref().map_or(0, |m| m.pid));
         Path::new(&format!("/proc/{pid}/root")).join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// A module on a server, as its daemon says; `None` if it does not answer.
+    /// Returns the status of a module on a server, or `None` if the daemon does not report it.
     pub fn status(&self, number: usize, module: &str) -> Option<ModuleStatus> {
         let client = AdminClient::of(&self.path(number, "/var/lib/havre"));
-        let asked = async { tokio::time::timeout(ANSWER_LIMIT, client.status()).await };
-        let snapshot = self.runtime.block_on(asked).ok()?.ok()?;
+        let request = async { tokio::time::timeout(ANSWER_LIMIT, client.status()).await };
+        let snapshot = self.runtime.block_on(request).ok()?.ok()?;
         snapshot.node.modules.into_iter().find(|status| status.name == module)
     }
 
-    /// The control group of all processes of a server, while it is on.
+    /// Returns the control group that contains all processes of a server, or `None` if it is off.
     pub fn group(&self, number: usize) -> Option<&Path> {
         self.managers[number].as_ref().map(|manager| manager.group.as_path())
     }
 
-    /// Boots a server, and waits until what is enabled there was started.
+    /// Boots a server and waits until its enabled units have been started.
     ///
     /// # Errors
-    /// It does not boot.
+    /// Fails if the server does not boot.
     pub fn power_on(&mut self, number: usize) -> Result<()> {
         let name = self.name(number).to_owned();
         let places = [&self.lab.directory, &self.spec.root, &self.lab.program];
@@ -190,8 +197,8 @@ impl Servers {
         let log = machine.directory().join("boot.log");
         let boot = machine.boot.as_mut().expect("it was switched on above");
         let manager = services::launch(boot, BOOT, &arguments, File::create(&log)?.into());
-        let said = || fs::read_to_string(&log).unwrap_or_default();
-        let manager = manager.map_err(|error| anyhow!("{name}: {error}: {}", said().trim()))?;
+        let printed = || fs::read_to_string(&log).unwrap_or_default();
+        let manager = manager.map_err(|error| anyhow!("{name}: {error}: {}", printed().trim()))?;
         let door = self.doors().join(&name);
         let (group, pid) = (manager.group.display(), manager.pid);
         let enter = format!(
@@ -204,23 +211,24 @@ impl Servers {
         self.shell(number, "systemctl is-system-running --wait || true").map(drop)
     }
 
-    /// Cuts the power of a server: what its disks have not written is lost.
+    /// Cuts the power of a server. Data that its disks have not written is lost.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// Fails if a system call fails.
     pub fn power_off(&mut self, number: usize) -> Result<()> {
         self.each_cable(number, Lab::unplug)?;
         self.managers[number] = None;
         Ok(self.lab.machine_mut(number).power_off()?)
     }
 
-    /// Shuts a server down in order, unless it does so already, and boots it again.
+    /// Shuts a server down cleanly and boots it again. If the server is already shutting down,
+    /// waits for that shutdown instead.
     ///
     /// # Errors
-    /// It does not end, or not boot.
+    /// Fails if the server does not shut down or does not boot.
     pub fn reboot(&mut self, number: usize) -> Result<()> {
         let pid = self.managers[number].as_ref().context("the server is off")?.pid;
-        // The command may end with the server.
+        // Ignore errors, because the shutdown may kill the command.
         let _ = self.shell(number, "systemctl --no-block start reboot.target");
         let begun = Instant::now();
         while services::is_systemd(pid) {
@@ -232,10 +240,10 @@ impl Servers {
         self.power_on(number)
     }
 
-    /// Puts a new server with the same name and address in the place of one.
+    /// Replaces a server with a new one that has the same name and address but empty disks.
     ///
     /// # Errors
-    /// It does not boot.
+    /// Fails if the new server does not boot.
     pub fn replace(&mut self, number: usize) -> Result<()> {
         self.power_off(number)?;
         for disk in 0..DISKS.len() {
@@ -244,10 +252,11 @@ impl Servers {
         self.power_on(number)
     }
 
-    /// Makes all that was written on a server durable, as some minutes of waiting would.
+    /// Makes everything that was written on a server durable. The kernel would do the same within a
+    /// few minutes.
     ///
     /// # Errors
-    /// The server is off.
+    /// Fails if the server is off.
     pub fn flush(&self, number: usize) -> Result<()> {
         for disk in DISKS {
             rustix::fs::syncfs(File::open(self.on_disk(number, disk)?)?)?;
@@ -255,37 +264,38 @@ impl Servers {
         Ok(())
     }
 
-    /// The same for the system disk alone, which has the logs.
+    /// Like [`flush`](Self::flush), but only for the system disk, which holds the logs.
     ///
     /// # Errors
-    /// The server is off.
+    /// Fails if the server is off.
     pub fn flush_system_disk(&self, number: usize) -> Result<()> {
         Ok(rustix::fs::syncfs(File::open(self.on_disk(number, DISKS[0])?)?)?)
     }
 
-    /// Fills the data disk of a server; returns the file to remove for room.
+    /// Fills the data disk of a server with one large file, and returns the file's path. Removing
+    /// the file frees the space again.
     ///
     /// # Errors
-    /// The server is off.
+    /// Fails if the server is off.
     pub fn fill_disk(&self, number: usize) -> Result<PathBuf> {
         let ballast = self.on_disk(number, "data/ballast")?;
         disks::fill(&ballast)?;
         Ok(ballast)
     }
 
-    /// Stops every process of a server, unnoticed by them, or lets them go on.
+    /// Freezes or resumes every process of a server. The processes receive no signal.
     ///
     /// # Errors
-    /// The server is off.
+    /// Fails if the server is off.
     pub fn freeze(&self, number: usize, frozen: bool) -> Result<()> {
         let switch = self.group(number).context("the server is off")?.join("cgroup.freeze");
         Ok(fs::write(switch, if frozen { "1" } else { "0" })?)
     }
 
-    /// Does the same to every cable of a server, such as [`Lab::isolate`].
+    /// Applies an action, such as [`Lab::isolate`], to every cable of a server.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// Fails if the action fails.
     pub fn each_cable(
         &self,
         number: usize,
@@ -299,24 +309,24 @@ impl Servers {
     }
 }
 
-/// Runs a command to its end; returns its standard output.
+/// Runs a command, waits for it to exit and returns its standard output.
 ///
 /// # Errors
-/// It fails; the text is what it said.
+/// Fails if the command fails. The error contains the command's output.
 pub fn output_of(command: &mut Command) -> Result<String> {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let done = output_within(child, COMMAND_LIMIT)?;
-    let said = String::from_utf8_lossy(&done.stdout).into_owned();
+    let printed = String::from_utf8_lossy(&done.stdout).into_owned();
     if !done.status.success() {
-        bail!("{}\n{said}{}", done.status, String::from_utf8_lossy(&done.stderr).trim_end());
+        bail!("{}\n{printed}{}", done.status, String::from_utf8_lossy(&done.stderr).trim_end());
     }
-    Ok(said)
+    Ok(printed)
 }
 
 impl Drop for Servers {
     fn drop(&mut self) {
         for number in 0..self.managers.len() {
-            // What stays ends with this process.
+            // If this fails, the server's processes are killed when this process exits.
             let _ = self.power_off(number);
         }
     }

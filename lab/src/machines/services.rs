@@ -1,5 +1,5 @@
-//! A service manager for a machine of the laboratory: a real systemd, the first process of process,
-//! mount and control group namespaces of its own within the machine's. It manages nothing but the
+//! Runs a real systemd on a laboratory machine. The systemd is PID 1 in new PID, mount and control
+//! group namespaces, which are nested inside the machine's namespaces. The systemd manages only the
 //! units that it is given.
 //!
 //! Sources: systemd(1), "CONTAINER_INTERFACE"; cgroup_namespaces(7); unshare(1).
@@ -15,16 +15,18 @@ use std::{
 use super::boot::RunningMachine;
 
 const SYSTEMD: &str = "/lib/systemd/systemd";
-/// Prefix of the name of a machine's control group; the ID of the machine's first process follows.
+/// The name of a machine's control group is this prefix, followed by the PID of the machine's init
+/// process.
 const GROUP: &str = "havre-lab-";
-/// How long it may take to answer; a server copies its data before its first start.
+/// How long systemd may take to respond. The limit is long because a server copies its data before
+/// its first start.
 const START_LIMIT: Duration = Duration::from_secs(300);
-/// How long killed processes may keep a control group.
+/// How long to keep trying to remove a control group while its killed processes exit.
 const END_LIMIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Prepares the namespaces and becomes systemd. `$1`: directory with units. systemd sees control
-/// groups of version 2 only, from its own downwards.
+/// A script that prepares the namespaces and then executes systemd. `$1` is the directory with the
+/// units. systemd sees only version 2 control groups, with its own group as the root.
 const INSIDE: &str = "set -e\n\
     mount -t proc proc /proc\n\
     mount -t tmpfs -o mode=755 tmpfs /run\n\
@@ -35,7 +37,7 @@ const INSIDE: &str = "set -e\n\
     --unit=lab.target --log-target=null --show-status=no\n";
 const TARGET: &str = "[Unit]\nDescription=Laboratory\nDefaultDependencies=no\nAllowIsolate=yes\n";
 
-/// Whether a service manager can be started here, or why not.
+/// Checks whether systemd can be started on this host. The error gives the reason if it cannot.
 pub(crate) fn is_possible() -> Result<(), &'static str> {
     if !Path::new(SYSTEMD).exists() {
         return Err("systemd is not installed");
@@ -43,14 +45,14 @@ pub(crate) fn is_possible() -> Result<(), &'static str> {
     groups().map(drop).ok_or("there are no version 2 control groups")
 }
 
-/// Where version 2 control groups are mounted.
+/// Returns where version 2 control groups are mounted.
 fn groups() -> Option<PathBuf> {
     let roots = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(PathBuf::from);
     roots.into_iter().find(|root| root.join("cgroup.controllers").exists())
 }
 
-/// Starts the service manager with these units (name and text); the machine's programs run beside
-/// it from then on. `directory`: where files may be put.
+/// Starts systemd with these units, each given as a name and a text. From then on, the machine's
+/// programs run in systemd's namespaces. The unit files are written under `directory`.
 pub(super) fn start(
     boot: &mut RunningMachine,
     directory: &Path,
@@ -65,16 +67,16 @@ pub(super) fn start(
     launch(boot, INSIDE, &[folder.into()], Stdio::inherit()).map(drop)
 }
 
-/// A systemd that runs in a machine.
+/// A systemd that runs on a machine.
 #[derive(Debug, Clone)]
 pub(super) struct RunningSystemd {
-    /// As seen from outside its namespaces.
+    /// The PID as the host sees it.
     pub(super) pid: u32,
-    /// The control group of it and of all its services.
+    /// The control group that contains systemd and all its services.
     pub(super) group: PathBuf,
 }
 
-/// Runs a script that becomes systemd, as the first process of new namespaces.
+/// Runs a script as PID 1 of new namespaces. The script must end by executing systemd.
 pub(super) fn launch(
     boot: &mut RunningMachine,
     script: &str,
@@ -82,7 +84,7 @@ pub(super) fn launch(
     errors: Stdio,
 ) -> io::Result<RunningSystemd> {
     let groups = groups().ok_or_else(|| io::Error::other("no version 2 control groups"))?;
-    forget_the_dead(&groups);
+    remove_stale_groups(&groups);
     let group = groups.join(format!("{GROUP}{}", boot.pid()));
     fs::create_dir(&group)?;
     let join = r#"echo 0 >"$0/cgroup.procs" && exec unshare --cgroup sh -c "$@""#;
@@ -98,7 +100,7 @@ pub(super) fn launch(
     Ok(RunningSystemd { pid, group })
 }
 
-/// The process ID of systemd, as seen from outside its namespaces.
+/// Waits until the child of `parent` has become systemd, and returns its PID as the host sees it.
 fn first_child(parent: &mut Child) -> io::Result<u32> {
     let list = format!("/proc/{0}/task/{0}/children", parent.id());
     let mut found = None;
@@ -109,7 +111,7 @@ fn first_child(parent: &mut Child) -> io::Result<u32> {
             }
             let text = fs::read_to_string(&list).unwrap_or_default();
             let first = text.split_whitespace().next().and_then(|word| word.parse::<u32>().ok());
-            // Until it has become systemd, it may still be making the mounts.
+            // Until the script has executed systemd, it may still be creating the mounts.
             found = first.filter(|pid| is_systemd(*pid));
             Ok(found.is_some())
         },
@@ -140,7 +142,7 @@ fn until(mut done: impl FnMut() -> io::Result<bool>, why: &str) -> io::Result<()
     Ok(())
 }
 
-/// Removes the control groups of a service manager that was killed with all its services.
+/// Removes the control groups of a systemd that was killed together with its services.
 pub(super) fn forget(group: &Path) {
     let begun = Instant::now();
     while group.exists() && begun.elapsed() < END_LIMIT {
@@ -149,8 +151,9 @@ pub(super) fn forget(group: &Path) {
     }
 }
 
-/// Removes the control groups of machines whose laboratory ended before they were empty.
-fn forget_the_dead(groups: &Path) {
+/// Removes the control groups of earlier laboratories. A laboratory leaves a group behind if it
+/// exits before the group is empty.
+fn remove_stale_groups(groups: &Path) {
     for entry in fs::read_dir(groups).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let first = name.to_str().and_then(|name| name.strip_prefix(GROUP));
@@ -166,6 +169,6 @@ fn remove(group: &Path) {
             remove(&entry.path());
         }
     }
-    // The last killed processes may still be ending.
+    // This may fail while the last killed processes are still exiting.
     let _ = fs::remove_dir(group);
 }

@@ -1,5 +1,5 @@
-//! Cables and switches: virtual Ethernet pairs and bridges, in the namespace of the calling
-//! thread.
+//! Creates and controls the laboratory's cables (veth pairs) and switches (bridges). All functions
+//! act on the calling thread's network namespace.
 //!
 //! Source: rtnetlink(7); Linux 6.1 `include/uapi/linux/{if_link,if_bridge,neighbour,veth}.h`.
 
@@ -35,8 +35,8 @@ const NEIGHBOUR_ADDRESS: u16 = 1;
 const NEIGHBOUR_MAC: u16 = 2;
 const PERMANENT: u16 = 0x80;
 const UP: u32 = 1;
-/// A locally administered Ethernet address that nobody has.
-const NOBODY: [u8; 6] = [0x02, 0xde, 0xad, 0, 0, 1];
+/// A locally administered Ethernet address that no interface has.
+const UNUSED_MAC: [u8; 6] = [0x02, 0xde, 0xad, 0, 0, 1];
 
 /// The switch's end of a machine's cable.
 #[derive(Debug)]
@@ -47,10 +47,10 @@ pub(super) struct SwitchPort {
 /// What a switch does with the frames of one port.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum PortState {
-    /// Carries them.
+    /// The switch forwards the frames.
     Forwarding = 3,
-    /// Drops them in both directions without a sign. (A port that is only "blocking" is taken
-    /// back to forwarding by the kernel's own choice of port states.)
+    /// The switch silently drops the frames in both directions. The state "blocking" cannot be used
+    /// for this, because the kernel resets a blocking port to forwarding.
     Disabled = 0,
 }
 
@@ -76,7 +76,7 @@ pub(super) fn create_bridge(name: &str) -> io::Result<()> {
     Netlink::open(NetlinkFamily::Route)?.command(NEW_LINK, CREATE | EXCLUSIVE, &body)
 }
 
-/// Makes a cable with one end here and the other in `namespace`.
+/// Creates a cable with one end in this namespace and the other end in `namespace`.
 pub(super) fn create_veth(here: &str, there: &str, namespace: &NetworkNamespace) -> io::Result<()> {
     let descriptor = namespace.as_fd().as_raw_fd();
     let peer = NetlinkBody::new(&link(0, 0, 0, 0))
@@ -97,17 +97,17 @@ pub(super) fn join_bridge(port: &str, bridge: &str) -> io::Result<()> {
     netlink.command(NEW_LINK, 0, &body)
 }
 
-/// Makes a port of a switch finish checksums before it sends, as a real card does. Virtual cables
-/// pass frames on with unfinished checksums, which a packet filter that sends them back cannot
-/// complete. Returns the port's interface index.
+/// Makes a switch port compute checksums before it sends, as a real network interface does.
+/// Otherwise a veth pair forwards frames with partial checksums. A packet filter that sends such a
+/// frame back cannot complete the checksum. Returns the port's interface index.
 pub(super) fn finish_checksums(port: &str) -> io::Result<u32> {
     const SET_TRANSMIT_CHECKSUM: u32 = 0x17;
     set_offload(port, SET_TRANSMIT_CHECKSUM, 0)?;
     index_of(&mut Netlink::open(NetlinkFamily::Route)?, port)
 }
 
-/// Switches on generic receive offload: with it, the end of a virtual cable fetches frames in
-/// batches. Returns its interface index.
+/// Enables generic receive offload, which makes the end of a veth pair receive frames in batches.
+/// Returns the interface index.
 pub(super) fn poll(name: &str) -> io::Result<u32> {
     const SET_GENERIC_RECEIVE: u32 = 0x2c;
     set_offload(name, SET_GENERIC_RECEIVE, 1)?;
@@ -121,15 +121,15 @@ fn set_offload(interface: &str, command: u32, value: u32) -> io::Result<()> {
         rustix::net::SocketType::DGRAM,
         None,
     )?;
-    let mut command_line = [command, value];
-    // SAFETY: `ifreq` consists of integers, arrays and pointers, for which zero is a value.
+    let mut ethtool_value = [command, value];
+    // SAFETY: `ifreq` consists of integers, arrays and pointers, for which zero is a valid value.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     for (place, byte) in request.ifr_name.iter_mut().zip(interface.bytes().take(15)) {
         *place = byte as libc::c_char;
     }
-    request.ifr_ifru.ifru_data = command_line.as_mut_ptr().cast();
-    // SAFETY: the request names an interface with a terminating zero and points to an order of
-    // two words, and both live across the call.
+    request.ifr_ifru.ifru_data = ethtool_value.as_mut_ptr().cast();
+    // SAFETY: the request holds a zero-terminated interface name and points to an ethtool command
+    // of two words. The request and the command both outlive the call.
     let done = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
@@ -155,7 +155,7 @@ pub(super) fn set_port_state(port: &str, state: PortState) -> io::Result<()> {
     let body = NetlinkBody::new(&link(libc::AF_BRIDGE, index, 0, 0))
         .nested(LINK_PROTOCOL_INFO | NESTED, &info);
     match netlink.command(SET_LINK, 0, &body) {
-        // A port that was unplugged is set to forwarding by the kernel when its link is up again.
+        // The port is unplugged. The kernel sets it to forwarding when its link comes up again.
         Err(error) if error.raw_os_error() == Some(libc::ENETDOWN) => Ok(()),
         other => other,
     }
@@ -167,7 +167,7 @@ pub(crate) fn give_address(name: &str, addr: IpAddr, prefix: u8) -> io::Result<(
     interface::set_address_for_ever(&mut netlink, InterfaceAddress { index, addr, prefix })
 }
 
-/// Removes what a machine's programs left set: a machine without power has no addresses.
+/// Removes the addresses that a machine's programs have added, as a power cut would.
 pub(super) fn remove_addresses_except(own: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     for address in interface::addresses(&mut netlink)? {
@@ -182,11 +182,11 @@ pub(super) fn remove_addresses_except(own: &[IpAddr]) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends everything for `addr` to an Ethernet address that nobody has.
+/// Sends all traffic for `addr` to an Ethernet address that no interface has.
 pub(super) fn misdirect(name: &str, addr: IpAddr) -> io::Result<()> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let index = index_of(&mut netlink, name)?;
-    let body = neighbour(index, addr, PERMANENT).attribute(NEIGHBOUR_MAC, &NOBODY);
+    let body = neighbour(index, addr, PERMANENT).attribute(NEIGHBOUR_MAC, &UNUSED_MAC);
     netlink.command(NEW_NEIGHBOUR, CREATE | REPLACE, &body)
 }
 
@@ -196,7 +196,7 @@ pub(super) fn forget_neighbour(name: &str, addr: IpAddr) -> io::Result<()> {
     netlink.command(DELETE_NEIGHBOUR, 0, &neighbour(index, addr, 0))
 }
 
-/// `struct ndmsg` and the neighbour's address.
+/// Builds a `struct ndmsg`, followed by the neighbour's address.
 fn neighbour(index: u32, addr: IpAddr, state: u16) -> NetlinkBody {
     let (family, octets) = match addr {
         IpAddr::V4(addr) => (libc::AF_INET, addr.octets().to_vec()),

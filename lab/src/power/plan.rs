@@ -1,4 +1,4 @@
-//! What happens in one round of power cuts: a function of its seed.
+//! The plan for one round of power cuts. The round's seed determines the whole plan.
 
 use std::{fmt, time::Duration};
 
@@ -37,46 +37,46 @@ impl PairRole {
     }
 }
 
-/// How the second node loses its power too, and when power returns.
+/// When the second node loses power, and how power returns to both nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SecondPowerCut {
     /// Time between the two power cuts.
     pub after: Duration,
-    /// Which of the two has power again first.
+    /// The node that gets power back first.
     pub returns_first: PairRole,
-    /// How much later the other one has power again.
+    /// How much later the other node gets power back.
     pub later: Duration,
-    /// Whether the witness loses its power with them.
+    /// Whether the witness loses power together with the nodes.
     pub witness_too: bool,
-    /// If set, both lose their power a second time, so long after it has returned.
+    /// If set, both nodes lose power again this long after the power has returned.
     pub again: Option<Duration>,
 }
 
-/// What the pair does at the first cut.
+/// What the pair is doing at the first power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PairActivity {
     Serving,
     /// The secondary is being resynchronised.
     Resynchronising,
-    /// The two are swapping roles; the order was given so long before.
+    /// A switchover is in progress. The value is the time since the command was given.
     Swapping(Duration),
 }
 
-/// One round.
+/// The plan for one round.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PowerCutPlan {
-    /// Decides everything else.
+    /// The seed from which all other fields are derived.
     pub seed: u64,
     /// Contract, witness and disks of the pair.
-    pub ground: PairSetup,
+    pub setup: PairSetup,
     pub moment: PairActivity,
-    /// Who loses power first.
+    /// The node that loses power first.
     pub first: PairRole,
-    /// The other node, if it loses power too.
+    /// The power cut of the other node, if it loses power too.
     pub other: Option<SecondPowerCut>,
-    /// Shortest time that a node is without power.
-    pub dark: Duration,
-    /// Records that are acknowledged before the cut.
+    /// The minimum time that a node stays without power.
+    pub outage: Duration,
+    /// The number of records that are acknowledged before the power cut.
     pub records: u64,
 }
 
@@ -90,10 +90,10 @@ fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
 }
 
 impl PowerCutPlan {
-    /// The round of a seed.
+    /// Derives the plan from a seed.
     pub fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let ground = PairSetup {
+        let setup = PairSetup {
             contract: pick(
                 &mut rng,
                 &[BarrierAcknowledgement::Received, BarrierAcknowledgement::Durable],
@@ -108,27 +108,28 @@ impl PowerCutPlan {
         };
         let first = PairRole::draw(&mut rng);
         let other = (rng.below(4) != 0).then(|| {
-            // At the same time, before the peer notices, during the takeover, and long after it.
+            // The second cut comes at one of four moments: together with the first cut, before the
+            // peer notices the first cut, during the takeover, or long after the takeover.
             let takeover = 2_500 + rng.below(2_500);
             let after = pick(&mut rng, &[0, 0, 300, takeover, 9_000]);
             SecondPowerCut {
                 after: ms(after),
                 returns_first: PairRole::draw(&mut rng),
                 later: pick(&mut rng, &[ms(0), ms(1_000), ms(12_000)]),
-                witness_too: ground.witness && after == 0 && rng.below(3) == 0,
+                witness_too: setup.witness && after == 0 && rng.below(3) == 0,
                 again: (rng.below(4) == 0).then(|| ms(rng.below(6_000))),
             }
         });
-        let dark = ms(rng.below(2_000));
-        Self { seed, ground, moment, first, other, dark, records: 50 + rng.below(400) }
+        let outage = ms(rng.below(2_000));
+        Self { seed, setup, moment, first, other, outage, records: 50 + rng.below(400) }
     }
 
-    /// The words that describe it, by which rounds are chosen.
+    /// Returns the keywords that describe this round. `--only` selects rounds by these keywords.
     pub fn words(&self) -> Vec<&'static str> {
         let mut words = vec![
-            contract_word(self.ground.contract),
-            if self.ground.witness { "witness" } else { "alone" },
-            if self.ground.disks == Disks::One { "one-disk" } else { "two-disks" },
+            contract_word(self.setup.contract),
+            if self.setup.witness { "witness" } else { "alone" },
+            if self.setup.disks == Disks::One { "one-disk" } else { "two-disks" },
         ];
         match self.moment {
             PairActivity::Serving => {}
@@ -171,11 +172,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hundred_rounds_hold_every_word_and_every_order() {
+    fn a_hundred_rounds_cover_every_keyword_and_every_sequence() {
         let plans: Vec<PowerCutPlan> = (1..=100).map(PowerCutPlan::new).collect();
         let words: BTreeSet<&str> = plans.iter().flat_map(PowerCutPlan::words).collect();
         assert_eq!(words.len(), 18, "{words:?}");
-        let commands: BTreeSet<String> = (plans.iter())
+        let sequences: BTreeSet<String> = (plans.iter())
             .filter_map(|plan| {
                 let other = plan.other?;
                 let returns = other.returns_first.name();
@@ -184,7 +185,7 @@ mod tests {
                 Some(format!("{} {at_once} {taken_over} {returns}", plan.first.name()))
             })
             .collect();
-        assert_eq!(commands.len(), 2 * 3 * 2, "{commands:?}");
+        assert_eq!(sequences.len(), 2 * 3 * 2, "{sequences:?}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Performs one round of power cuts on real daemons, as its plan says, and judges what is left.
+//! Runs one round of power cuts on real daemons according to its plan, then checks the data.
 
 use std::{
     fs,
@@ -13,26 +13,26 @@ use havre_core::{effect::ModuleCommand, rng::Rng, status::State};
 use super::{PairActivity, PairRole, PowerCutPlan};
 use crate::trial::{self, LIMIT, Trial, TrialError, TrialOutcome};
 
-/// Bytes that a resynchronisation has to copy: enough to cut the power while it runs.
+/// The amount of data that a resync must copy. It is large enough that the power can be cut while
+/// the resync runs.
 const BULK_BYTES: usize = 96 << 20;
 const POLL: Duration = Duration::from_millis(20);
 
-/// Runs a round; files are kept under `directory`, which must exist and belong to it alone. `tell`
-/// gets what happens.
+/// Runs a round. The files go under `directory`, which must exist and must not be used for anything
+/// else. `log` receives progress messages.
 ///
 /// # Errors
-/// The laboratory itself fails: there is no verdict.
+/// Fails if the laboratory itself fails. The round then has no verdict.
 pub fn run(
     plan: &PowerCutPlan,
     directory: &Path,
     program: &Path,
-    tell: &mut dyn FnMut(&str),
+    log: &mut dyn FnMut(&str),
 ) -> Result<TrialOutcome> {
     let disk = directory.join("disk");
-    let pair =
-        trial::prepare(plan.ground, directory, &disk, program, trial::NameChanges::Shuffled)?;
+    let pair = trial::prepare(plan.setup, directory, &disk, program, trial::NameChanges::Shuffled)?;
     pair.cluster.install()?;
-    let mut trial = Trial::start(pair, &disk, tell)?;
+    let mut trial = Trial::start(pair, &disk, log)?;
     let played = play(plan, &mut trial);
     trial.judge(played)
 }
@@ -44,31 +44,32 @@ const fn node_of(part: PairRole) -> usize {
     }
 }
 
-/// Some of the ledger's renames cost a short resync, during which a switchover is refused.
+/// Requests a switchover, and retries if the request is refused. The request is refused during a
+/// resync, and the test application causes short resyncs when it renames certain files.
 fn swap(trial: &Trial<'_>) -> Result<(), TrialError> {
     let begun = Instant::now();
     loop {
         match trial.pair.command(0, ModuleCommand::Swap) {
             Err(_) if begun.elapsed() < trial::LIMIT => thread::sleep(Duration::from_millis(50)),
-            commanded => return commanded.map_err(TrialError::Stuck),
+            result => return result.map_err(TrialError::Stuck),
         }
     }
 }
 
-/// Performs the plan; returns how long the pair took to be in sync again.
+/// Carries out the plan. Returns how long the pair took to get back in sync.
 fn play(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<Duration, TrialError> {
     trial.records(plan.records)?;
     match plan.moment {
         PairActivity::Serving => {}
         PairActivity::Resynchronising => begin_resynchronisation(plan, trial)?,
         PairActivity::Swapping(span) => {
-            trial.say("is told to swap", 0);
+            trial.log_event("receives the switchover command", 0);
             swap(trial)?;
             thread::sleep(span);
         }
     }
     let returns = cut(plan, trial)?;
-    thread::sleep(plan.dark);
+    thread::sleep(plan.outage);
     let later = plan.other.map_or(Duration::ZERO, |other| other.later);
     come_back(&returns, later, trial)?;
     if let Some(span) = plan.other.and_then(|other| other.again) {
@@ -82,7 +83,8 @@ fn play(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<Duration, TrialErr
     Ok(took)
 }
 
-/// Cuts the power as planned; returns the machines concerned in the order of their return.
+/// Cuts the power as planned. Returns the affected machines, in the order in which their power will
+/// be restored.
 fn cut(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<Vec<usize>> {
     let first = node_of(plan.first);
     let Some(other) = plan.other else {
@@ -106,28 +108,28 @@ fn cut(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<Vec<usize>> {
 
 fn cut_at_once(machines: &[usize], trial: &mut Trial<'_>) -> Result<()> {
     for machine in machines {
-        trial.say("loses power", *machine);
+        trial.log_event("loses power", *machine);
         trial.pair.cluster.lose_power(*machine)?;
     }
     machines.iter().try_for_each(|machine| trial.pair.cluster.power_off(*machine))
 }
 
-/// Gives power back to the machines in this order, to the last one after a delay of `later`.
+/// Restores power to the machines in this order. The last machine is delayed by `later`.
 fn come_back(machines: &[usize], later: Duration, trial: &mut Trial<'_>) -> Result<()> {
     for (index, machine) in machines.iter().enumerate() {
         if index > 0 && index + 1 == machines.len() {
             thread::sleep(later);
         }
-        trial.say("has power again", *machine);
+        trial.log_event("has power again", *machine);
         trial.pair.cluster.revive(*machine)?;
     }
     Ok(())
 }
 
-/// Cuts the secondary's power, writes [`BULK_BYTES`] on the primary, brings the secondary back, and
-/// returns as soon as it copies them.
+/// Cuts the secondary's power, writes [`BULK_BYTES`] on the primary and brings the secondary back.
+/// Returns as soon as the resync is copying data.
 fn begin_resynchronisation(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result<(), TrialError> {
-    trial.say("loses power for a while", 1);
+    trial.log_event("loses power for a while", 1);
     trial.pair.cluster.power_off(1)?;
     trial.pair.wait_for(0, State::Alone, LIMIT).map_err(TrialError::Stuck)?;
     let bulk = trial.data.join("bulk");
@@ -140,15 +142,15 @@ fn begin_resynchronisation(plan: &PowerCutPlan, trial: &mut Trial<'_>) -> Result
     };
     while !copies(trial) {
         if begun.elapsed() > LIMIT {
-            return Err(TrialError::Stuck(anyhow!("node2 is not resynchronised")));
+            return Err(TrialError::Stuck(anyhow!("the resync of node2 did not begin")));
         }
         thread::sleep(POLL);
     }
-    trial.say("is being resynchronised", 1);
+    trial.log_event("is being resynchronised", 1);
     Ok(())
 }
 
-/// Pseudo-random contents of [`BULK_BYTES`], different for each seed.
+/// Returns [`BULK_BYTES`] pseudo-random bytes, which differ for each seed.
 fn noise(seed: u64) -> Vec<u8> {
     let mut rng = Rng::new(seed);
     (0..BULK_BYTES / 8).flat_map(|_| rng.next_u64().to_le_bytes()).collect()

@@ -1,4 +1,5 @@
-//! Performs the steps of a plan on real machines, and counts what they hit.
+//! Performs the steps of a plan on real machines, and counts the *hits* of each step: the machines,
+//! frames or scripts that the step affected.
 
 use std::{fs, io::Write, time::Duration};
 
@@ -15,37 +16,37 @@ use havre_sim::{
 use super::ScenarioRun;
 use crate::machines::firewall::{FrameCounts, LinkFaults, MachineLink};
 
-/// Pause between two checks whether a module has stopped.
-const STOPPED_LOOK: Duration = Duration::from_millis(500);
+/// The interval between two checks of whether a module has stopped.
+const STOPPED_POLL: Duration = Duration::from_millis(500);
 
-/// Something to be done at a given time.
+/// An action that is scheduled for a given time.
 #[derive(Debug, Clone)]
 pub(super) enum DueAction {
-    /// A step fires.
+    /// Perform the step with this index.
     Step(usize),
-    /// Power returns, or a dead daemon is started.
+    /// Restore the power of a machine, or restart its dead daemon.
     Return(HostId),
-    /// A dead daemon is started, if its machine has power.
+    /// Restart a dead daemon, if its machine has power.
     StartDaemon(HostId),
-    /// A machine whose processes were stopped goes on. Belongs to the last pause: a new one
-    /// replaces it.
+    /// Resume a frozen machine. If the machine is frozen again first, this action is cancelled.
     Thaw(HostId),
-    /// Losses on these links end.
+    /// End the extra packet loss on these links.
     Lossless(Vec<MachineLink>),
-    /// An administrator starts a module that was stopped.
+    /// Start the module if it is stopped, as an administrator would.
     StartIfStopped(HostId),
 }
 
-/// How to count what a step has hit. A step that hit nothing has tested nothing.
+/// How to count the hits of a step. A step without hits has tested nothing.
 #[derive(Debug, Clone)]
 pub(super) enum HitCounter {
-    /// Counted when the step was performed.
+    /// The hits were counted when the step was performed.
     Fixed(u64),
-    /// Frames dropped on these links, beyond the count before the step.
+    /// Count the frames dropped on these links, minus the count before the step.
     Dropped(Vec<MachineLink>, u64),
-    /// Frames seen on these links, beyond the count before the step.
+    /// Count the frames seen on these links, minus the count before the step.
     Seen(Vec<MachineLink>, u64),
-    /// Scripts on these hosts that hung or failed on demand, beyond the count before the step.
+    /// Count the scripts that hung or failed on request on these hosts, minus the count before the
+    /// step.
     Scripts(Vec<HostId>, u64),
 }
 
@@ -67,8 +68,8 @@ impl ScenarioRun<'_> {
                 if status.is_some_and(|s| s.state == havre_core::status::State::Stop) {
                     self.command(host, ModuleCommand::Start)?;
                 } else if !self.settled {
-                    // A stop may still be under way.
-                    self.due.push((self.now() + STOPPED_LOOK, DueAction::StartIfStopped(host)));
+                    // The module may still be stopping, so check again later.
+                    self.due.push((self.now() + STOPPED_POLL, DueAction::StartIfStopped(host)));
                 }
                 Ok(())
             }
@@ -104,7 +105,11 @@ impl ScenarioRun<'_> {
             }
             PlanAction::PowerCut { who, in_write, back_after } => {
                 if *in_write {
-                    self.skip(index, "nobody knows when the disk writes (the power is cut now)");
+                    self.skip(
+                        index,
+                        "the power cut cannot be timed to hit a disk write, so the \
+                        power is cut immediately",
+                    );
                 }
                 self.each(*who, *back_after, DueAction::Return, Self::power_off)
             }
@@ -122,11 +127,9 @@ impl ScenarioRun<'_> {
 
     fn act_more(&mut self, index: usize, action: &PlanAction) -> Result<HitCounter> {
         match action {
-            PlanAction::Slow { .. } => self.skip(index, "processors are as fast as they are"),
-            PlanAction::Drift { .. } => self.skip(index, "all machines have one clock"),
-            PlanAction::Disk { .. } => {
-                self.skip(index, "disks of this machine do not fail on demand")
-            }
+            PlanAction::Slow { .. } => self.skip(index, "real CPUs cannot be slowed down"),
+            PlanAction::Drift { .. } => self.skip(index, "all machines share one clock"),
+            PlanAction::Disk { .. } => self.skip(index, "the host's disks cannot be made to fail"),
             PlanAction::Weather { from, to, weather, net, span } => {
                 let links = self.links(&self.pairs(*from, *to, true), *net);
                 return self.weather(index, links, weather, *span);
@@ -137,7 +140,7 @@ impl ScenarioRun<'_> {
                 let hosts: Vec<HostId> = hosts.into_iter().filter(|h| nodes.contains(h)).collect();
                 let before = self.scripts_hit(&hosts);
                 for host in &hosts {
-                    self.spoil(*host, *kind, *fault, *times)?;
+                    self.inject_script_fault(*host, *kind, *fault, *times)?;
                 }
                 return Ok(HitCounter::Scripts(hosts, before));
             }
@@ -165,8 +168,8 @@ impl ScenarioRun<'_> {
         Ok(HitCounter::Fixed(1))
     }
 
-    /// Does something to each selected machine and schedules its undoing; counts the machines that
-    /// it changed.
+    /// Applies `what` to each selected machine. If `undo_after` is set, schedules `undo` to run
+    /// that much later. Counts the machines that changed.
     fn each(
         &mut self,
         who: Selector,
@@ -229,7 +232,7 @@ impl ScenarioRun<'_> {
         Ok(hit)
     }
 
-    /// Gives an order; false if no daemon runs there that could receive it.
+    /// Sends a command to the module. Returns false if the node's daemon is dead or frozen.
     fn command(&mut self, host: HostId, command: ModuleCommand) -> Result<bool> {
         let machine = self.stage.node(host);
         if !self.stage.cluster.runs(machine) || self.stage.is_frozen(host) {
@@ -248,7 +251,8 @@ impl ScenarioRun<'_> {
         Ok(true)
     }
 
-    /// Every link between these hosts, on one network or all.
+    /// Returns every link between these pairs of hosts. If `net` is set, returns only the links on
+    /// that network.
     fn links(&self, pairs: &[(HostId, HostId)], net: Option<u8>) -> Vec<MachineLink> {
         let mut links = Vec::new();
         for (from, to) in pairs {
@@ -269,7 +273,7 @@ impl ScenarioRun<'_> {
         net: Option<u8>,
     ) -> Result<HitCounter> {
         if !LinkFaults::is_possible() {
-            self.skip(index, "there is no program nft (package nftables)");
+            self.skip(index, "the program nft is not installed (package nftables)");
             return Ok(HitCounter::Fixed(1));
         }
         let links = self.links(pairs, net);
@@ -287,10 +291,10 @@ impl ScenarioRun<'_> {
     ) -> Result<HitCounter> {
         let usual = LinkConditions { loss_ppm: weather.loss_ppm, ..LinkConditions::default() };
         if *weather != usual {
-            self.skip(index, "messages are delayed, doubled and reordered by simulation only");
+            self.skip(index, "only the simulator can delay, duplicate and reorder messages");
         }
         if !LinkFaults::is_possible() {
-            self.skip(index, "there is no program nft (package nftables)");
+            self.skip(index, "the program nft is not installed (package nftables)");
             return Ok(HitCounter::Fixed(1));
         }
         let before = self.firewall.hits(self.stage.cluster.lab(), &links)?.seen;
@@ -308,12 +312,18 @@ impl ScenarioRun<'_> {
         Ok(self.firewall.lose(self.stage.cluster.lab(), links, ppm)?)
     }
 
-    /// Links between all machines, for the setup's own losses.
+    /// Returns the links between all machines. The setup's background packet loss applies to them.
     pub(super) fn every_link(&self) -> Vec<MachineLink> {
         self.links(&self.pairs(Selector::All, Selector::All, true), None)
     }
 
-    fn spoil(&self, host: HostId, kind: ScriptKind, fault: ScriptFault, times: u32) -> Result<()> {
+    fn inject_script_fault(
+        &self,
+        host: HostId,
+        kind: ScriptKind,
+        fault: ScriptFault,
+        times: u32,
+    ) -> Result<()> {
         let kind = if kind == ScriptKind::Start { "start" } else { "stop" };
         let word = if fault == ScriptFault::Hang { "hang\n" } else { "fail\n" };
         let path = self.stage.user_var(host).join(format!("fault-{kind}"));
@@ -332,7 +342,8 @@ impl ScenarioRun<'_> {
         hosts.iter().map(hit).sum()
     }
 
-    /// Every fault is over: networks heal, machines run, modules are started.
+    /// Ends every fault: heals the networks, powers on and resumes the machines, and starts the
+    /// modules.
     fn calm(&mut self) -> Result<()> {
         self.calmed = true;
         self.firewall.heal(self.stage.cluster.lab())?;
@@ -344,10 +355,10 @@ impl ScenarioRun<'_> {
             if self.stage.nodes().contains(&host) {
                 let files = self.stage.user_var(host);
                 for fault in ["fault-start", "fault-stop"] {
-                    // It exists only if a step made a script fail.
+                    // The file exists only if a step made a script fail.
                     let _ = fs::remove_file(files.join(fault));
                 }
-                // Scripts that hang wait for this file.
+                // Hanging scripts wait for this file.
                 fs::write(files.join("release"), "")?;
             }
             self.power_on(host)?;
@@ -360,7 +371,7 @@ impl ScenarioRun<'_> {
         Ok(())
     }
 
-    /// The steps that hit nothing, or never fired.
+    /// Returns the steps that had no hits or were never performed.
     pub(super) fn idle_steps(&self) -> Result<Vec<usize>> {
         let mut idle = Vec::new();
         for (index, probe) in self.probes.iter().enumerate() {

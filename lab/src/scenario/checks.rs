@@ -1,6 +1,9 @@
-//! What the checkers of a scenario find on real machines, and how steps make it fail: a process is
-//! killed, a service ends, a cable is pulled, an address vanishes, a script fails. Nothing of it
-//! goes through the daemon; what an administrator does is done with the command line.
+//! Makes the *subjects* of a scenario's checkers fail on real machines. A subject is whatever a
+//! checker monitors.
+//!
+//! A step can kill a process, stop a service, unplug a cable, remove an address or make a script
+//! fail. These faults bypass the daemon. In contrast, a step that imitates an administrator uses
+//! the `havre` command line.
 
 mod subject;
 mod target;
@@ -28,17 +31,17 @@ pub(super) use target::TARGET;
 use super::{ScenarioRun, actions::HitCounter, stage::ScenarioCluster};
 use crate::machines::firewall::LinkFaults;
 
-/// What the checkers look at, and what of it fails now.
+/// The subjects that the checkers monitor, and which of them are failing now.
 #[derive(Debug, Default)]
 pub(super) struct CheckerSubjects {
     watching: CheckerSetup,
     target: OutsideMachine,
-    /// What fails until a step repairs it.
+    /// The subjects that keep failing until a step repairs them.
     failing: BTreeSet<(HostId, String)>,
 }
 
 impl CheckerSubjects {
-    /// Prepares the machine outside of the cluster, if a checker needs it.
+    /// Prepares the machine outside the cluster, if a checker needs it.
     pub(super) fn open(stage: &ScenarioCluster, program: &Path) -> Result<Self> {
         let watching = stage.watching.clone();
         let target = match stage.cluster.machine_named(TARGET) {
@@ -52,7 +55,7 @@ impl CheckerSubjects {
 }
 
 impl ScenarioRun<'_> {
-    /// Makes something that a checker looks at fail, or work again.
+    /// Makes the subject of a checker fail or work again.
     pub(super) fn change_subject(
         &mut self,
         index: usize,
@@ -66,12 +69,12 @@ impl ScenarioRun<'_> {
                 return Ok(HitCounter::Fixed(1));
             }
             Some(CheckerSubject::Outside { .. }) if !LinkFaults::is_possible() => {
-                self.skip(index, "there is no program nft (package nftables)");
+                self.skip(index, "the program nft is not installed (package nftables)");
                 return Ok(HitCounter::Fixed(1));
             }
             Some(subject) => subject.clone(),
             None => {
-                self.skip(index, "no checker of the file looks at that");
+                self.skip(index, "no checker in the file monitors that resource");
                 return Ok(HitCounter::Fixed(1));
             }
         };
@@ -90,7 +93,7 @@ impl ScenarioRun<'_> {
         Ok(HitCounter::Fixed(hits))
     }
 
-    /// Repairs everything that steps have made fail.
+    /// Repairs every subject that a step has made fail.
     pub(super) fn repair_subjects(&mut self) -> Result<()> {
         for (host, what) in self.subjects.failing.clone() {
             let Some(subject) = self.subjects.watching.subjects.get(&what).cloned() else {
@@ -102,7 +105,7 @@ impl ScenarioRun<'_> {
         Ok(())
     }
 
-    /// Changes something on one node; false if it was already so.
+    /// Changes a subject on one node. Returns false if the subject was already in that state.
     fn change(
         &mut self,
         host: HostId,
@@ -110,7 +113,7 @@ impl ScenarioRun<'_> {
         subject: &CheckerSubject,
         to: CheckStep,
     ) -> Result<bool> {
-        if let Some(changed) = self.change_for_a_moment(host, subject, to)? {
+        if let Some(changed) = self.change_transiently(host, subject, to)? {
             return Ok(changed);
         }
         let key = (host, what.to_owned());
@@ -122,7 +125,11 @@ impl ScenarioRun<'_> {
             CheckerSubject::Outside { .. } => {
                 let nodes: Vec<_> = self.stage.nodes().iter().map(|h| self.stage.v4(*h)).collect();
                 let node = self.stage.v4(host);
-                let number = self.stage.cluster.machine_named(TARGET).context("no target")?;
+                let number = self
+                    .stage
+                    .cluster
+                    .machine_named(TARGET)
+                    .context("there is no machine outside the cluster")?;
                 let machine = self.stage.cluster.lab().machine(number);
                 self.subjects.target.change(machine, what, node, fails, &nodes)?;
             }
@@ -146,7 +153,7 @@ impl ScenarioRun<'_> {
                 let command = if fails { ModuleCommand::Stop } else { ModuleCommand::Start };
                 self.stage.cluster.command(self.stage.node(host), name, command)?;
             }
-            // `change_for_a_moment` has dealt with all others.
+            // `change_transiently` has handled all other subjects.
             _ => {}
         }
         if fails {
@@ -157,9 +164,10 @@ impl ScenarioRun<'_> {
         Ok(true)
     }
 
-    /// Makes something fail that the start scripts or the daemon repair by themselves. `None`: the
-    /// subject is not of that kind.
-    fn change_for_a_moment(
+    /// Injects a transient fault, which the start scripts or the daemon repair automatically.
+    /// Returns whether anything changed. Returns `None` if faults of this subject are not
+    /// transient, so that a later step must repair them.
+    fn change_transiently(
         &mut self,
         host: HostId,
         subject: &CheckerSubject,
@@ -201,7 +209,8 @@ impl ScenarioRun<'_> {
         })
     }
 
-    /// Gives the checks a command, as an administrator or a script does.
+    /// Sets a resource's state, or switches one kind of check on or off, as an administrator or a
+    /// script would.
     pub(super) fn ask(&mut self, who: Selector, what: &CheckCommand) -> Result<HitCounter> {
         let module = self.stage.module;
         let words = match what {
@@ -225,7 +234,7 @@ impl ScenarioRun<'_> {
         self.run_havre(who, &words)
     }
 
-    /// Gives an order in the name of an external detector.
+    /// Sends a module command in the name of an external failure detector (`-i detector`).
     pub(super) fn command_by(
         &mut self,
         who: Selector,
@@ -235,7 +244,8 @@ impl ScenarioRun<'_> {
         self.run_havre(who, &words.map(str::to_owned))
     }
 
-    /// Gives a command on each selected node that is live; counts those that accept it.
+    /// Runs `havre` with these arguments on each selected node, unless the node is off or frozen.
+    /// Counts the nodes on which the command succeeds.
     fn run_havre(&mut self, who: Selector, words: &[String]) -> Result<HitCounter> {
         let nodes = self.stage.nodes().to_vec();
         let mut hits = 0;
@@ -256,7 +266,7 @@ impl ScenarioRun<'_> {
 }
 
 impl ScenarioCluster {
-    /// Runs a program on a node to its end; whether it succeeded.
+    /// Runs a program on a node, waits for it to exit, and returns whether it succeeded.
     pub(super) fn runs(&self, host: HostId, words: &[&str]) -> io::Result<bool> {
         let mut command = Command::new(words[0]);
         command.args(&words[1..]).stdin(Stdio::null());
@@ -265,7 +275,7 @@ impl ScenarioCluster {
         Ok(machine.spawn(&mut command)?.wait()?.success())
     }
 
-    /// A node's own address on the first network.
+    /// Returns a node's own address on the first network.
     fn v4(&self, host: HostId) -> std::net::Ipv4Addr {
         self.cluster.lab().machine(self.node(host)).v4(0)
     }

@@ -1,5 +1,5 @@
-//! Whether a condition of a scenario holds now, and which hosts a selector means now: the
-//! simulator's meanings, looked up on real machines.
+//! Evaluates a scenario's conditions and host selectors on real machines. Conditions and selectors
+//! mean the same as in the simulator.
 
 use std::time::Duration;
 
@@ -13,11 +13,13 @@ use havre_sim::{
 
 use super::{ScenarioRun, judging};
 
-/// Shortest time without an acknowledgement that counts as an interruption.
+/// The service counts as interrupted only if the client gets no acknowledgement for at least this
+/// long.
 const ACK_SILENCE_MIN: Duration = Duration::from_secs(2);
 
 impl ScenarioRun<'_> {
-    /// The hosts that a selector means now. `not`: hosts to leave out, the other side of a cut.
+    /// Returns the hosts that a selector matches now. `not` lists hosts to leave out, such as the
+    /// other side of a network cut.
     pub(super) fn hosts(&self, selector: Selector, not: &[HostId]) -> Vec<HostId> {
         let all: Vec<HostId> = match selector {
             Selector::Host(host) => return vec![host],
@@ -37,7 +39,8 @@ impl ScenarioRun<'_> {
         all.into_iter().filter(|host| !not.contains(host)).collect()
     }
 
-    /// Each sender and receiver between two groups of hosts; `both`: in both directions.
+    /// Returns every (sender, receiver) pair from one group of hosts to another. If `both` is set,
+    /// the reverse pairs are included.
     pub(super) fn pairs(&self, from: Selector, to: Selector, both: bool) -> Vec<(HostId, HostId)> {
         let from = self.hosts(from, &[]);
         let to = self.hosts(to, if to == Selector::All { &[] } else { &from });
@@ -58,7 +61,7 @@ impl ScenarioRun<'_> {
     }
 
     pub(super) fn runs(&self, host: HostId) -> bool {
-        self.stage.is_live(host) && self.senses.application(host)
+        self.stage.is_live(host) && self.observer.application(host)
     }
 
     pub(super) fn shows(&self, host: HostId, state: State, phase: Option<Phase>) -> bool {
@@ -69,7 +72,7 @@ impl ScenarioRun<'_> {
 
     fn serves(&self, host: HostId) -> bool {
         self.runs(host)
-            && self.senses.holds_address(host)
+            && self.observer.holds_address(host)
             && self.stage.status(host).is_some_and(|module| {
                 matches!(module.state, State::Prim | State::Alone) && module.phase == Phase::Ready
             })
@@ -79,7 +82,7 @@ impl ScenarioRun<'_> {
         !self.load.is_on() || self.load.silence() <= self.load.every() * 20 + ACK_SILENCE_MIN
     }
 
-    /// Whether `condition` holds now.
+    /// Returns whether `condition` holds now.
     fn holds(&self, condition: Condition) -> bool {
         let every = |who: Selector, test: &dyn Fn(HostId) -> bool| {
             let hosts = self.hosts(who, &[]);
@@ -95,7 +98,7 @@ impl ScenarioRun<'_> {
             Condition::BothServe => HostId::DATA.into_iter().all(|host| self.serves(host)),
             Condition::Runs(who) => every(who, &|host| self.runs(host)),
             Condition::Idle(who) => every(who, &|host| !self.runs(host)),
-            Condition::HoldsAddress(who) => every(who, &|host| self.senses.holds_address(host)),
+            Condition::HoldsAddress(who) => every(who, &|host| self.observer.holds_address(host)),
             Condition::CopiesIdentical => judging::copies_differ(&self.stage).is_none(),
             Condition::InSync => HostId::DATA.into_iter().any(|host| {
                 self.shows(host, State::Prim, Some(Phase::Ready))
@@ -109,7 +112,8 @@ impl ScenarioRun<'_> {
             }),
             Condition::Refused(who) => every(who, &|h| self.refused.get(&h) == Some(&true)),
             Condition::WriteRefused(who) => every(who, &|h| self.wrote.get(&h) == Some(&false)),
-            // Whether a node may serve is in its durable record, which is not read here.
+            // Assume that some node is allowed to serve. Only a node's durable module record shows
+            // whether it is, and the laboratory does not read that record.
             Condition::ServesIfItMay(_) => self.holds(Condition::PrimaryServes),
             Condition::SharesWhole => self.shares_whole(),
             Condition::SharesEven => self.shares_even(),
@@ -123,7 +127,7 @@ impl ScenarioRun<'_> {
         }
     }
 
-    /// Looks at the conditions of all steps that wait.
+    /// Evaluates the conditions of all waiting steps.
     pub(super) fn check_all(&mut self) {
         for (index, since) in std::mem::take(&mut self.waiting) {
             if self.check(index, since) {
@@ -134,11 +138,12 @@ impl ScenarioRun<'_> {
         }
     }
 
-    /// Whether a waiting step is over: its conditions hold, or have failed for good.
+    /// Returns whether a waiting step is finished, either because it has succeeded or because it
+    /// has definitely failed.
     fn check(&mut self, index: usize, since: havre_sim::time::SimTime) -> bool {
         let plan = self.plan;
-        // Taken before the conditions are evaluated: the time that takes must not make the step
-        // fail.
+        // Read the clock before evaluating the conditions, so that a slow evaluation cannot make
+        // the step fail.
         let waited = self.now().since(since);
         let (conditions, property, text) = match &plan.steps[index].action {
             PlanAction::Expect { conditions, within, property } => {
@@ -152,7 +157,7 @@ impl ScenarioRun<'_> {
             PlanAction::Hold { conditions, span } => {
                 let wrong = conditions.iter().find(|condition| !self.holds(**condition));
                 let Some(wrong) = wrong else { return waited >= *span };
-                (wrong, Property::Expected, format!("did not last, after {waited:?}"))
+                (wrong, Property::Expected, format!("stopped being true after {waited:?}"))
             }
             _ => return true,
         };
@@ -163,20 +168,20 @@ impl ScenarioRun<'_> {
         true
     }
 
-    /// The state of every node in words, for messages.
+    /// Describes the state of every node, for use in messages.
     fn cluster_status(&self) -> String {
-        let words = |host: HostId| {
+        let describe = |host: HostId| {
             let facts = format!(
                 "{}{}{}",
                 if self.runs(host) { ", runs" } else { "" },
-                if self.senses.holds_address(host) { ", holds the address" } else { "" },
+                if self.observer.holds_address(host) { ", holds the address" } else { "" },
                 match self.taken(host).len() {
                     0 => String::new(),
                     buckets => format!(", takes {buckets} buckets"),
                 }
             );
             match self.stage.status(host) {
-                None if !self.stage.is_live(host) => format!("{host} is off or stands still"),
+                None if !self.stage.is_live(host) => format!("{host} is off or frozen"),
                 None => format!("{host} does not answer{facts}"),
                 Some(module) => {
                     let wait = module.wait.map_or_else(String::new, |wait| format!(" ({wait})"));
@@ -184,6 +189,6 @@ impl ScenarioRun<'_> {
                 }
             }
         };
-        self.stage.nodes().iter().copied().map(words).collect::<Vec<_>>().join("; ")
+        self.stage.nodes().iter().copied().map(describe).collect::<Vec<_>>().join("; ")
     }
 }

@@ -1,9 +1,10 @@
-//! A farm of a scenario: what the packet filters in the kernels take, which nodes hear each other,
-//! and what becomes of the clients' connections.
+//! Observes the farm of a scenario: which clients each node's packet filter accepts, which nodes
+//! can reach each other, and what happens to the clients' connections. Clients are divided into 256
+//! *buckets*, and a filter accepts whole buckets.
 //!
-//! A connection that breaks is judged a moment later, when everything that explains it was seen:
-//! that its node lost its power, stopped its application or stood still. What remains was reset by
-//! another node.
+//! When a connection breaks, it is classified only after a short delay, which leaves time to
+//! observe the cause. The break is expected if the connection's node lost power, stopped its
+//! application or was frozen. Any other break counts as a reset by a node.
 
 mod clients;
 mod filters;
@@ -37,28 +38,31 @@ use crate::machines::{
     firewall::{LinkFaults, MachineLink},
 };
 
-/// Nodes of a farm that one machine can carry in real time.
+/// The largest farm that one host can run in real time.
 const NODES_MAX: u8 = 8;
-/// Frames lost, per million, from which on two nodes do not count as hearing each other; as in the
-/// simulator.
-const ROUGH_PPM: u32 = 60_000;
-/// Age at which a broken connection is judged: its cause may be noticed later than the break.
-const HINDSIGHT: Duration = Duration::from_millis(700);
-/// Time in which the other nodes notice that a daemon is back; as in the simulator.
+/// If a link loses at least this many frames per million, the two nodes count as unable to reach
+/// each other. The simulator uses the same value.
+const UNREACHABLE_PPM: u32 = 60_000;
+/// The delay before a broken connection is classified. The delay is needed because the cause may be
+/// noticed later than the break.
+const CLASSIFY_AFTER: Duration = Duration::from_millis(700);
+/// How long the other nodes may take to notice that a daemon is back. The simulator uses the same
+/// value.
 const KNOWN_AGAIN: Duration = Duration::from_secs(2);
 
-/// Why a farm is too large to be built here, if it is.
+/// Returns an explanation if the farm is too large for the laboratory.
 pub(super) fn too_large(setup: &ClusterSetup) -> Option<String> {
     let nodes = setup.farm.as_ref()?.nodes;
     (nodes > NODES_MAX).then(|| {
         format!(
-            "not possible here: a farm of {nodes} nodes; one machine carries {NODES_MAX} in real \
-             time, and more would be judged by its processors"
+            "not possible here: a farm of {nodes} nodes; one host can run at most {NODES_MAX} \
+             nodes in real time, and with more nodes the result would depend on the host's CPUs"
         )
     })
 }
 
-/// The module of a farm: web servers, started by scripts that a scenario can make fail.
+/// Returns the farm's module: web servers, with start and stop scripts that a scenario can make
+/// fail.
 pub(super) fn module(
     setup: &ClusterSetup,
     farm: &FarmSetup,
@@ -83,7 +87,7 @@ pub(super) fn module(
     spec.module()
 }
 
-/// Which node takes which clients, and which nodes hear each other.
+/// Tracks which node takes which clients, and which nodes can reach each other.
 #[derive(Debug)]
 pub(super) struct FarmObserver {
     filters: FilterObserver,
@@ -92,12 +96,13 @@ pub(super) struct FarmObserver {
     broken: Vec<ConnectionBreak>,
     /// Lines for the timeline.
     notes: Vec<String>,
-    /// When two nodes were last unable to hear each other.
+    /// For each pair of nodes, the last time at which they could not reach each other.
     apart_at: BTreeMap<(HostId, HostId), SimTime>,
-    /// When a node last lost its power, its application, its address or its filter, or stood still.
+    /// For each node, the last time at which it was frozen or lost its power, application, address
+    /// or packet filter.
     disturbed_at: BTreeMap<HostId, SimTime>,
-    /// When a node was last without a daemon.
-    silent_at: BTreeMap<HostId, SimTime>,
+    /// For each node, the last time at which its daemon was not running.
+    daemon_down_at: BTreeMap<HostId, SimTime>,
 }
 
 /// A client's connection on a node.
@@ -113,7 +118,8 @@ struct ConnectionBreak {
     client: u32,
     connection: ClientConnection,
     at: SimTime,
-    /// Another node that took new clients of the same bucket at that time.
+    /// Another node, if any, that was accepting new clients from this client's bucket when the
+    /// connection broke.
     by: Option<HostId>,
 }
 
@@ -127,7 +133,7 @@ impl FarmObserver {
             notes: Vec::new(),
             apart_at: BTreeMap::new(),
             disturbed_at: BTreeMap::new(),
-            silent_at: BTreeMap::new(),
+            daemon_down_at: BTreeMap::new(),
         })
     }
 
@@ -136,28 +142,28 @@ impl FarmObserver {
         self.clients.switch(on);
     }
 
-    /// Requests that were answered.
+    /// Returns the number of requests that were answered.
     pub(super) fn answered(&self) -> u64 {
         self.clients.answered()
     }
 
-    /// The buckets in which a node takes new clients now.
+    /// Returns the buckets for which a node accepts new clients now.
     pub(super) fn taken(&self, host: HostId) -> BucketSet {
         self.filters.taken(host)
     }
 
-    /// For how long two nodes have heard each other.
+    /// Returns how long two nodes have been able to reach each other without interruption.
     pub(super) fn joined_for(&self, one: HostId, other: HostId, now: SimTime) -> Duration {
         let apart = self.apart_at.get(&(one.min(other), one.max(other)));
         now.since(apart.copied().unwrap_or(SimTime::ZERO))
     }
 
-    /// Whether a client's connection is on a node.
+    /// Returns whether any client has a connection to this node.
     fn is_connected(&self, host: HostId) -> bool {
         self.connections.values().any(|connection| connection.host == host)
     }
 
-    /// Notes what explains the end of a connection.
+    /// Remembers a fact if it can explain why a connection breaks.
     pub(super) fn note(&mut self, now: SimTime, fact: &Fact) {
         if let Fact::PoweredOff(host, _)
         | Fact::AppStopped(host, _)
@@ -169,7 +175,7 @@ impl FarmObserver {
         }
     }
 
-    /// What has happened since the last look.
+    /// Returns the facts that have occurred since the previous poll.
     fn look(
         &mut self,
         stage: &ScenarioCluster,
@@ -180,7 +186,7 @@ impl FarmObserver {
         let nodes = stage.nodes();
         for host in nodes {
             if !stage.cluster.runs(stage.node(*host)) {
-                self.silent_at.insert(*host, now);
+                self.daemon_down_at.insert(*host, now);
             }
             if !self.filters.is_attached(*host) {
                 self.disturbed_at.insert(*host, now);
@@ -195,10 +201,10 @@ impl FarmObserver {
         }
         let mut facts: Vec<Fact> =
             self.filters.look(stage, holds)?.into_iter().map(Fact::Filtered).collect();
-        for event in self.clients.event() {
+        for event in self.clients.events() {
             facts.extend(self.take(stage, event, now));
         }
-        facts.extend(self.judge_breaks(now, HINDSIGHT));
+        facts.extend(self.judge_breaks(now, CLASSIFY_AFTER));
         Ok(facts)
     }
 
@@ -215,8 +221,9 @@ impl FarmObserver {
                 Some(Fact::Taken(client, vec![host]))
             }
             ClientEvent::Refused(client, from) => {
-                // The node whose filter accepts this bucket has no application. If no filter
-                // accepts it now, one did a moment ago; `C` stands for that node.
+                // A node refused the connection because its filter accepts this bucket but its
+                // application is not running. If no filter accepts the bucket any more, that node
+                // is unknown, and `HostId::C` is reported in its place.
                 let by = self.taker(stage, bucket_of(from), None).unwrap_or(HostId::C);
                 Some(Fact::TurnedAway(client, by))
             }
@@ -229,7 +236,8 @@ impl FarmObserver {
                 let bucket = bucket_of(from);
                 let by = self.taker(stage, bucket, Some(connection.host));
                 self.notes.push(format!(
-                    "{} client {client:08x} from {from}, bucket {bucket}, there since {}: {how}",
+                    "{} client {client:08x} from {from}, bucket {bucket}, connected since {}: \
+                     {how}",
                     connection.host, connection.since
                 ));
                 self.broken.push(ConnectionBreak { client, connection, at: now, by });
@@ -238,7 +246,7 @@ impl FarmObserver {
         }
     }
 
-    /// Judges the connections that broke at least `age` ago.
+    /// Classifies the connections that broke at least `age` ago.
     fn judge_breaks(&mut self, now: SimTime, age: Duration) -> Vec<Fact> {
         let old = |one: &ConnectionBreak| now.since(one.at) >= age;
         let (due, later) = std::mem::take(&mut self.broken).into_iter().partition(old);
@@ -250,22 +258,24 @@ impl FarmObserver {
     fn judge(&self, ConnectionBreak { client, connection, at, by }: ConnectionBreak) -> Fact {
         let host = connection.host;
         let disturbed = self.disturbed_at.get(&host).is_some_and(|when| *when >= connection.since);
-        let unknown = (self.silent_at.get(&host)).is_some_and(|when| at.since(*when) < KNOWN_AGAIN);
+        let unknown =
+            (self.daemon_down_at.get(&host)).is_some_and(|when| at.since(*when) < KNOWN_AGAIN);
         if disturbed || unknown {
             Fact::Lost(client, host)
         } else {
-            // If nobody else takes its bucket, its own node has reset it.
+            // If no other node accepts the client's bucket, the reset came from the node that was
+            // serving the connection.
             Fact::Reset(client, host, by.unwrap_or(host))
         }
     }
 }
 
-/// Whether two nodes hear each other on some network, both ways.
+/// Returns whether two nodes can reach each other in both directions on at least one network.
 fn are_joined(stage: &ScenarioCluster, firewall: &LinkFaults, one: HostId, other: HostId) -> bool {
     let (one, other) = (stage.node(one), stage.node(other));
-    let smooth =
-        |network, from, to| firewall.loss_of(MachineLink { network, from, to }) < ROUGH_PPM;
-    (0..stage.networks).any(|net| smooth(net, one, other) && smooth(net, other, one))
+    let is_usable =
+        |network, from, to| firewall.loss_of(MachineLink { network, from, to }) < UNREACHABLE_PPM;
+    (0..stage.networks).any(|net| is_usable(net, one, other) && is_usable(net, other, one))
 }
 
 fn bucket_of(from: std::net::IpAddr) -> u8 {
@@ -273,14 +283,14 @@ fn bucket_of(from: std::net::IpAddr) -> u8 {
 }
 
 impl ScenarioRun<'_> {
-    /// Reports what has happened to the farm since the last look.
+    /// Reports what has happened in the farm since the previous poll.
     pub(super) fn look_at_farm(&mut self) -> Result<()> {
         let now = self.now();
         let Some(farm) = &mut self.farm else { return Ok(()) };
-        let holds = |host| self.senses.holds_address(host);
+        let holds = |host| self.observer.holds_address(host);
         let facts = farm.look(&self.stage, &self.firewall, &holds, now)?;
         for note in std::mem::take(&mut farm.notes) {
-            (self.tell)(now, &note);
+            (self.log)(now, &note);
         }
         for fact in facts {
             self.fact(&fact);
@@ -288,7 +298,8 @@ impl ScenarioRun<'_> {
         Ok(())
     }
 
-    /// At the end of the run: stops the clients and judges the remaining breaks.
+    /// Stops the clients and classifies the remaining broken connections. Called at the end of the
+    /// run.
     pub(super) fn judge_clients(&mut self, now: SimTime) {
         let Some(farm) = &mut self.farm else { return };
         farm.clients.stop();
@@ -297,7 +308,7 @@ impl ScenarioRun<'_> {
         }
     }
 
-    /// The buckets in which a node takes new clients now.
+    /// Returns the buckets for which a node accepts new clients now.
     pub(super) fn taken(&self, host: HostId) -> BucketSet {
         self.farm.as_ref().map_or(BucketSet::EMPTY, |farm| farm.taken(host))
     }
@@ -306,14 +317,14 @@ impl ScenarioRun<'_> {
         self.farm.as_ref().is_some_and(|farm| farm.is_connected(host))
     }
 
-    /// Whether every bucket is taken by exactly one node.
+    /// Returns whether every bucket is accepted by exactly one node.
     pub(super) fn shares_whole(&self) -> bool {
         let taken: Vec<_> = self.stage.nodes().iter().map(|host| self.taken(*host)).collect();
         buckets().all(|bucket| taken.iter().filter(|set| set.contains(bucket)).count() == 1)
     }
 
-    /// Whether every bucket is taken by exactly one node, and the nodes that serve have shares as
-    /// equal as possible.
+    /// Returns whether every bucket is accepted by exactly one node, and the serving nodes have
+    /// shares that are as equal as possible.
     pub(super) fn shares_even(&self) -> bool {
         let nodes = self.stage.nodes().iter().copied();
         let up = nodes.filter(|host| self.shows(*host, State::Up, Some(Phase::Ready)));

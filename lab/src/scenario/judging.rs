@@ -1,4 +1,6 @@
-//! What is judged on real machines: by the simulator's oracle from facts, and here from data.
+//! Decides which properties of a scenario can be checked on real machines, and checks them. The
+//! simulator's oracle checks some properties from the observed facts. This file checks the others
+//! from the data.
 
 use std::time::Duration;
 
@@ -21,16 +23,16 @@ use havre_sim::{
 use super::{ScenarioRun, farm::FarmObserver, stage::ScenarioCluster};
 use crate::copies::CopyListing;
 
-/// Properties that the oracle judges from facts of real machines.
+/// The properties of a mirror that the oracle can check from the facts of real machines.
 const BY_ORACLE: [Property; 2] = [Property::OnePrimary, Property::OneAddress];
-/// The same for a farm. No property of a farm needs to look inside the nodes.
+/// The properties of a farm that the oracle checks. None of them needs the nodes' internal state.
 const BY_ORACLE_OF_FARM: [Property; 4] = [
     Property::ClientsOnce,
     Property::ConnectionsStay,
     Property::OpenWhenReady,
     Property::SharesWhole,
 ];
-/// Properties that are judged from data, processes and steps.
+/// The properties that the laboratory itself checks, from data, processes and steps.
 const HERE: [Property; 5] = [
     Property::AckedSurvive,
     Property::CopiesEqual,
@@ -39,14 +41,14 @@ const HERE: [Property; 5] = [
     Property::NoPanic,
 ];
 
-/// The properties of this plan that the oracle judges.
+/// Returns the properties of this plan that the oracle checks.
 pub(super) fn by_oracle(plan: &RunPlan) -> Vec<Property> {
     let known: &[Property] =
         if plan.setup.farm.is_some() { &BY_ORACLE_OF_FARM } else { &BY_ORACLE };
     plan.expect.judged().into_iter().filter(|p| known.contains(p)).collect()
 }
 
-/// The properties of this plan that only the simulator can judge.
+/// Returns the properties of this plan that only the simulator can check.
 pub(super) fn not_judged(plan: &RunPlan) -> Vec<Property> {
     if plan.setup.farm.is_some() {
         return Vec::new();
@@ -55,7 +57,7 @@ pub(super) fn not_judged(plan: &RunPlan) -> Vec<Property> {
     plan.expect.judged().into_iter().filter(|p| !known(p)).collect()
 }
 
-/// The trigger that a fact of a real machine sets off.
+/// Returns the trigger that a fact from a real machine fires, if any.
 pub(super) fn trigger(fact: &Fact) -> Option<Trigger> {
     let Fact::Event(_, Event { kind, .. }) = fact else { return fact.trigger() };
     Some(match kind {
@@ -69,7 +71,8 @@ pub(super) fn trigger(fact: &Fact) -> Option<Trigger> {
     })
 }
 
-/// The situation that a fact shows to have occurred, beyond those that the oracle notes.
+/// Returns the occurrence that a fact proves. Covers only the occurrences that the oracle does not
+/// record itself.
 pub(super) fn seen(fact: &Fact) -> Option<Occurrence> {
     let Fact::Event(_, Event { kind, .. }) = fact else { return None };
     match kind {
@@ -79,8 +82,8 @@ pub(super) fn seen(fact: &Fact) -> Option<Occurrence> {
     }
 }
 
-/// The machines as the oracle may look at them. Blocks and records are the simulator's: no
-/// property that is judged here asks for them.
+/// The oracle's view of the machines. Disk blocks and module records are available only in the
+/// simulator. The properties that are checked here do not need them.
 pub(super) struct ObservedMachines<'a> {
     pub(super) stage: &'a ScenarioCluster,
     pub(super) farm: Option<&'a FarmObserver>,
@@ -117,7 +120,8 @@ impl ObservedCluster for ObservedMachines<'_> {
     }
 }
 
-/// The first difference between the replicated directories of the two nodes, in words.
+/// Describes the first difference between the replicated directories of the two nodes. Returns
+/// `None` if they are equal.
 pub(super) fn copies_differ(stage: &ScenarioCluster) -> Option<String> {
     let [a, b] = HostId::DATA
         .map(|host| CopyListing::read(&stage.cluster.lab().machine(stage.node(host)).disk(0)));
@@ -128,8 +132,8 @@ pub(super) fn copies_differ(stage: &ScenarioCluster) -> Option<String> {
 }
 
 impl ScenarioRun<'_> {
-    /// At the end of the run: reports acknowledged records that are lost, and copies in sync that
-    /// differ.
+    /// Reports lost records that had been acknowledged. Also reports if the copies differ although
+    /// the pair is in sync. Called at the end of the run.
     pub(super) fn judge_data(&mut self, now: SimTime) {
         self.load.stop();
         if self.farm.is_some() {

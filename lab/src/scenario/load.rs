@@ -1,5 +1,5 @@
-//! The client of a scenario: writes to the application at the virtual address, and at the end
-//! reads everything back.
+//! The client of a mirror scenario. It writes records to the application at the virtual IP address,
+//! and reads them all back at the end.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::{
     ledger,
 };
 
-/// How long the application may take to give everything back.
+/// How long the application may take to return all records.
 const READ_LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
@@ -21,44 +21,45 @@ pub(super) struct ScenarioLoad {
     on: bool,
     workload: Option<Workload>,
     seen: AcknowledgedRecords,
-    told: u64,
-    /// When the last acknowledgement was noticed, or the client was switched on.
-    lately: Instant,
+    reported: u64,
+    /// The time at which the last acknowledgement was noticed, or at which the client was switched
+    /// on.
+    last_acknowledged_at: Instant,
 }
 
 impl ScenarioLoad {
     pub(super) fn new(load: &plan::ClientLoad, scale: f64) -> Self {
         let every = load.every.mul_f64(scale);
-        let lately = Instant::now();
+        let last_acknowledged_at = Instant::now();
         Self {
             every,
             on: true,
             workload: None,
             seen: AcknowledgedRecords::default(),
-            told: 0,
-            lately,
+            reported: 0,
+            last_acknowledged_at,
         }
     }
 
-    /// Whether records are written, or would be if the application answered.
+    /// Returns whether the client is trying to write records.
     pub(super) fn is_on(&self) -> bool {
         self.on && !self.every.is_zero()
     }
 
-    /// Mean pause between records.
+    /// Returns the mean pause between two records.
     pub(super) const fn every(&self) -> Duration {
         self.every
     }
 
-    /// Time since the last acknowledgement.
+    /// Returns the time since the last acknowledgement.
     pub(super) fn silence(&self) -> Duration {
-        self.lately.elapsed()
+        self.last_acknowledged_at.elapsed()
     }
 
     /// Starts or stops the client.
     pub(super) fn switch(&mut self, stage: &ScenarioCluster, on: bool) -> Result<()> {
         self.on = on;
-        self.lately = Instant::now();
+        self.last_acknowledged_at = Instant::now();
         if !self.is_on() {
             self.stop();
         } else if self.workload.is_none() {
@@ -69,7 +70,7 @@ impl ScenarioLoad {
         Ok(())
     }
 
-    /// Stops the client and keeps what it saw.
+    /// Stops the client and keeps the list of its acknowledged records.
     pub(super) fn stop(&mut self) {
         let Some(workload) = self.workload.take() else { return };
         let seen = workload.stop();
@@ -77,23 +78,23 @@ impl ScenarioLoad {
         self.seen.last = self.seen.last.max(seen.last);
     }
 
-    /// Records acknowledged so far.
+    /// Returns the number of records that have been acknowledged so far.
     pub(super) fn acknowledged(&self) -> u64 {
         let running = self.workload.as_ref().map_or(0, Workload::acknowledged);
         self.seen.acknowledged.len() as u64 + running
     }
 
-    /// Records acknowledged since this was asked last.
+    /// Returns the number of records that have been acknowledged since the previous call.
     pub(super) fn new_acknowledgements(&mut self) -> u64 {
         let all = self.acknowledged();
-        if all > self.told {
-            self.lately = Instant::now();
+        if all > self.reported {
+            self.last_acknowledged_at = Instant::now();
         }
-        all - std::mem::replace(&mut self.told, all)
+        all - std::mem::replace(&mut self.reported, all)
     }
 
-    /// Acknowledged records that the application does not have any more; `None` if it does not
-    /// answer.
+    /// Returns the acknowledged records that the application has lost, or `None` if the application
+    /// does not respond.
     pub(super) fn lost(&self, stage: &ScenarioCluster) -> Option<Vec<u64>> {
         let machine = stage.cluster.lab().machine(stage.node(HostId::C));
         let address = (ScenarioCluster::virtual_address(), stage.port).into();

@@ -1,8 +1,9 @@
-//! What happens on the machines, seen from outside: virtual addresses and listening sockets of
-//! each node's kernel, and the news in each module's log.
+//! Observes the machines from outside: the virtual IP address and the listening sockets in each
+//! node's network namespace, and the events in each module's log.
 //!
-//! Every handle belongs to the network namespace in which it was opened, whatever becomes of the
-//! machine; so one thread looks at all of them within microseconds.
+//! A netlink socket or a `/proc/net` file stays bound to the network namespace in which it was
+//! opened, even if the machine is powered off. One thread can therefore poll all nodes within
+//! microseconds.
 
 use std::{
     fs::File,
@@ -20,10 +21,10 @@ use havre_sim::{fact::Fact, net::HostId};
 
 use super::stage::ScenarioCluster;
 
-/// State of a listening socket in `/proc/net/tcp` (Linux `include/net/tcp_states.h`).
+/// The state of a listening socket in `/proc/net/tcp` (Linux `include/net/tcp_states.h`).
 const LISTEN: &str = "0A";
 
-/// Handles to each node's kernel and log, with the state that was seen last.
+/// Handles to each node's network namespace and log, and the state that was last seen there.
 #[derive(Debug)]
 pub(super) struct MachineObserver {
     nodes: Vec<NodeObserver>,
@@ -34,7 +35,7 @@ struct NodeObserver {
     host: HostId,
     netlink: Netlink,
     sockets: File,
-    /// End of a local address with the application's port, as the kernel writes it.
+    /// The application's port, formatted as the suffix of a local address in `/proc/net/tcp`.
     port: String,
     held: bool,
     listens: bool,
@@ -48,18 +49,20 @@ impl MachineObserver {
         Ok(Self { nodes: nodes.collect::<Result<_>>()? })
     }
 
-    /// What has changed since the last look.
+    /// Returns what has changed since the previous poll.
     pub(super) fn look(&mut self, stage: &mut ScenarioCluster) -> Result<Vec<Fact>> {
         let mut facts = Vec::new();
         let mut begun = Vec::new();
-        let mut event = Vec::new();
+        let mut events = Vec::new();
         for node in &mut self.nodes {
             node.notice(&mut facts, &mut begun)?;
-            event.extend(node.event()?);
+            events.extend(node.new_events()?);
         }
         if !begun.is_empty() {
-            // On a busy machine this thread may stand still between two nodes: what was seen
-            // first may have ended before what was seen last began.
+            // On a busy host, this thread may be delayed between polling two nodes. An address or
+            // an application may move from the first node to the last during that delay, and would
+            // then be seen on both. Poll the other nodes again, so that no false overlap is
+            // reported.
             let began =
                 |node: &NodeObserver| begun.iter().any(|fact| fact.host() == Some(node.host));
             for node in self.nodes.iter_mut().filter(|node| !began(node)) {
@@ -67,8 +70,9 @@ impl MachineObserver {
             }
         }
         facts.append(&mut begun);
-        facts.append(&mut event);
-        // A machine without power holds nothing; its kernel is only a namespace that remains.
+        facts.append(&mut events);
+        // A machine without power cannot gain an address or run an application, although its
+        // network namespace still exists.
         facts.retain(|fact| match fact {
             Fact::AddressSet(host) | Fact::AppRuns(host) => {
                 stage.is_live(*host) || stage.is_frozen(*host)
@@ -78,12 +82,12 @@ impl MachineObserver {
         Ok(facts)
     }
 
-    /// Whether the node's kernel has the virtual address.
+    /// Returns whether the virtual IP is configured on the node.
     pub(super) fn holds_address(&self, host: HostId) -> bool {
         self.nodes.iter().any(|node| node.host == host && node.held)
     }
 
-    /// Whether the application listens on the node.
+    /// Returns whether the application listens on the node.
     pub(super) fn application(&self, host: HostId) -> bool {
         self.nodes.iter().any(|node| node.host == host && node.listens)
     }
@@ -98,14 +102,15 @@ impl NodeObserver {
                 let sockets = File::open("/proc/thread-self/net/tcp")?;
                 io::Result::Ok((Netlink::open(NetlinkFamily::Route)?, sockets))
             })
-            .context("the node's network")?;
+            .context("cannot open the node's network namespace")?;
         let log =
             stage.cluster.state_dir(number).join("log").join(format!("{}.jsonl", stage.module));
         let port = format!(":{:04X}", stage.port);
         Ok(Self { host, netlink, sockets, port, held: false, listens: false, log, read: 0 })
     }
 
-    /// Notes what has ended, and what has begun.
+    /// Polls the node. Adds a removed address or a stopped application to `ended`, and a new
+    /// address or a started application to `begun`.
     fn notice(&mut self, ended: &mut Vec<Fact>, begun: &mut Vec<Fact>) -> io::Result<()> {
         let (held, listens) = (self.holds()?, self.listens()?);
         match (std::mem::replace(&mut self.held, held), held) {
@@ -115,7 +120,7 @@ impl NodeObserver {
         }
         match (std::mem::replace(&mut self.listens, listens), listens) {
             (false, true) => begun.push(Fact::AppRuns(self.host)),
-            (true, false) => ended.push(Fact::AppStopped(self.host, "it listens no more")),
+            (true, false) => ended.push(Fact::AppStopped(self.host, "it no longer listens")),
             _ => {}
         }
         Ok(())
@@ -128,7 +133,7 @@ impl NodeObserver {
         }
         if self.listens && !self.listens()? {
             self.listens = false;
-            ended.push(Fact::AppStopped(self.host, "it listens no more"));
+            ended.push(Fact::AppStopped(self.host, "it no longer listens"));
         }
         Ok(())
     }
@@ -142,15 +147,16 @@ impl NodeObserver {
         has_listener(&self.sockets, &self.port)
     }
 
-    /// Whole lines that were added to the log.
-    fn event(&mut self) -> io::Result<Vec<Fact>> {
+    /// Reads the complete lines that were added to the log since the previous call, and returns
+    /// their events.
+    fn new_events(&mut self) -> io::Result<Vec<Fact>> {
         let mut file = match File::open(&self.log) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };
         if file.metadata()?.len() < self.read {
-            // The log was rotated. Lines that were not read before are missed.
+            // The log was rotated. Any unread lines in the old file are missed.
             self.read = 0;
         }
         file.seek(SeekFrom::Start(self.read))?;
@@ -165,8 +171,9 @@ impl NodeObserver {
     }
 }
 
-/// Whether a socket listens at a port. `sockets`: `/proc/net/tcp`, where the kernel lists listening
-/// sockets before all connections (Linux 6.1 `net/ipv4/tcp_ipv4.c`, `tcp_seek_last_pos`).
+/// Returns whether a socket listens on a port. `sockets` is `/proc/net/tcp`. In that file the
+/// kernel lists all listening sockets first, and the connections after them (Linux 6.1
+/// `net/ipv4/tcp_ipv4.c`, `tcp_seek_last_pos`).
 fn has_listener(mut sockets: &File, port: &str) -> io::Result<bool> {
     sockets.seek(SeekFrom::Start(0))?;
     for line in BufReader::new(sockets).lines().skip(1) {

@@ -1,6 +1,9 @@
-//! The machines of a scenario: two nodes `a` and `b` and the witness, or the nodes of a farm; a
-//! router that answers pings and a client; the module that the simulator's setup describes, with a
-//! ledger or a web server as application.
+//! Builds and controls the machines of a scenario.
+//!
+//! The nodes form either a pair (`a` and `b`, with a witness if the policy needs one) or a farm.
+//! There is also a client, and a router that answers pings. The module is configured from the
+//! scenario's setup. Its application is the [ledger](crate::ledger) for a pair, and a web server
+//! for a farm.
 
 use std::{
     fs,
@@ -26,15 +29,16 @@ use crate::machines::{
     pair::contract_word,
 };
 
-/// Name of the module of a pair.
+/// The name of a pair's module.
 const MODULE: &str = "ledger";
-/// Port of its application.
+/// The port of a pair's application.
 const PORT: u16 = 7000;
 const ROUTER: &str = "r";
 const CLIENT: &str = "c";
 
-/// Shell function for the module's scripts: `take KIND` does what a scenario's script fault says,
-/// once per line of `fault-KIND`, and notes it in `faults-hit`.
+/// A shell function for the module's scripts. `take KIND` removes one line from the file
+/// `fault-KIND` and records that line in `faults-hit`. The function then hangs or fails, as the
+/// line says.
 pub(super) const SCRIPTS: &str = r#"
 take() {
     file=$SAFEUSERVAR/fault-$1
@@ -49,13 +53,13 @@ take() {
 }
 "#;
 
-/// The machines and what was done to them.
+/// The machines of a scenario, and the faults that are in effect on them.
 #[derive(Debug)]
 pub(super) struct ScenarioCluster {
     pub(super) cluster: Cluster,
     pub(super) networks: u8,
     pub(super) module: &'static str,
-    /// Port of its application.
+    /// The port of the module's application.
     pub(super) port: u16,
     /// The checkers of the module.
     pub(super) watching: CheckerSetup,
@@ -65,11 +69,12 @@ pub(super) struct ScenarioCluster {
     frozen: Vec<HostId>,
 }
 
-/// What a setup demands that real machines cannot give.
+/// Describes which settings of `setup` are impossible on real machines. Returns `None` if all are
+/// possible.
 pub(super) fn impossible(setup: &ClusterSetup) -> Option<String> {
     let mut demands = Vec::new();
     if setup.drift_ppm.iter().any(|ppm| *ppm != 0) {
-        demands.push("clocks of different rates");
+        demands.push("clocks that run at different rates");
     }
     let weather = LinkConditions { loss_ppm: setup.weather.loss_ppm, ..LinkConditions::default() };
     if setup.weather != weather {
@@ -78,14 +83,15 @@ pub(super) fn impossible(setup: &ClusterSetup) -> Option<String> {
     if setup.disk != havre_sim::disk::DiskTiming::default() {
         demands.push("disks of a given speed");
     }
-    if setup.watchdog.reboot {
-        demands.push("a reboot ordered by a daemon");
+    if setup.restart_limit.reboot {
+        demands.push("a reboot triggered by a daemon");
     }
     if setup.checks.checkers.len() > SUBJECTS_MAX {
-        demands.push("an address of its own for each of so many checkers");
+        demands.push("a separate address for each of so many checkers");
     }
     let list = demands.join(", ");
-    (!demands.is_empty()).then(|| format!("not possible here: {list}; the machine's own are used"))
+    (!demands.is_empty())
+        .then(|| format!("not possible here: {list}; the run uses what the host provides"))
 }
 
 impl ScenarioCluster {
@@ -126,12 +132,12 @@ impl ScenarioCluster {
         let mut stage =
             Self { cluster, networks, module: name, port, watching, nodes, data, frozen };
         for host in stage.nodes.clone() {
-            stage.start_services(stage.node(host)).context("systemd on a node")?;
+            stage.start_services(stage.node(host)).context("cannot start systemd on a node")?;
         }
         Ok(stage)
     }
 
-    /// Starts the service manager of a node, if a checker looks at a unit of it.
+    /// Starts systemd on a node, if a checker monitors a systemd unit.
     fn start_services(&mut self, machine: usize) -> Result<()> {
         let units = self.watching.units();
         if !units.is_empty() && machine < self.nodes.len() {
@@ -140,26 +146,28 @@ impl ScenarioCluster {
         Ok(())
     }
 
-    /// The nodes that run the module.
+    /// Returns the nodes that run the module.
     pub(super) fn nodes(&self) -> &[HostId] {
         &self.nodes
     }
 
-    /// Writes to the replicated directory of a host as a program outside of the module would;
-    /// returns whether that was possible.
+    /// Writes to a host's replicated directory, as a program outside the module would. Returns
+    /// whether the write succeeded.
     pub(super) fn write(&self, host: HostId) -> bool {
         let file = self.data.join("by-itself");
         let machine = self.cluster.lab().machine(self.node(host));
         machine.enter(|| fs::write(&file, "a line\n")).is_ok()
     }
 
-    /// The machine of a host; `None` if this cluster has none (a witness without a lease).
+    /// Returns the machine number of a host, or `None` if the cluster lacks that host. For example,
+    /// there is no witness unless the policy is `lease`.
     pub(super) fn machine(&self, host: HostId) -> Option<usize> {
         let name = if host == HostId::W { WITNESS_NAME } else { host.name() };
         self.cluster.machine_named(name)
     }
 
-    /// The machine of a host that every cluster has.
+    /// Returns the machine number of a host. The host must exist in every cluster: a node, the
+    /// router or the client.
     pub(super) fn node(&self, host: HostId) -> usize {
         self.machine(host).expect("nodes, router and client are always there")
     }
@@ -168,7 +176,7 @@ impl ScenarioCluster {
         Lab::virtual_v4(0).into()
     }
 
-    /// The hosts on which a daemon runs, in the order in which they start.
+    /// Returns the hosts that run a daemon, in the order in which they start.
     pub(super) fn daemons(&self) -> Vec<HostId> {
         std::iter::once(HostId::W).chain(self.nodes.iter().copied()).collect()
     }
@@ -182,20 +190,21 @@ impl ScenarioCluster {
         Ok(())
     }
 
-    /// Whether every node answers and hears its peer.
+    /// Returns whether every node responds and receives heartbeats from its peers.
     pub(super) fn all_hear(&self) -> bool {
         self.nodes
             .iter()
             .all(|host| self.status(*host).is_some_and(|s| s.peers.iter().all(|p| p.alive)))
     }
 
-    /// The traces of the nodes, for messages.
+    /// Returns the paths of the nodes' trace files, for use in messages.
     pub(super) fn traces(&self) -> String {
         let files = self.nodes.iter().map(|host| self.cluster.trace_file(self.node(*host)));
         files.map(|file| file.display().to_string()).collect::<Vec<_>>().join(" and ")
     }
 
-    /// The status of the module as the node's daemon reports it; `None` if it cannot.
+    /// Returns the module's status as the node's daemon reports it, or `None` if the daemon is
+    /// dead, frozen or not responding.
     pub(super) fn status(&self, host: HostId) -> Option<ModuleStatus> {
         let machine = self.node(host);
         if self.is_frozen(host) || !self.cluster.runs(machine) {
@@ -204,20 +213,21 @@ impl ScenarioCluster {
         self.cluster.status(machine, self.module)
     }
 
-    /// What `havre verify` objects to, if a node is primary of a pair in sync.
+    /// Runs `havre verify` on the primary and returns its error, if any. Returns `None` if the pair
+    /// is not in sync.
     pub(super) fn verify(&self) -> Option<String> {
         let is_primary =
             |host: &HostId| self.status(*host).is_some_and(|it| it.state == State::Prim);
         let primary = HostId::DATA.into_iter().find(is_primary)?;
-        let said = self.cluster.havre(self.node(primary), &["verify", "-m", MODULE]);
-        said.err().map(|error| format!("{error:#}"))
+        let result = self.cluster.havre(self.node(primary), &["verify", "-m", MODULE]);
+        result.err().map(|error| format!("{error:#}"))
     }
 
     pub(super) fn has_power(&self, host: HostId) -> bool {
         self.machine(host).is_some_and(|machine| self.cluster.lab().machine(machine).is_on())
     }
 
-    /// Whether a machine has power and is not frozen.
+    /// Returns whether a machine has power and is not frozen.
     pub(super) fn is_live(&self, host: HostId) -> bool {
         self.has_power(host) && !self.is_frozen(host)
     }
@@ -226,7 +236,7 @@ impl ScenarioCluster {
         self.frozen.contains(&host)
     }
 
-    /// Stops or continues every process of a machine; false if nothing changes.
+    /// Freezes or resumes every process of a machine. Returns false if nothing changed.
     pub(super) fn freeze(&mut self, host: HostId, frozen: bool) -> Result<bool> {
         let Some(machine) = self.machine(host) else { return Ok(false) };
         if self.is_frozen(host) == frozen || !self.cluster.lab().machine(machine).is_on() {
@@ -252,7 +262,8 @@ impl ScenarioCluster {
         Ok(true)
     }
 
-    /// Gives a machine power and starts its daemon, whichever it lacks; false if it lacks neither.
+    /// Powers a machine on if it is off, and starts its daemon if the daemon is not running.
+    /// Returns false if neither was needed.
     pub(super) fn power_on(&mut self, host: HostId) -> Result<bool> {
         let Some(machine) = self.machine(host) else { return Ok(false) };
         let off = !self.cluster.lab().machine(machine).is_on();
@@ -277,7 +288,7 @@ impl ScenarioCluster {
         }
     }
 
-    /// A daemon that ended without being told to.
+    /// Returns a host whose daemon has exited unexpectedly, with the exit status.
     pub(super) fn ended_by_itself(&mut self) -> Option<(HostId, ExitStatus)> {
         self.daemons().into_iter().find_map(|host| {
             let machine = self.machine(host)?;
@@ -285,13 +296,13 @@ impl ScenarioCluster {
         })
     }
 
-    /// Working files of the module on a node.
+    /// Returns the directory with the module's working files (`SAFEUSERVAR`) on a node.
     pub(super) fn user_var(&self, host: HostId) -> PathBuf {
         self.cluster.state_dir(self.node(host)).join("var").join(self.module)
     }
 }
 
-/// The ledger of a pair.
+/// Returns the module of a pair, which runs the ledger.
 fn pair_module(
     setup: &ClusterSetup,
     data: &Path,
@@ -330,7 +341,7 @@ fn userconfig(setup: &ClusterSetup, data: &Path, watching: &CheckerSetup, scale:
         Policy::None => ("none", String::new()),
         Policy::Lease => ("lease", String::new()),
         Policy::Ping => {
-            // The router is the machine after the nodes.
+            // The router is the first machine after the nodes.
             let router = Lab::machine_v4(0, HostId::DATA.len());
             ("ping", format!("<check><splitbrain exec=\"ping\" arg=\"{router}\"/></check>"))
         }
@@ -343,7 +354,7 @@ fn userconfig(setup: &ClusterSetup, data: &Path, watching: &CheckerSetup, scale:
     let contract = contract_word(setup.contract);
     format!(
         "<!DOCTYPE safe>\n<safe><service mode=\"mirror\" boot=\"auto\" quorum=\"{policy}\" \
-         defaultprim=\"{primary}\" failover=\"{}\"{watchdog}>\
+         defaultprim=\"{primary}\" failover=\"{}\"{restart_limit}>\
          <heart pulse=\"{}ms\" timeout=\"{}ms\">{heartbeats}</heart>\
          <vip><interface_list><interface check=\"off\"><real_interface>\
          <virtual_addr addr=\"{}\" where=\"one_side_alias\" check=\"off\"/></real_interface>\
@@ -356,7 +367,7 @@ fn userconfig(setup: &ClusterSetup, data: &Path, watching: &CheckerSetup, scale:
         millis(setup.timeout),
         ScenarioCluster::virtual_address(),
         data = data.display(),
-        watchdog = watching.service,
+        restart_limit = watching.service,
         checkers = watching.elements,
     )
 }

@@ -1,7 +1,8 @@
-//! Calls the module's client again and again, and remembers what it acknowledged.
+//! Calls the module's test client repeatedly, and records which calls succeeded.
 //!
-//! A call to a dead server may hang for minutes. So the next one begins after [`OVERLAP`] without
-//! waiting for it: a gap is the service's, not the client's time-out.
+//! A call to a dead server may hang for minutes, so the next call starts after [`OVERLAP`] even if
+//! the previous call is still running. A gap between successful calls therefore measures the outage
+//! of the service, not the timeout of the client.
 
 use std::{
     collections::BTreeSet,
@@ -25,24 +26,26 @@ use super::description::ClientKind;
 use crate::demo::workload::AcknowledgedRecords;
 
 const OVERLAP: Duration = Duration::from_millis(200);
-/// Between two calls, so that the client leaves the processors to the servers.
+/// The pause after a successful call, so that the client leaves the CPUs to the servers.
 const PAUSE: Duration = Duration::from_millis(40);
-/// The oldest call is killed for one more: after 5 s or later.
+/// The maximum number of concurrent calls. When this limit is reached, the oldest call is killed
+/// before a new one starts. By then the oldest call has run for at least 5 s.
 const CALLS_MAX: usize = 25;
 const POLL: Duration = Duration::from_millis(5);
 
-/// Makes the command that calls the client, for a service at that address.
+/// A function that builds the command which runs the test client. The argument is the service's
+/// address.
 pub(super) type ClientCommand = Box<dyn Fn(IpAddr) -> Command + Send>;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct ClientRecord {
     pub(super) calls: AcknowledgedRecords,
-    /// What the last call said that failed.
+    /// The last line of output from the most recent failed call.
     pub(super) complaint: String,
 }
 
 impl ClientRecord {
-    /// The acknowledged numbers that the output of `client read` lacks.
+    /// Returns the acknowledged numbers that are missing from the output of `client read`.
     pub(super) fn lost(&self, read: &str) -> Vec<u64> {
         let found: BTreeSet<u64> = read.lines().filter_map(|l| l.trim().parse().ok()).collect();
         let numbers = self.calls.acknowledged.iter().map(|(number, _)| *number);
@@ -71,9 +74,9 @@ pub(super) struct RunningClient {
 pub(super) struct ClientCaller {
     pub(super) command: ClientCommand,
     pub(super) kind: ClientKind,
-    /// Called in turn.
+    /// The service's addresses. Successive calls use them in turn.
     pub(super) addresses: Vec<IpAddr>,
-    /// For the output of calls.
+    /// The directory for the output of the calls.
     pub(super) folder: PathBuf,
 }
 
@@ -87,10 +90,10 @@ impl ClientCaller {
     pub(super) fn start(self) -> RunningClient {
         let shared = Arc::new(SharedRecord::default());
         let own = Arc::clone(&shared);
-        RunningClient { shared, thread: Some(thread::spawn(move || self.call_on(&own))) }
+        RunningClient { shared, thread: Some(thread::spawn(move || self.call_repeatedly(&own))) }
     }
 
-    fn call_on(&self, shared: &SharedRecord) {
+    fn call_repeatedly(&self, shared: &SharedRecord) {
         let (mut calls, mut next) = (Vec::<Call>::new(), Instant::now());
         let mut planned = (1..).zip(self.addresses.iter().cycle());
         while !shared.ending.load(Ordering::Relaxed) {
@@ -101,7 +104,7 @@ impl ClientCaller {
                     record.calls.acknowledged.push((call.number, Instant::now()));
                     next = next.min(Instant::now() + PAUSE);
                 } else {
-                    record.complaint = call.last_words().unwrap_or_else(|| status.to_string());
+                    record.complaint = call.last_line().unwrap_or_else(|| status.to_string());
                 }
                 false
             });
@@ -137,15 +140,15 @@ impl ClientCaller {
 }
 
 impl Call {
-    fn last_words(&self) -> Option<String> {
-        let said = String::from_utf8_lossy(&fs::read(&self.output).ok()?).into_owned();
-        Some(said.trim_end().lines().next_back()?.chars().take(300).collect())
+    fn last_line(&self) -> Option<String> {
+        let printed = String::from_utf8_lossy(&fs::read(&self.output).ok()?).into_owned();
+        Some(printed.trim_end().lines().next_back()?.chars().take(300).collect())
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        // What cannot be ended or removed here goes with the laboratory.
+        // Errors are ignored, because leftover processes and files are removed with the laboratory.
         if matches!(self.child.try_wait(), Ok(None)) {
             let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
             let _ = self.child.wait();
@@ -163,7 +166,7 @@ impl RunningClient {
 impl Drop for RunningClient {
     fn drop(&mut self) {
         self.shared.ending.store(true, Ordering::Relaxed);
-        // A panic of it was printed.
+        // If the thread panicked, the panic has already been printed.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

@@ -1,4 +1,5 @@
-//! A module, and what its folder `try` says about trying it. Format: docs/user/trying.md.
+//! Reads a module and its folder `try`, which describes how to test the module. The format is in
+//! docs/user/trying.md.
 
 use std::{
     collections::BTreeMap,
@@ -33,44 +34,45 @@ struct CasesFile {
     case: Vec<CaseDescription>,
 }
 
-/// One way to run the module.
+/// One test case: one configuration in which the module is run.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct CaseDescription {
     pub(super) name: String,
     pub(super) application: Option<String>,
-    /// Programs, and files by their absolute paths.
+    /// The programs that the case needs, and the absolute paths of the files that it needs.
     needs: Vec<String>,
     /// A command that prints the application's version.
     pub(super) version: Option<String>,
     pub(super) processes: Vec<String>,
-    /// Seconds for the service to come back.
+    /// How long the service may take to come back, in seconds.
     #[serde(rename = "patience")]
     pub(super) grace_period: Option<u16>,
-    /// Faults that do not apply, and why.
+    /// The faults that do not apply, each with the reason.
     pub(super) skip: BTreeMap<StandardFault, String>,
     pub(super) values: BTreeMap<String, String>,
     pub(super) client: Option<ClientKind>,
-    /// Size of each block volume, as `havre volume create` takes it.
+    /// The size of each block volume, in the format of `havre volume create`.
     pub(super) volume: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum ClientKind {
-    /// Stores numbers and reads them back.
+    /// The client stores numbers and reads them back.
     Write,
-    /// Only says whether it is served.
+    /// The client only reports whether the service responds.
     Ask,
 }
 
-/// The modules with a client in a folder that is no module itself; else the path.
+/// Expands a command-line argument into module paths. If `path` is a folder of modules, returns the
+/// modules that have a test client. If there are no such modules, returns `path` itself.
 pub(super) fn modules_at(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
     let has_client = |path: &PathBuf| {
         let packed = path.extension().is_some_and(|ending| ending == "safe");
         (packed || path.join(CONFIGURATION).exists())
-            // One that cannot be read is told, not passed over.
+            // Keep a module that cannot be read, so that its error is reported later.
             && package(path).map_or(true, |package| package.files.contains_key(CLIENT))
     };
     let mut found: Vec<PathBuf> = entries.filter(has_client).collect();
@@ -85,7 +87,10 @@ pub(super) fn modules_at(path: &Path) -> Vec<PathBuf> {
 fn package(path: &Path) -> Result<Package> {
     let found = fs::metadata(path)?;
     if found.is_dir() {
-        ensure!(path.join(CONFIGURATION).exists(), "no {CONFIGURATION} in it: name a module");
+        ensure!(
+            path.join(CONFIGURATION).exists(),
+            "the folder has no {CONFIGURATION}: give the path of a module"
+        );
         return Ok(Package::of_folder(path)?);
     }
     ensure!(found.is_file() && found.len() <= PACKAGE_BYTES_MAX as u64, "not a module package");
@@ -93,7 +98,7 @@ fn package(path: &Path) -> Result<Package> {
 }
 
 impl DescribedModule {
-    /// `with`: a folder that takes the place of the module's `try`.
+    /// Reads a module. If `with` is given, that folder replaces the module's folder `try`.
     pub(super) fn read(path: &Path, with: Option<&Path>) -> Result<Self> {
         let mut package = package(path)?;
         if let Some(folder) = with {
@@ -104,9 +109,10 @@ impl DescribedModule {
         }
         ensure!(
             package.files.contains_key(CLIENT),
-            "no {CLIENT}: write a program that stores a number in the application (`client write \
-             N`) and prints all of them (`client read`); put it into the module's folder try, or \
-             into a folder named by --with. See docs/user/trying.md"
+            "{CLIENT} is missing: write a program that stores a number in the application \
+             (`client write N`) and prints all stored numbers (`client read`). Put the program \
+             in the module's folder `try`, or in a folder given with --with. See \
+             docs/user/trying.md"
         );
         package.make_readable();
         for (path, file) in &mut package.files {
@@ -131,18 +137,19 @@ impl DescribedModule {
     }
 }
 
-/// A name that may stand in a command and in a path.
+/// Replaces every character that is unsafe in a command or a path.
 fn plain(name: &str) -> String {
     name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_")
 }
 
 impl CaseDescription {
-    /// What it needs and the system in `root` lacks.
+    /// Returns the needed programs and files that are missing from the system in `root`.
     pub(super) fn missing(&self, root: &Path) -> Vec<&str> {
         let [(_, folders), ..] = ENVIRONMENT;
         let is_there = |needed: &str| {
             std::env::split_paths(folders).map(|folder| folder.join(needed)).any(|path| {
-                // A link may lead to a place within the root.
+                // Do not follow symbolic links, because their targets are meant to be resolved
+                // inside `root`.
                 root.join(path.strip_prefix("/").unwrap_or(&path)).symlink_metadata().is_ok()
             })
         };

@@ -1,4 +1,5 @@
-//! The standard faults: what is done to a site, and what must follow.
+//! The standard faults of `havre lab try`. Each function injects one fault into the servers under
+//! test (the *site*) and checks that the service recovers.
 
 use std::{fs, thread::sleep, time::Instant};
 
@@ -21,34 +22,36 @@ const NOT_BACK: &str = "the service did not come back";
 pub(super) enum StandardFault {
     /// `havre swap` on the primary.
     Swap,
-    /// `havre stop` where the application runs, then `havre start`.
+    /// `havre stop` on the node that runs the application, then `havre start`.
     Stop,
-    /// The server loses its power and what its disks had not written; then it returns.
+    /// The server loses power and all unwritten data. Then it boots again.
     #[value(alias = "return")]
     PowerCut,
     /// The application's processes are killed.
     Kill,
-    /// The application's processes stand still.
+    /// The application's processes are frozen.
     Hang,
-    /// The whole server stands still, and goes on after the takeover.
+    /// The whole server is frozen, and resumes after the takeover.
     Freeze,
-    /// The server is cut off from all networks, and connected again after the takeover.
+    /// The server is cut off from all networks, and is reconnected after the takeover.
     Cable,
-    /// The data disk is full for a while: the secondary's, then the primary's.
+    /// The data disk is full for a while, first on the secondary and then on the primary.
     FullDisk,
-    /// The primary's data disk fails; after the failover that server is rebooted.
+    /// The primary's data disk fails. After the failover, that server is rebooted.
     FailedDisk,
     /// The primary's data disk hangs, and works again after the failover.
     HangingDisk,
     /// A switchover to a node whose start script fails.
     FailedStart,
-    /// Both nodes lose their power at once; then they return.
+    /// Both nodes lose power at the same time. Then they boot again.
     PowerCutBoth,
-    /// Only install and start.
+    /// No fault: only install and start the module.
     None,
 }
 
-/// A row of the table: its name, and what is done, given the node that runs the application.
+/// One step of a fault, which becomes one row of the results table. Holds the step's name and the
+/// function that performs the step. The function receives the number of the node that runs the
+/// application.
 pub(super) type FaultStep = (&'static str, fn(&mut TriedSite<'_>, usize) -> Result<()>);
 
 impl StandardFault {
@@ -72,8 +75,8 @@ impl StandardFault {
         }
     }
 
-    /// Why it cannot be played against that site.
-    pub(super) fn excuse(self, site: &TriedSite<'_>) -> Option<String> {
+    /// Returns the reason why this fault does not apply to the site, or `None` if it applies.
+    pub(super) fn reason_to_skip(self, site: &TriedSite<'_>) -> Option<String> {
         let module = site.module;
         let why = match self {
             Self::Swap | Self::FailedStart if module.is_farm() => "a farm has no primary",
@@ -94,7 +97,8 @@ impl StandardFault {
     }
 }
 
-/// The nodes that a fault hits, one after the other: in a farm either may have the client.
+/// Returns the nodes that get the fault, one after the other. In a farm both nodes get it, because
+/// either node may be serving the client.
 pub(super) fn victims(site: &TriedSite<'_>, fault: StandardFault) -> Vec<usize> {
     if site.module.is_farm() && fault != StandardFault::PowerCutBoth {
         return NODES.into();
@@ -103,7 +107,7 @@ pub(super) fn victims(site: &TriedSite<'_>, fault: StandardFault) -> Vec<usize> 
 }
 
 fn swap(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
-    in_order(site, |site| {
+    check_planned_stop(site, |site| {
         site.havre(node, "swap")?;
         is_taken_over(site, node)
     })?;
@@ -111,7 +115,7 @@ fn swap(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
 }
 
 fn stop(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
-    in_order(site, |site| {
+    check_planned_stop(site, |site| {
         site.havre(node, "stop")?;
         site.until("the module does not stop", |site| Ok(site.state(node) == Some(State::Stop)))?;
         is_taken_over(site, node)
@@ -120,8 +124,10 @@ fn stop(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
     site.recover()
 }
 
-/// Judges the stop script of a planned stop. After a fault it may need the forced one's help.
-fn in_order(
+/// Runs a planned stop, and fails if the stop script leaves processes running. Only planned stops
+/// are checked this way. After a fault, the script may rely on Havre to kill the remaining
+/// processes.
+fn check_planned_stop(
     site: &mut TriedSite<'_>,
     stop: impl FnOnce(&mut TriedSite<'_>) -> Result<()>,
 ) -> Result<()> {
@@ -157,7 +163,7 @@ fn bring_back(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
 
 fn kill(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
     signal(site, node, Signal::KILL)?;
-    site.until("nothing started the killed application again", |site| {
+    site.until("the killed application was not restarted", |site| {
         let elsewhere = !site.module.is_farm() && !site.processes(1 - node).is_empty();
         Ok(elsewhere || !site.processes(node).is_empty() || site.state(node) == Some(State::Stop))
     })?;
@@ -171,16 +177,17 @@ fn hang(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
     site.recover()
 }
 
-/// Signals the application's processes, and waits until they are gone.
+/// Sends a signal to the application's processes, and waits until they are gone.
 fn signal(site: &mut TriedSite<'_>, node: usize, signal: Signal) -> Result<()> {
     let hit = site.processes(node);
     ensure!(!hit.is_empty(), "the application does not run on {}", MACHINES[node]);
     for process in &hit {
-        // It may have ended since it was listed.
+        // The process may have exited since it was listed.
         let _ = kill_process(process.pid, signal);
     }
     let stays = format!(
-        "{} hangs; no checker that asks the application (<custom>) and no stop script ended it",
+        "{} hangs, and neither a <custom> checker that queries the application nor a stop script \
+         ended the hang",
         names_of(&hit)
     );
     site.until(&stays, |site| Ok(!site.processes(node).iter().any(|now| hit.contains(now))))
@@ -193,7 +200,9 @@ fn freeze(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
     let taken = is_taken_over(site, node);
     site.servers.freeze(node, false)?;
     taken?;
-    // Nothing can end the application before the server wakes; it has no data and no address then.
+    // The application cannot be stopped until the server has resumed, so wait a little before
+    // watching this node again. During that time the application has no access to the data or to
+    // the virtual IP address.
     let woke = Instant::now();
     site.until(NOT_BACK, |site| {
         Ok(site.processes(node).is_empty() || woke.elapsed() > site.module.timeout * 2)
@@ -212,17 +221,19 @@ fn cut_cables(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
 
 fn fill_secondary(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
     let ballast = site.servers.fill_disk(1 - primary)?;
-    // An application that writes into room which it has reserved would never meet the full disk.
+    // Write a new file, because an application that writes into preallocated space would never
+    // notice the full disk.
     let growth = site.servers.path(primary, &site.module.servers.data[0]).join(".lab-growth");
     fs::write(&growth, vec![1; 1 << 20])?;
     sleep(site.module.timeout);
-    site.is_served("the primary did not go on alone")?;
+    site.is_served("the primary did not continue without its secondary")?;
     fs::remove_file(growth)?;
     fs::remove_file(ballast)?;
     site.recover()
 }
 
-/// The application may refuse or end meanwhile; it must not acknowledge what it cannot store.
+/// Fills the primary's data disk for a while. The application may reject writes or exit during that
+/// time, but it must not acknowledge a write that it cannot store.
 fn fill_primary(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
     let ballast = site.servers.fill_disk(primary)?;
     sleep(site.module.timeout * 2);
@@ -252,19 +263,19 @@ fn on_start_failure(site: &TriedSite<'_>) -> StartFailure {
 
 fn fail_start(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
     let (secondary, shared) = (1 - primary, site.servers.shared());
-    let command = shared.join(format!("{START_MUST_FAIL}{}", MACHINES[secondary]));
-    fs::write(&command, "")?;
+    let marker = shared.join(format!("{START_MUST_FAIL}{}", MACHINES[secondary]));
+    fs::write(&marker, "")?;
     site.havre(primary, "swap")?;
     let note = shared.join(START_HAS_FAILED);
     site.until("the other node does not try to start", |_| Ok(note.exists()))?;
     let stops = on_start_failure(site) == StartFailure::Stop;
     let end = if stops { State::Stop } else { State::Second };
-    site.until("the application did not return to its first node", |site| {
+    site.until("the application did not fail back to its original node", |site| {
         let serves = matches!(site.state(primary), Some(State::Alone | State::Prim));
         Ok(serves && site.state(secondary) == Some(end))
     })?;
     site.is_served(NOT_BACK)?;
-    fs::remove_file(command)?;
+    fs::remove_file(marker)?;
     fs::remove_file(note)?;
     if stops {
         site.havre(secondary, "start")?;
@@ -272,9 +283,11 @@ fn fail_start(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
     site.recover()
 }
 
-/// The former secondary boots first, so that it must decide without its peer.
+/// Cuts the power of both nodes. The former secondary boots first, so that it must decide without
+/// its peer whether to become primary.
 fn cut_all_power(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
-    // The cables go first: neither node can act on the other's end before its own.
+    // Unplug the cables first. Otherwise the node that dies last could react to the death of the
+    // other node.
     for node in NODES {
         site.watch.follow(node, None);
         site.servers.each_cable(node, Lab::unplug)?;

@@ -1,5 +1,6 @@
-//! A module as it runs in the laboratory: with its addresses, short time-outs, and a stop script
-//! that says when it has ended. All else stays as its author wrote it.
+//! Adapts a module to the laboratory. The module gets the laboratory's addresses, short timeouts,
+//! and a stop script that reports when it has finished. Everything else stays as the module's
+//! author wrote it.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +32,8 @@ use crate::machines::{
 };
 
 pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
-/// As many as a farm misses by default before it elects a leader.
+/// The number of heartbeats per timeout. By default, a farm elects a new leader after this many
+/// heartbeats of the old leader are missed.
 const PULSES_PER_TIMEOUT: u32 = 20;
 const WAIT_LIMIT_S: u16 = 120;
 const FIRST_VIRTUAL_HOST: u8 = 100;
@@ -44,7 +46,7 @@ pub(super) struct FittedModule {
     pub(super) package: Package,
     pub(super) config: ModuleConfig,
     pub(super) servers: ServerSpec,
-    /// For the programs of `try`.
+    /// The module's macros, which are passed to the programs in `try` as environment variables.
     pub(super) macros: BTreeMap<String, String>,
     pub(super) processes: ProcessSelection,
     pub(super) client: ClientKind,
@@ -64,10 +66,12 @@ impl FittedModule {
             values.push((name.to_owned(), value.to_owned()));
         }
         let mut package = module.package.clone();
-        let file = package.files.get_mut(CONFIGURATION).context("no configuration")?;
+        let file =
+            package.files.get_mut(CONFIGURATION).context("the module has no configuration file")?;
         let text = config::text::decode(Path::new(CONFIGURATION), file.bytes.clone())?;
         let timeout = HEARTBEAT_TIMEOUT.mul_f64(arguments.scale);
-        let text = hurried(moved(fill::filled(&text, &values)?), timeout);
+        let text =
+            with_short_timeouts(with_laboratory_addresses(fill::filled(&text, &values)?), timeout);
         file.bytes = text.clone().into_bytes();
         watch::report_stops(&mut package);
         if arguments.faults.is_empty() || arguments.faults.contains(&StandardFault::FailedStart) {
@@ -107,13 +111,14 @@ impl FittedModule {
         self.config.service.mode == ServiceMode::Farm
     }
 
-    /// The directories that hold the image of a block volume.
+    /// Returns the directories that hold the image of a block volume.
     pub(super) fn volumes(&self) -> &[PathBuf] {
         let kind = self.config.rfs.as_ref().map(|rfs| rfs.disk.kind);
         if kind == Some(ReplicatedKind::Block) { &self.servers.data } else { &[] }
     }
 
-    /// Where clients find the service: without a virtual address, at one of the nodes.
+    /// Returns the addresses at which clients reach the service: the first virtual IP address, or
+    /// the nodes' addresses if the module has no virtual IP.
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
         match self.config.interfaces.iter().flat_map(|interface| &interface.addresses).next() {
             Some(first) => vec![first.addr],
@@ -134,13 +139,13 @@ fn processes(case: &CaseDescription, config: &ModuleConfig) -> Result<ProcessSel
     }
     ensure!(
         !names.is_empty(),
-        "which processes are the application's? Name them in try/try.toml, below [[case]]: \
-         processes = [\"NAME\"]"
+        "cannot tell which processes belong to the application: list them in try/try.toml, under \
+         [[case]]: processes = [\"NAME\"]"
     );
     Ok(ProcessSelection::Named(names))
 }
 
-/// The names of the networks that it uses.
+/// Returns the names of the networks that the module uses.
 fn lans(text: &str, macros: &BTreeMap<String, String>) -> Vec<String> {
     let mut lans = Vec::new();
     for element in edit::elements(text).unwrap_or_default() {
@@ -152,8 +157,9 @@ fn lans(text: &str, macros: &BTreeMap<String, String>) -> Vec<String> {
     if lans.is_empty() { ServerSpec::default().lans } else { lans }
 }
 
-/// Replaces the addresses of the module's own site, wherever they stand.
-fn moved(mut text: String) -> String {
+/// Replaces the addresses of the module's real network with laboratory addresses, everywhere in the
+/// configuration.
+fn with_laboratory_addresses(mut text: String) -> String {
     let mut hosts = FIRST_VIRTUAL_HOST..CLIENT_HOST;
     let macros = config::names(&text, &BTreeMap::new());
     let elements = edit::elements(&text).unwrap_or_default();
@@ -161,7 +167,7 @@ fn moved(mut text: String) -> String {
     for (before, element) in elements.iter().zip(elements.iter().skip(1)) {
         let (attribute, host) = match (before.spec.name, element.spec.name) {
             (_, "virtual_addr") => ("addr", hosts.next()),
-            // The switch stands in for the site's router.
+            // The laboratory's switch stands in for the router of the real network.
             ("ping", "to") => ("addr", Some(CLIENT_HOST)),
             ("intf", "to") => ("local_addr", Some(0)),
             _ => continue,
@@ -185,7 +191,7 @@ fn moved(mut text: String) -> String {
     set_all(set_all(text, "interface", "name", None), "virtual_addr", "netmask", None)
 }
 
-fn hurried(text: String, timeout: Duration) -> String {
+fn with_short_timeouts(text: String, timeout: Duration) -> String {
     let [pulse, timeout] =
         [timeout / PULSES_PER_TIMEOUT, timeout].map(|time| format!("{}ms", time.as_millis()));
     let settings = [
@@ -198,10 +204,10 @@ fn hurried(text: String, timeout: Duration) -> String {
     settings.into_iter().fold(text, |text, (kind, name, value)| set_all(text, kind, name, value))
 }
 
-/// Sets or removes an attribute of every element of a kind.
+/// Sets an attribute on every element of a kind, or removes the attribute if `value` is `None`.
 fn set_all(text: String, kind: &str, attribute: &str, value: Option<&str>) -> String {
     let elements = edit::elements(&text).unwrap_or_default();
-    // From the end, because a change moves the places behind it.
+    // Work backwards, because an edit shifts the positions of all later elements.
     let elements = elements.iter().rev().filter(|element| element.spec.name == kind);
     elements.fold(text, |text, element| element.with(&text, attribute, value).unwrap_or(text))
 }
@@ -211,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_a_site_become_those_of_the_laboratory_in_checkers_too() {
+    fn addresses_are_replaced_everywhere_including_in_checkers() {
         let text = |[one, two, router]: [&str; 3], nic: &str| {
             format!(
                 "<safe><macro name='IP' value='{one}'/><service><vip><interface_list>\
@@ -222,6 +228,9 @@ mod tests {
             )
         };
         let site = text(["192.0.2.9", "2001:db8::9", "gateway"], " name='eth0'");
-        assert_eq!(moved(site), text(["10.77.0.100", "fd77::65", "10.77.0.254"], ""));
+        assert_eq!(
+            with_laboratory_addresses(site),
+            text(["10.77.0.100", "fd77::65", "10.77.0.254"], "")
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! One case from the boot of its servers to their logs. It ends at its first failure: what follows
-//! would only show the consequences.
+//! Runs one test case, from booting its servers to saving their logs. A case stops at its first
+//! failure, because later steps would only show the consequences of that failure.
 
 use std::{
     fs,
@@ -23,7 +23,7 @@ use super::{
 use crate::machines::{directory::LaboratoryDirectory, servers::Servers};
 
 const START: &str = "start";
-/// Lines of each node's log in the report of a failure.
+/// The report of a failure includes this many lines from each node's log.
 const LOG_LINES: usize = 60;
 
 pub(super) fn case(module: &FittedModule, program: &Path, arguments: &TryArguments) -> TriedCase {
@@ -66,7 +66,11 @@ fn on_servers(
     }
     if let Some(script) = &arguments.shell {
         let doors = site.servers.doors();
-        println!("  the servers are up: {}/node1 COMMAND, also node2, witness", doors.display());
+        println!(
+            "  the servers are up. To run a command on node1, use {}/node1 COMMAND (likewise \
+            for node2 and witness)",
+            doors.display()
+        );
         let path = std::env::var_os("PATH").unwrap_or_default();
         let path = std::env::join_paths([doors].into_iter().chain(std::env::split_paths(&path)))?;
         let status = Command::new("sh").args(["-c", script]).env("PATH", path).status()?;
@@ -78,8 +82,8 @@ fn on_servers(
 }
 
 fn play(case: &mut TriedCase, site: &mut TriedSite<'_>, fault: StandardFault) {
-    let after_failure = case.has_failed().then(|| "after a failure".to_owned());
-    if let Some(why) = after_failure.or_else(|| fault.excuse(site)) {
+    let after_failure = case.has_failed().then(|| "an earlier step failed".to_owned());
+    if let Some(why) = after_failure.or_else(|| fault.reason_to_skip(site)) {
         for (name, _) in fault.steps() {
             case.add(TriedStep::unplayed(name, TestOutcome::Skipped(why.clone())));
         }
@@ -98,16 +102,16 @@ fn play(case: &mut TriedCase, site: &mut TriedSite<'_>, fault: StandardFault) {
     }
 }
 
-/// Does something to the site, then reads all data back.
+/// Performs one step on the servers, then reads all data back.
 fn step<'m>(
     site: &mut TriedSite<'m>,
     name: String,
     act: impl FnOnce(&mut TriedSite<'m>) -> Result<()>,
 ) -> TriedStep {
-    site.tell(&name);
+    site.log_progress(&name);
     let (begun, before) = (Instant::now(), site.record().calls.acknowledged.len());
     let (mut gap, mut lost) = (None::<Duration>, None);
-    let held = act(site).and_then(|()| {
+    let result = act(site).and_then(|()| {
         gap = Some(site.record().calls.longest_gap(begun));
         if site.module.client == ClientKind::Ask {
             return Ok(());
@@ -116,9 +120,9 @@ fn step<'m>(
         lost = Some(numbers.len());
         if let (Some(first), Some(last)) = (numbers.first(), numbers.last()) {
             bail!(
-                "acknowledged writes are lost: {} between number {first} and {last}\n\
-                 Does the application call fsync before it answers, are all its data in a \
-                 replicated directory, and does `client read` print one number a line?",
+                "acknowledged writes are lost: {} between number {first} and {last}\nCheck that \
+                 the application calls fsync before it replies, that all its data is in a \
+                 replicated directory, and that `client read` prints one number per line.",
                 numbers.len()
             );
         }
@@ -127,7 +131,7 @@ fn step<'m>(
     TriedStep {
         name,
         fault: StandardFault::None,
-        outcome: held
+        outcome: result
             .map_or_else(|e| TestOutcome::Failed(format!("{e:#}")), |()| TestOutcome::Passed),
         took: begun.elapsed(),
         served: site.record().calls.acknowledged.len() - before,
@@ -141,10 +145,14 @@ fn keep_logs(case: &mut TriedCase, site: &mut TriedSite<'_>, folder: &Path) -> R
     fs::create_dir_all(folder)?;
     let log = format!("havre log -m {} -A", site.module.name);
     for node in NODES.into_iter().filter(|node| site.servers.group(*node).is_some()) {
-        let said = |command| site.servers.shell(node, command).unwrap_or_else(|e| format!("{e:#}"));
-        let (name, log) = (MACHINES[node], said(&log));
+        let output_on_node =
+            |command| site.servers.shell(node, command).unwrap_or_else(|e| format!("{e:#}"));
+        let (name, log) = (MACHINES[node], output_on_node(&log));
         fs::write(folder.join(format!("{name}-module.log")), &log)?;
-        fs::write(folder.join(format!("{name}-system.log")), said("journalctl -o short-precise"))?;
+        fs::write(
+            folder.join(format!("{name}-system.log")),
+            output_on_node("journalctl -o short-precise"),
+        )?;
         let last = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES));
         case.log.extend(last.map(|line| format!("{name} {line}\n")));
     }

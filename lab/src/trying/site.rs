@@ -1,5 +1,7 @@
-//! Two nodes and a witness with the module that is tried: installing it, and waiting for what must
-//! come. Each wait fails with what the servers and the client say instead.
+//! The *site* of `havre lab try`: two nodes and a witness that run the module under test.
+//!
+//! This file installs the module and waits for expected states. If a wait times out, the error
+//! shows what the servers and the client report instead.
 
 use std::{
     collections::BTreeSet,
@@ -28,25 +30,26 @@ use crate::machines::{
 
 pub(super) const MACHINES: [&str; 3] = ["node1", "node2", WITNESS_NAME];
 pub(super) const NODES: [usize; 2] = [0, 1];
-/// The client runs beside the witness, which no fault touches.
+/// The client runs on the witness's machine, which no fault affects.
 const CLIENT_MACHINE: usize = 2;
-/// Calls in a row after which the service counts as there.
+/// The service counts as available after this many successful calls.
 const CALLS: usize = 10;
-/// After which a wait first says what it sees.
+/// If a wait lasts this long, the current state is printed for the first time.
 const REMARK_PERIOD: Duration = Duration::from_secs(20);
 const VOLUME_SIZE: &str = "1G";
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct TriedSite<'m> {
-    // Before the servers, so that it ends first.
+    // Declared before the servers, so that the client is stopped first.
     client: Option<RunningClient>,
     pub(super) watch: ProcessWatch,
     pub(super) servers: Servers,
     pub(super) module: &'m FittedModule,
-    /// What is worth knowing about the present fault, and no failure.
+    /// Observations about the current fault. They are worth reporting, but are not failures.
     pub(super) remarks: Vec<String>,
-    /// From when times are told; `None`: nothing is.
+    /// The time from which the timestamps of progress messages are counted. `None` if progress is
+    /// not printed.
     verbose: Option<Instant>,
 }
 
@@ -66,31 +69,31 @@ impl<'m> TriedSite<'m> {
         Ok(Self { client: None, watch, servers, module, remarks: Vec::new(), verbose })
     }
 
-    pub(super) fn tell(&self, text: &str) {
+    pub(super) fn log_progress(&self, text: &str) {
         let Some(begun) = self.verbose else { return };
         for line in text.lines() {
             println!("    {:6.1} {}", begun.elapsed().as_secs_f64(), terminal::line(line));
         }
     }
 
-    /// Does what an administrator does on the first day, then lets the client begin.
+    /// Installs and starts the module as an administrator would, then starts the client.
     pub(super) fn install(&mut self) -> Result<()> {
         let addresses = self.module.addresses();
         if self.module.package.files.contains_key(PREPARE) {
             for (node, turn) in NODES.into_iter().zip(["first", "second"]) {
                 let what = format!("{}# {PREPARE} {turn}", MACHINES[node]);
-                self.tell(&what);
+                self.log_progress(&what);
                 let mut command = self.program(node, &[&in_module(PREPARE), turn])(addresses[0]);
-                self.tell(&output_of(&mut command).context(what)?);
+                self.log_progress(&output_of(&mut command).context(what)?);
             }
         }
         self.havre(0, &format!("module install {SHARED}/.module"))?;
         self.havre(0, "module config")?;
         self.create_volumes()?;
         let commands = if self.module.is_farm() { ["start", "start"] } else { ["prim", "second"] };
-        for (node, command_line) in NODES.into_iter().zip(commands) {
+        for (node, first_command) in NODES.into_iter().zip(commands) {
             self.servers.flush(node)?;
-            self.havre(node, command_line)?;
+            self.havre(node, first_command)?;
         }
         self.until("the module does not start", |site| {
             let stopped = NODES.into_iter().any(|node| site.state(node) == Some(State::Stop));
@@ -98,7 +101,7 @@ impl<'m> TriedSite<'m> {
                 !stopped,
                 "the module does not start\n{}\n{}",
                 site.situation(),
-                site.last_words()
+                site.recent_service_output()
             );
             Ok(site.is_whole())
         })?;
@@ -114,18 +117,18 @@ impl<'m> TriedSite<'m> {
              `processes` in try/try.toml (names as `ps -e` shows them)"
         );
         let mut silent = Vec::new();
-        let heard = self.until("a checker says nothing", |site| {
+        let waited = self.until("a checker reports no state", |site| {
             silent.clear();
             silent = site.silent_checkers()?;
             Ok(silent.is_empty())
         });
-        match heard {
+        match waited {
             Err(error) if !silent.is_empty() => bail!("{}: {error:#}", silent.join(", ")),
-            heard => heard,
+            waited => waited,
         }
     }
 
-    /// Creates the block volumes that `prepare` has not brought.
+    /// Creates the block volumes that the script `prepare` has not created.
     fn create_volumes(&self) -> Result<()> {
         let size = quoted(self.module.case.volume.as_deref().unwrap_or(VOLUME_SIZE));
         for directory in self.module.volumes() {
@@ -137,8 +140,8 @@ impl<'m> TriedSite<'m> {
         Ok(())
     }
 
-    /// The checkers that have not found the application yet. One that finds fault with the sound
-    /// application is an error: it would stop the application some time later.
+    /// Returns the checkers that have not detected the application yet. Fails if a checker reports
+    /// the healthy application as down, because that checker would eventually stop the application.
     fn silent_checkers(&self) -> Result<Vec<String>> {
         let nodes =
             NODES.into_iter().filter_map(|node| self.servers.status(node, &self.module.name));
@@ -153,11 +156,15 @@ impl<'m> TriedSite<'m> {
             };
             let names =
                 Vec::from_iter(of_application.filter(was_down).map(|one| one.name.to_string()));
-            bail!("a checker fails without any fault ({}): correct it", names.join(", "));
+            bail!(
+                "a checker fails without any fault ({}): correct the checker's configuration",
+                names.join(", ")
+            );
         }
-        // A custom checker that loops may speak only when something is wrong.
-        let speaking = of_application.filter(|one| one.name.class() != "custom");
-        let described = speaking.filter(|one| !is_up(one.name.clone())).map(|one| {
+        // Skip custom checkers. A custom checker that runs in a loop may report nothing until
+        // something is wrong.
+        let reporting = of_application.filter(|one| one.name.class() != "custom");
+        let described = reporting.filter(|one| !is_up(one.name.clone())).map(|one| {
             let name = one.name.to_string();
             let mut idle = checks.iter().flat_map(|node| &node.never_enabled);
             match idle.find(|idle| idle.resource == name) {
@@ -168,7 +175,8 @@ impl<'m> TriedSite<'m> {
         Ok(Vec::from_iter(described.collect::<BTreeSet<_>>()))
     }
 
-    /// A program with the environment and the working directory of `try`.
+    /// Returns a function that builds the command for a program. The program runs in the folder
+    /// `try`, with the environment variables that the programs in that folder expect.
     fn program(&self, machine: usize, words: &[&str]) -> ClientCommand {
         let door = self.servers.doors().join(MACHINES[machine]);
         let mut all = vec![format!("--chdir={}", in_module("try")), format!("TRY_SHARED={SHARED}")];
@@ -184,15 +192,15 @@ impl<'m> TriedSite<'m> {
 
     pub(super) fn version(&self) -> Option<String> {
         let command = self.program(0, &["sh", "-c", self.module.case.version.as_ref()?]);
-        let said = output_of(&mut command(self.module.addresses()[0])).ok()?;
-        Some(said.trim().lines().next()?.to_owned())
+        let printed = output_of(&mut command(self.module.addresses()[0])).ok()?;
+        Some(printed.trim().lines().next()?.to_owned())
     }
 
-    /// Gives a command about the module.
+    /// Runs a `havre` command for the module on a node.
     pub(super) fn havre(&self, node: usize, words: &str) -> Result<()> {
         let command = format!("havre {words} -m {}", self.module.name);
-        self.tell(&format!("{}# {command}", MACHINES[node]));
-        self.tell(&self.servers.shell(node, &command)?);
+        self.log_progress(&format!("{}# {command}", MACHINES[node]));
+        self.log_progress(&self.servers.shell(node, &command)?);
         Ok(())
     }
 
@@ -201,7 +209,8 @@ impl<'m> TriedSite<'m> {
         group.map(|group| self.module.processes.within(group)).unwrap_or_default()
     }
 
-    /// The state of a node that answers and is not on its way to another.
+    /// Returns the module's state on a node. Returns `None` if the node does not respond or its
+    /// state is Transient.
     pub(super) fn state(&self, node: usize) -> Option<State> {
         let status = self.servers.status(node, &self.module.name)?;
         (status.phase != Phase::Transient).then_some(status.state)
@@ -217,7 +226,8 @@ impl<'m> TriedSite<'m> {
         self.client.as_ref().map(|client| client.record().clone()).unwrap_or_default()
     }
 
-    /// Waits for a condition as long as the case has patience; `otherwise`: what is wrong then.
+    /// Waits for a condition, for at most the case's grace period. `otherwise` is the error message
+    /// for a timeout.
     pub(super) fn until(
         &mut self,
         otherwise: &str,
@@ -247,7 +257,8 @@ impl<'m> TriedSite<'m> {
         }
     }
 
-    /// Waits until calls that begin from now on succeed.
+    /// Waits until [`CALLS`] calls of the client have succeeded. Calls that have already started do
+    /// not count.
     pub(super) fn is_served(&mut self, otherwise: &str) -> Result<()> {
         let before = self.record().calls.last;
         self.until(otherwise, |site| {
@@ -256,12 +267,12 @@ impl<'m> TriedSite<'m> {
         })
     }
 
-    /// Waits until both nodes are at work again and the client is served. A node that stays
-    /// stopped is started, as its operator would.
+    /// Waits until the module runs on both nodes again and the client is served. If a node stays
+    /// stopped, starts it as an operator would.
     pub(super) fn recover(&mut self) -> Result<()> {
         let mut busy = [Instant::now(); 2];
         let rest = self.module.timeout + self.module.config.service.boot_delay;
-        self.until("the nodes are not both at work again", |site| {
+        self.until("the module is still not running on both nodes: it did not recover", |site| {
             for node in NODES {
                 let remark = format!("{} needed `havre start`", MACHINES[node]);
                 if site.state(node) != Some(State::Stop) {
@@ -284,7 +295,7 @@ impl<'m> TriedSite<'m> {
         self.is_served("the service did not come back")
     }
 
-    /// The acknowledged numbers that the application no longer has.
+    /// Returns the acknowledged numbers that the application no longer has.
     pub(super) fn lost(&self) -> Result<Vec<u64>> {
         let record = self.record();
         let seconds = self.module.grace_period.as_secs().to_string();
@@ -300,18 +311,18 @@ impl<'m> TriedSite<'m> {
         Err(failure.context("the data cannot be read: try/client read"))
     }
 
-    /// What the module's services printed last on the first node.
-    fn last_words(&self) -> String {
+    /// Returns the latest journal lines of the module's services on the first node.
+    fn recent_service_output(&self) -> String {
         let services = havre_runtime::system::watchdog::services_of(&self.module.config);
-        let said = services.iter().map(|service| {
+        let printed = services.iter().map(|service| {
             let mut journal = self.servers.command(0, "journalctl");
             journal.args(["-q", "-n", "8", "-o", "cat", "-u", service]);
             output_of(&mut journal).unwrap_or_default()
         });
-        said.collect()
+        printed.collect()
     }
 
-    /// What the nodes and the client said last.
+    /// Describes the state of both nodes and the client's latest error.
     pub(super) fn situation(&self) -> String {
         let node = |node| {
             let status = self.servers.status(node, &self.module.name);
@@ -322,8 +333,8 @@ impl<'m> TriedSite<'m> {
             });
             format!("{}: {words}", MACHINES[node])
         };
-        let complaint = Some(self.record().complaint).filter(|said| !said.is_empty());
-        let client = complaint.map(|said| format!("\nclient: {said}")).unwrap_or_default();
+        let complaint = Some(self.record().complaint).filter(|printed| !printed.is_empty());
+        let client = complaint.map(|printed| format!("\nclient: {printed}")).unwrap_or_default();
         NODES.map(node).join("\n") + &client
     }
 }

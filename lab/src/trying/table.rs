@@ -1,5 +1,5 @@
-//! What came of trying modules: a row for each fault as it ends, a summary in Markdown, and cases
-//! for a CI server.
+//! The results of `havre lab try`, in three forms: a row that is printed when each fault finishes,
+//! a summary in Markdown, and test cases for a CI server.
 
 use std::{
     fs, io,
@@ -25,10 +25,11 @@ pub(super) struct TriedStep {
     pub(super) fault: StandardFault,
     pub(super) outcome: TestOutcome,
     pub(super) took: Duration,
-    /// Longest time between two calls that succeeded.
+    /// The longest time between two successful calls.
     pub(super) gap: Option<Duration>,
     pub(super) served: usize,
-    /// Of all that was acknowledged since the start; `None`: not read.
+    /// The number of lost writes, among all writes that were acknowledged since the start. `None`
+    /// if the data was not read back.
     pub(super) lost: Option<usize>,
     pub(super) remarks: Vec<String>,
 }
@@ -68,16 +69,16 @@ fn seconds(time: Option<Duration>) -> String {
 pub(super) struct TriedCase {
     name: String,
     application: String,
-    /// What a CI server points at.
+    /// The file that a CI server shows as the location of the test.
     file: String,
     pub(super) version: Option<String>,
     steps: Vec<TriedStep>,
-    /// The end of the nodes' logs.
+    /// The last lines of the nodes' logs.
     pub(super) log: String,
 }
 
 impl TriedCase {
-    /// Prints the head of its table.
+    /// Begins a case and prints the header of its table.
     pub(super) fn begin(module: &FittedModule) -> Self {
         let name = module.case.name.clone();
         let application = module.case.application.clone().unwrap_or_else(|| name.clone());
@@ -90,7 +91,7 @@ impl TriedCase {
         Self { name, application, file, version: None, steps: Vec::new(), log: String::new() }
     }
 
-    /// Prints its row.
+    /// Adds a step and prints its row.
     pub(super) fn add(&mut self, step: TriedStep) {
         println!("{}", step.row());
         self.steps.push(step);
@@ -100,7 +101,8 @@ impl TriedCase {
         self.steps.iter().any(TriedStep::has_failed)
     }
 
-    /// The first failure, or else the start.
+    /// Returns the step that decides the outcome: the first failed step, or the step `start` if
+    /// none failed.
     fn deciding(&self) -> &TriedStep {
         self.steps.iter().find(|step| step.has_failed()).unwrap_or(&self.steps[0])
     }
@@ -149,18 +151,19 @@ pub(super) fn summary(cases: &[TriedCase]) -> String {
     HEAD.to_owned() + &cases.iter().map(TriedCase::summary).collect::<String>()
 }
 
-/// Puts a summary in the place of the one that a file has, or at its end.
+/// Replaces the summary table in a file, or appends the table if the file has none.
 pub(super) fn put(file: &Path, summary: &str) -> io::Result<()> {
     let file = file.canonicalize()?;
     if !file.is_file() {
         return fs::write(file, summary);
     }
-    // Beside it first: a full disk must not cost the rest of the page.
+    // Write a temporary file first, so that a full disk cannot destroy the existing text of the
+    // file.
     let new = file.with_added_extension("new");
     fs::write(&new, with_summary(&fs::read_to_string(&file)?, summary))?;
     let old = fs::metadata(&file)?;
     fs::set_permissions(&new, old.permissions())?;
-    // The command runs as root; the page stays its author's.
+    // Keep the file's owner, because this command runs as root.
     chown(&new, Some(old.uid()), Some(old.gid()))?;
     fs::File::open(&new)?.sync_all()?;
     fs::rename(new, file)
@@ -179,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_summary_takes_the_place_of_the_last_one_and_of_nothing_else() {
+    fn a_summary_replaces_only_the_previous_summary() {
         let page = |row| format!("| a |\n\n{HEAD}{row}\ntext\n| b |\n");
         let new = format!("{HEAD}| new |\n");
         assert_eq!(with_summary(&page("| old |\n| older |\n"), &new), page("| new |\n"));

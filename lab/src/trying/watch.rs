@@ -1,8 +1,9 @@
-//! Watches where the application runs: never on both nodes of a mirror, and not on a node whose
-//! stop script has ended.
+//! Watches where the application's processes run. They must never run on both nodes of a mirror,
+//! and must not run on a node whose stop script has finished.
 //!
-//! Havre kills much of what a stop script leaves, a moment later. So the last stop script is
-//! wrapped in one that waits until the watch has looked.
+//! Shortly after a stop script finishes, Havre kills most processes that the script left running.
+//! That would hide a faulty script. The last stop script therefore gets a wrapper, which waits
+//! until [`ProcessWatch`] has checked the node.
 
 use std::{
     fs,
@@ -21,11 +22,11 @@ use crate::machines::servers::{
 };
 
 const PERIOD: Duration = Duration::from_millis(40);
-/// For a process that has reported its end to go.
+/// How long a process that has reported its shutdown may take to exit.
 const GRACE: Duration = Duration::from_secs(1);
 const LAST_STOP_SCRIPT: &str = "bin/stop_both";
 
-/// Wraps the last stop script.
+/// Wraps the module's last stop script, so that it reports when it has finished.
 pub(super) fn report_stops(package: &mut Package) {
     let lines = format!(
         r#"note={SHARED}/.stopped-$(uname -n) status=0
@@ -40,13 +41,13 @@ exit $status
 
 #[derive(Debug, Default)]
 struct Watched {
-    /// The control group of each node that is looked at.
+    /// The control group of each node that is being watched.
     groups: [Option<PathBuf>; 2],
     two_ran: Option<String>,
     left_behind: Option<String>,
 }
 
-/// Its thread ends with it.
+/// Watches the processes on a background thread, which exits when this value is dropped.
 #[derive(Debug)]
 pub(super) struct ProcessWatch(Arc<Mutex<Watched>>);
 
@@ -68,7 +69,8 @@ impl ProcessWatch {
         Self(watched)
     }
 
-    /// `None`: the node is off or frozen, and what it has does not run.
+    /// Sets the control group to watch for a node. Pass `None` while the node is off or frozen,
+    /// because its processes do not run then.
     pub(super) fn follow(&self, node: usize, group: Option<&Path>) {
         self.watched().groups[node] = group.map(Path::to_owned);
     }
@@ -77,7 +79,7 @@ impl ProcessWatch {
         self.watched().two_ran.clone()
     }
 
-    /// What a stop script left since the last call.
+    /// Returns a message if a stop script has left processes running since the previous call.
     pub(super) fn take_left_behind(&self) -> Option<String> {
         self.watched().left_behind.take()
     }
@@ -91,7 +93,8 @@ impl ProcessWatch {
         }
         let mut one = processes.within(first);
         one.retain(|process| !process.is_dying());
-        // The second again: it may have ended before the first began.
+        // Check the second node's processes again. They may have exited before the first node's
+        // processes started.
         if !one.is_empty() && other.iter().any(|process| !process.is_dying()) {
             let (one, other) = (names_of(&one), names_of(&other));
             watched.two_ran = Some(format!("two ran at once: {one} on node1, {other} on node2"));
@@ -108,8 +111,8 @@ impl ProcessWatch {
         while let Some(left) = look().filter(|left| !left.is_empty()) {
             if begun.elapsed() > GRACE {
                 self.watched().left_behind = Some(format!(
-                    "the stop script ended and left {} running on {}: it must end the \
-                     application, and wait until it is gone",
+                    "the stop script ended and left {} running on {}: the script must stop the \
+                     application and wait until its processes have exited",
                     names_of(&left),
                     MACHINES[node]
                 ));
@@ -117,7 +120,8 @@ impl ProcessWatch {
             }
             thread::sleep(PERIOD);
         }
-        // Else the script waits on, and the service that does not come back is reported.
+        // If the removal fails, the script keeps waiting, and the case fails because the service
+        // does not come back.
         let _ = fs::remove_file(note);
     }
 

@@ -1,17 +1,19 @@
-//! Scripts of the laboratory that take the place of a module's own, and call them.
+//! Wrapper scripts that replace a module's scripts in the laboratory and call the originals.
 
 use havre_runtime::packages::archive::{Package, PackedFile};
 
 use crate::machines::servers::SHARED;
 
 pub(super) const START_SCRIPT: &str = "bin/start_prim";
-/// In the shared folder, followed by a node's name: the start script fails on that node.
+/// The prefix of a marker file's name in the shared folder. The name ends with a node's name. If
+/// the file exists, the start script fails on that node.
 pub(super) const START_MUST_FAIL: &str = ".start-must-fail-";
-/// In the shared folder: it has done so.
+/// A marker file in the shared folder, which the start script creates when it fails on request.
 pub(super) const START_HAS_FAILED: &str = ".start-has-failed";
 
-/// Replaces a script with these lines, in which `$own` is the module's script if there is one. That
-/// keeps its name and its neighbours, in the folder `own-bin`.
+/// Replaces a script with `lines`. Within `lines`, `$own` is the path of the original script, if
+/// the module has one. All original scripts are copied to the folder `own-bin`, so that each keeps
+/// its name and still finds the other scripts next to it.
 pub(super) fn wrap(package: &mut Package, path: &str, lines: &str) {
     let is_copied = package.files.keys().any(|path| path.starts_with("own-bin/"));
     if !is_copied {
@@ -23,8 +25,8 @@ pub(super) fn wrap(package: &mut Package, path: &str, lines: &str) {
     package.files.insert(path.to_owned(), PackedFile { bytes: script.into(), executable: true });
 }
 
-/// Lets the start fail on request. The application runs for a moment first, so that clients can
-/// write to it: those writes must come back to the other node too.
+/// Wraps the start script so that it fails on request. The application first runs for a moment, so
+/// that clients can write to it. Those writes must survive the failback to the other node.
 pub(super) fn let_start_fail(package: &mut Package) {
     let lines = format!(
         r#"[ -e "{SHARED}/{START_MUST_FAIL}$(uname -n)" ] || exec "$own" "$@"

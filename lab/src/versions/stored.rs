@@ -1,5 +1,6 @@
-//! What a pair has on its disks, packed by one release and opened by a later one: state
-//! directories, data, and the numbers of the records that were acknowledged.
+//! `havre lab store` and `havre lab open`: test that this release can read what an older release
+//! left on disk. The archive holds a pair's state directories, its data, and the numbers of the
+//! acknowledged records.
 
 use std::{
     fs,
@@ -9,37 +10,38 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-use super::{GROUND, RECORDS, built_by, settle};
+use super::{RECORDS, SETUP, built_by, settle};
 use crate::{
     machines::{output_within, pair::LaboratoryPair},
     trial::{self, LIMIT, Trial, TrialOutcome},
 };
 
-/// Where the nodes have their disk, on every machine: paths are part of what is stored.
+/// The mount point of the nodes' disks. It is the same on every host, because the stored files
+/// contain paths.
 const DISK: &str = "/mnt";
-/// File in the archive with the numbers of the acknowledged records, beside a folder for each
-/// machine.
+/// The name of a file in the archive. The file lists the numbers of the acknowledged records. The
+/// archive also has a folder for each machine.
 const ACKNOWLEDGED: &str = "acknowledged";
 
-/// Builds a pair of another release, cuts everybody's power while it is in sync, and packs what is
-/// on the disks then.
+/// Builds a pair of another release, cuts the power of all machines while the pair is in sync, and
+/// archives the contents of their disks.
 ///
 /// # Errors
-/// The pair does not serve, or the archive cannot be written.
+/// Fails if the pair does not serve, or if the archive cannot be written.
 pub fn store(
     directory: &Path,
     program: &Path,
     other: &Path,
     archive: &Path,
-    tell: &mut dyn FnMut(&str),
+    log: &mut dyn FnMut(&str),
 ) -> Result<()> {
     let disk = Path::new(DISK);
     let pair = built_by(other, (directory, disk), program)?;
-    let mut trial = Trial::start(pair, disk, tell)?;
+    let mut trial = Trial::start(pair, disk, log)?;
     if trial.records(RECORDS).is_err() {
         bail!("the pair acknowledges no records");
     }
-    trial.say("and everybody else loses power", 0);
+    trial.log_event("and all other machines lose power", 0);
     let members: Vec<usize> = [0, 1].into_iter().chain(trial.pair.cluster.witness()).collect();
     for member in &members {
         trial.pair.cluster.lose_power(*member)?;
@@ -53,32 +55,32 @@ pub fn store(
         let to = folder.join(pair.cluster.lab().machine(member).name());
         fs::create_dir(&to)?;
         copy(&pair, member, disk, &to)?;
-        // A link for the application; the witness has none.
+        // Remove the link to the application's executable. The witness has no such link.
         let _ = fs::remove_file(to.join("havre"));
     }
     let lines: String = acknowledged.iter().map(|record| format!("{record}\n")).collect();
     fs::write(folder.join(ACKNOWLEDGED), lines)?;
     let mut pack = Command::new("tar");
     pack.args(["--exclude=lost+found", "--exclude=*.sock", "--sort=name", "--numeric-owner"]);
-    succeed(pack.arg("-C").arg(&folder).arg("-czf").arg(archive).arg("."))
+    run_checked(pack.arg("-C").arg(&folder).arg("-czf").arg(archive).arg("."))
 }
 
-/// Opens with this program what [`store`] packed: the pair must be in sync by itself, with every
-/// record, and go on.
+/// Starts a pair of this release on an archive from [`store`]. The pair must get in sync
+/// automatically, still hold every record, and accept new writes.
 ///
 /// # Errors
-/// The laboratory itself fails: there is no verdict.
+/// Fails if the laboratory itself fails. The test then has no verdict.
 pub fn open(
     directory: &Path,
     program: &Path,
     archive: &Path,
-    tell: &mut dyn FnMut(&str),
+    log: &mut dyn FnMut(&str),
 ) -> Result<TrialOutcome> {
     let disk = Path::new(DISK);
-    let mut pair = trial::prepare(GROUND, directory, disk, program, trial::NameChanges::Plain)?;
+    let mut pair = trial::prepare(SETUP, directory, disk, program, trial::NameChanges::Plain)?;
     let folder = directory.join("stored");
     fs::create_dir(&folder)?;
-    succeed(Command::new("tar").arg("-C").arg(&folder).arg("-xzf").arg(archive))?;
+    run_checked(Command::new("tar").arg("-C").arg(&folder).arg("-xzf").arg(archive))?;
     let text = fs::read_to_string(folder.join(ACKNOWLEDGED)).context(ACKNOWLEDGED)?;
     let acknowledged = text.lines().map(str::parse).collect::<Result<Vec<u64>, _>>()?;
     let witness = pair.cluster.witness();
@@ -87,12 +89,12 @@ pub fn open(
         copy(&pair, member, &from, disk)?;
         pair.cluster.start(member)?;
     }
-    let mut trial = Trial::go_on(pair, disk, acknowledged, tell)?;
+    let mut trial = Trial::resume(pair, disk, acknowledged, log)?;
     let played = settle(&mut trial);
     trial.judge(played)
 }
 
-/// Copies a directory's contents on a machine.
+/// Copies the contents of a directory, as seen on one machine.
 fn copy(pair: &LaboratoryPair, member: usize, from: &Path, to: &Path) -> Result<()> {
     let mut command = Command::new("cp");
     command.arg("-a").arg(from.join(".")).arg(to).stdin(Stdio::null()).stderr(Stdio::piped());
@@ -103,7 +105,7 @@ fn copy(pair: &LaboratoryPair, member: usize, from: &Path, to: &Path) -> Result<
     Ok(())
 }
 
-fn succeed(command: &mut Command) -> Result<()> {
+fn run_checked(command: &mut Command) -> Result<()> {
     let status = command.stdin(Stdio::null()).status()?;
     if !status.success() {
         bail!("{}: {status}", command.get_program().display());

@@ -1,6 +1,8 @@
-//! Numbered blocks on a virtual disk, and which of them were acknowledged as safe.
+//! Writes numbered blocks to a virtual disk and records which of them the disk acknowledged as
+//! durable.
 //!
-//! A round: `check` the new primary, let a thread `write`, `wait_for_more`, then cut the power.
+//! In each round, a test calls `check` on the new primary, runs `write` in a thread, calls
+//! `wait_for_more`, and then cuts the power.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +18,7 @@ use havre_runtime::{iscsi::IscsiInitiator, volume::block::BLOCK_BYTES};
 
 use crate::fs_support::wait_for;
 
-/// Blocks that are written, evenly spread over a disk of 4 MiB or more.
+/// The number of offsets that are written. They are spread evenly over a disk of at least 4 MiB.
 const PLACES: u64 = 1024;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -24,7 +26,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 pub(crate) struct BlockLedger {
     last: AtomicU64,
     acknowledged: AtomicU64,
-    /// The last safe number at each offset.
+    /// For each offset, the number of the last block that was acknowledged as durable.
     safe: Mutex<BTreeMap<u64, u64>>,
 }
 
@@ -37,7 +39,9 @@ fn block_of(number: u64) -> Vec<u8> {
 }
 
 impl BlockLedger {
-    /// Writes with FUA, and plainly with a flush, until the disk fails. One writer at a time.
+    /// Writes blocks until the disk fails. It alternates between two ways to make a block durable:
+    /// a FUA (force unit access) write, and plain writes followed by a flush. Only one thread may
+    /// call this at a time.
     pub(crate) fn write(&self, mut disk: IscsiInitiator) -> io::Result<()> {
         loop {
             let first = self.last.fetch_add(3, SeqCst) + 1;
@@ -67,7 +71,8 @@ impl BlockLedger {
         wait_for("acknowledged writes", || self.acknowledged() >= enough);
     }
 
-    /// Each place must hold its last safe block, or a later one that was meant for it.
+    /// Checks that each offset holds its last durable block, or a later block that was written to
+    /// that offset.
     #[track_caller]
     pub(crate) fn check(&self, disk: &mut IscsiInitiator) {
         let mut block = [0; BLOCK_BYTES];

@@ -1,4 +1,5 @@
-//! Headless Chromium, led through its pipe: JSON texts, each ended by a zero byte.
+//! Controls a headless Chromium through its debugging pipe. Each message is a JSON text followed by
+//! a zero byte.
 //!
 //! Source: Chrome DevTools Protocol.
 
@@ -17,7 +18,8 @@ use serde_json::{Value, json};
 
 use super::{LIMIT, Tab};
 
-/// The pipe is descriptors 3 and 4. Laboratories need root, for whom Chromium has no sandbox.
+/// The command that starts Chromium, which expects the pipe on descriptors 3 and 4. The sandbox is
+/// disabled, because the laboratory needs root and Chromium's sandbox does not work for root.
 const START: &str = "exec chromium --headless --no-sandbox --remote-debugging-pipe --disable-gpu \
     --disable-quic --no-first-run --disable-background-networking --disable-component-update \
     --disable-sync --disable-extensions --no-proxy-server --no-startup-window --hide-scrollbars \
@@ -31,19 +33,20 @@ struct Process {
     child: Child,
     messages: mpsc::Receiver<Value>,
     calls: u64,
-    /// Errors of scripts and of the content policy, from all tabs.
+    /// The JavaScript errors and Content Security Policy violations of all tabs.
     faults: Vec<String>,
     _home: tempfile::TempDir,
 }
 
 impl Browser {
-    /// A browser that accepts any certificate.
+    /// Starts a browser that accepts any certificate.
     pub(crate) fn start(cluster: &mut Cluster) -> Self {
         let home = tempfile::tempdir().expect("a directory");
         Self::start_in(cluster, home, &["--ignore-certificate-errors"])
     }
 
-    /// A browser on the machine `desk`, which is added if it is missing.
+    /// Starts a browser on the machine `desk`. Adds that machine to the laboratory if it is
+    /// missing.
     pub(crate) fn start_in(cluster: &mut Cluster, home: tempfile::TempDir, flags: &[&str]) -> Self {
         let desk = cluster.machine_named("desk");
         let desk =
@@ -63,22 +66,22 @@ impl Browser {
         Self(Rc::new(RefCell::new(process)))
     }
 
-    /// Opens a page in a window with cookies of its own.
+    /// Opens a page in a new window that shares no cookies with other windows.
     #[track_caller]
     pub(crate) fn window(&self, url: &str) -> Tab {
-        let made = self.call(None, "Target.createBrowserContext", json!({})).expect("a context");
-        Tab::open(self, &made["browserContextId"], url)
+        let created = self.call(None, "Target.createBrowserContext", json!({})).expect("a context");
+        Tab::open(self, &created["browserContextId"], url)
     }
 
     pub(super) fn call(
         &self,
         tab: Option<&str>,
         method: &str,
-        with: Value,
+        parameters: Value,
     ) -> Result<Value, Value> {
         let process = &mut *self.0.borrow_mut();
         process.calls += 1;
-        let mut call = json!({ "id": process.calls, "method": method, "params": with });
+        let mut call = json!({ "id": process.calls, "method": method, "params": parameters });
         if let Some(tab) = tab {
             call["sessionId"] = tab.into();
         }
@@ -104,7 +107,7 @@ impl Browser {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The browser may have exited already.
         let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         let _ = self.child.wait();
     }

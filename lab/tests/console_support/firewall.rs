@@ -1,4 +1,4 @@
-//! The firewall of a node of the laboratory.
+//! Closes and opens ports of a laboratory node with nftables.
 
 use std::process::Command;
 
@@ -7,7 +7,8 @@ use super::ConsoleSite;
 use crate::need;
 
 impl ConsoleSite {
-    /// Drops what arrives at a node; `port` is as `tcp dport 9453`.
+    /// Drops the packets that arrive at a node's port. `port` is an nftables match such as `tcp
+    /// dport 9453`.
     pub(crate) fn close_port(&self, node: usize, port: &str) {
         let chain = format!("chain arriving {{ type filter hook input priority 0; {port} drop; }}");
         self.nft(node, &format!("table inet closed {{ {chain}; }}"));

@@ -1,5 +1,6 @@
-//! What the tests of the console share: a pair with an account, and a real browser at a desk in its
-//! network, from which nothing else can be reached.
+//! The fixture of the console tests: a mirror pair with an admin account, and a real browser. The
+//! browser runs on a separate machine in the pair's network and can reach nothing outside that
+//! network.
 
 mod browser;
 mod firewall;
@@ -22,20 +23,20 @@ use havre_runtime::node::daemon::CONSOLE_PORT_DEFAULT;
 pub(crate) use self::{browser::Browser, tab::Tab};
 use crate::{need, support::program};
 
-/// Longest wait for anything.
+/// The timeout of every wait.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-/// Where browsers find a node's console; `path` begins with a slash.
+/// Returns the URL of a page on a node's console. `path` begins with a slash.
 pub(crate) fn url(cluster: &Cluster, node: usize, path: &str) -> String {
     format!("https://{}:{CONSOLE_PORT_DEFAULT}{path}", cluster.lab().machine(node).v4(0))
 }
 
-/// Makes an account by the command on the first node; returns its password.
+/// Creates an account with `havre console` on the first node, and returns its password.
 pub(crate) fn add_account(cluster: &Cluster, name: &str, role: &str) -> String {
     cluster.add_account(name, role).expect("an account")
 }
 
-/// Whether the condition came true within the limit.
+/// Polls `condition`. Returns whether it became true within [`LIMIT`].
 pub(crate) fn comes_true(mut condition: impl FnMut() -> bool) -> bool {
     let begun = Instant::now();
     while !condition() {
@@ -47,7 +48,8 @@ pub(crate) fn comes_true(mut condition: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// The module `demo`, primary on `node1` (0) and secondary on `node2` (1), and the admin `anna`.
+/// A pair that runs the module `demo`, with `node1` (index 0) as primary and `node2` (index 1) as
+/// secondary. The console has the admin account `anna`.
 pub(crate) struct ConsoleSite {
     pub(crate) browser: Browser,
     pub(crate) pair: LaboratoryPair,
@@ -64,7 +66,7 @@ impl ConsoleSite {
         need::browser();
         let directory = tempfile::tempdir().expect("a directory");
         let mut spec = demo::spec(directory.path(), program()).expect("a module");
-        // The browser takes the processors for seconds.
+        // The timeout is long, because the browser can occupy all CPUs for seconds.
         spec.timeout = Duration::from_secs(3);
         change(&mut spec);
         let pair = LaboratoryPair::build_on(setup, directory.path(), program(), spec);
@@ -79,12 +81,13 @@ impl ConsoleSite {
         url(&self.pair.cluster, node, path)
     }
 
-    /// A file of this test; `data` is the replicated directory, as the nodes see it.
+    /// Returns the path of `name` in the test's temporary directory. The name `data` gives the path
+    /// of the nodes' replicated directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    /// A page in a window with cookies of its own, in which `anna` has signed in.
+    /// Opens a page in a new window with separate cookies, and signs in as `anna`.
     #[track_caller]
     pub(crate) fn open(&self, node: usize, path: &str) -> Tab {
         let page = self.browser.window(&self.url(node, path));

@@ -1,5 +1,7 @@
-//! One page of the browser, used as a person does. Elements are named by a CSS selector, or by
-//! `text=WORDS` for a button, link, label or summary; every step waits for its element.
+//! Operates one browser tab as a user would.
+//!
+//! A selector is either a CSS selector or `text=WORDS`. The second form matches any button, link,
+//! label or summary whose text contains the words. Every step waits until its element is available.
 
 use std::{fs, path::Path};
 
@@ -10,11 +12,13 @@ use super::{Browser, comes_true};
 
 use crate::need;
 
-/// Where `npm install --global --prefix /usr/local axe-core` puts the checks of accessibility.
+/// The path of the accessibility checker axe. Install it with `npm install --global --prefix
+/// /usr/local axe-core`.
 const AXE: &str = "/usr/local/lib/node_modules/axe-core/axe.min.js";
 const DESK_WIDTH: u32 = 1100;
 const PHONE_WIDTH: u32 = 390;
-/// Largest page, in bytes; styles and script have as much again.
+/// The maximum size of a page's HTML, in bytes. Styles and scripts are not included, and may take
+/// as many bytes again.
 const PAGE_BYTES_MAX: u64 = 40_000;
 
 pub(crate) struct Tab {
@@ -23,7 +27,8 @@ pub(crate) struct Tab {
     session: String,
 }
 
-/// An expression for the first such element that can be seen and used.
+/// Returns a JavaScript expression for the first visible and enabled element that matches
+/// `selector`.
 fn element(selector: &str) -> String {
     let (css, words) = match selector.strip_prefix("text=") {
         Some(words) => ("button, a, label, summary", words),
@@ -42,8 +47,8 @@ impl Tab {
     #[track_caller]
     pub(super) fn open(browser: &Browser, context: &Value, url: &str) -> Self {
         let blank = json!({ "url": "about:blank", "browserContextId": context });
-        let made = browser.call(None, "Target.createTarget", blank).expect("a tab");
-        let target = json!({ "targetId": made["targetId"], "flatten": true });
+        let created = browser.call(None, "Target.createTarget", blank).expect("a tab");
+        let target = json!({ "targetId": created["targetId"], "flatten": true });
         let attached = browser.call(None, "Target.attachToTarget", target).expect("a session");
         let session = attached["sessionId"].as_str().expect("its name").to_owned();
         let tab = Self { browser: browser.clone(), context: context.clone(), session };
@@ -54,19 +59,19 @@ impl Tab {
         tab
     }
 
-    /// A further tab of this window, which hides this one.
+    /// Opens another tab in the same window. The new tab moves this tab to the background.
     #[track_caller]
     pub(crate) fn beside(&self, url: &str) -> Self {
         Self::open(&self.browser, &self.context, url)
     }
 
-    /// Any method of the DevTools protocol.
+    /// Calls a method of the DevTools protocol.
     #[track_caller]
-    pub(crate) fn call(&self, method: &str, with: Value) -> Value {
-        self.browser.call(Some(&self.session), method, with).expect(method)
+    pub(crate) fn call(&self, method: &str, parameters: Value) -> Value {
+        self.browser.call(Some(&self.session), method, parameters).expect(method)
     }
 
-    /// Loads an address, again and again while its server does not answer.
+    /// Loads a URL, and retries while its server does not respond.
     #[track_caller]
     pub(crate) fn go(&self, url: &str) {
         let mut error = Value::Null;
@@ -79,21 +84,23 @@ impl Tab {
     }
 
     fn try_eval(&self, script: &str) -> Result<Value, Value> {
-        let with = json!({ "expression": script, "awaitPromise": true, "returnByValue": true });
-        let mut done = self.browser.call(Some(&self.session), "Runtime.evaluate", with)?;
+        let parameters =
+            json!({ "expression": script, "awaitPromise": true, "returnByValue": true });
+        let mut done = self.browser.call(Some(&self.session), "Runtime.evaluate", parameters)?;
         match done.get("exceptionDetails") {
             Some(thrown) => Err(thrown.clone()),
             None => Ok(done["result"]["value"].take()),
         }
     }
 
-    /// The value of a script, or of its promise.
+    /// Evaluates a script and returns its value. If the value is a promise, returns the promise's
+    /// result.
     #[track_caller]
     pub(crate) fn eval(&self, script: &str) -> Value {
         self.try_eval(script).expect("the script runs")
     }
 
-    /// All text that can be seen.
+    /// Returns all visible text of the page.
     pub(crate) fn text(&self) -> String {
         let text = self.try_eval("document.body.innerText").unwrap_or_default();
         text.as_str().unwrap_or_default().to_owned()
@@ -115,7 +122,8 @@ impl Tab {
         self.wait_until(&format!("document.body.innerText.includes({})", json!(words)));
     }
 
-    /// `protection` is one of `Protection::word`.
+    /// Waits until the page shows the given verdict. `protection` is a word that `Protection::word`
+    /// returns, such as `protected`.
     #[track_caller]
     pub(crate) fn wait_for_verdict(&self, protection: &str) {
         self.wait_for(&format!("body:not(.lost) #verdict[data-protection={protection}]"));
@@ -126,7 +134,7 @@ impl Tab {
         self.wait_until(&format!("(e => e && (e.focus(), e.click(), 1))({})", element(selector)));
     }
 
-    /// Replaces what a field holds, or chooses the option with that value.
+    /// Replaces the content of a field with `text`, or selects the option that has this value.
     #[track_caller]
     pub(crate) fn fill(&self, selector: &str, text: &str) {
         self.wait_until(&format!(
@@ -137,7 +145,7 @@ impl Tab {
         ));
     }
 
-    /// The file behind a link.
+    /// Returns the content of the file that a link points to.
     #[track_caller]
     pub(crate) fn download(&self, selector: &str) -> Vec<u8> {
         self.wait_for(selector);
@@ -156,7 +164,7 @@ impl Tab {
         }
     }
 
-    /// Fills in the sign-in that is shown, and waits for the page behind it.
+    /// Fills in the sign-in form on the current page, and waits for the page that follows.
     #[track_caller]
     pub(crate) fn sign_in(&self, name: &str, password: &str) {
         self.fill("[name=name]", name);
@@ -165,18 +173,22 @@ impl Tab {
         self.wait_for("#age");
     }
 
-    /// Promises 2, 3, 23 and 24 for the page as it is now. Saves its pictures, light at a desk and
-    /// dark on a phone, into the folder that `HAVRE_PICTURES` names.
+    /// Checks the current page at phone and desktop width. The page must load nothing from other
+    /// origins, stay within the size limit, pass the accessibility checks, and not scroll
+    /// horizontally.
+    ///
+    /// If `HAVRE_PICTURES` names a folder, saves two screenshots there: the light theme at desktop
+    /// width and the dark theme at phone width.
     #[track_caller]
     pub(crate) fn inspect(&self, name: &str) {
         self.wait_until("document.readyState == 'complete'");
         for (width, dark, ending) in [(PHONE_WIDTH, true, "-phone"), (DESK_WIDTH, false, "")] {
             self.resize(width);
             self.eval(&format!("document.documentElement.classList.toggle('dark', {dark})"));
-            self.cluster_status(&format!("{name}{ending}"));
+            self.save_screenshot(&format!("{name}{ending}"));
             let needed = self.eval("document.documentElement.scrollWidth");
             assert_eq!(needed, width, "{name} scrolls sideways");
-            assert_eq!(self.barriers(), json!([]), "{name}{ending}");
+            assert_eq!(self.accessibility_violations(), json!([]), "{name}{ending}");
         }
         let missed = "performance.getEntriesByType('resource').filter(e => \
             !e.name.startsWith(origin) || ['link', 'script', 'img'].includes(e.initiatorType) && \
@@ -187,8 +199,8 @@ impl Tab {
         assert_eq!(self.browser.faults(), [""; 0], "{name}");
     }
 
-    /// What axe finds against WCAG A and AA.
-    fn barriers(&self) -> Value {
+    /// Returns the violations of WCAG A and AA that axe finds.
+    fn accessibility_violations(&self) -> Value {
         if !need::program_for_part(AXE) {
             return json!([]);
         }
@@ -209,19 +221,21 @@ impl Tab {
         self.call("Emulation.setDeviceMetricsOverride", size);
     }
 
-    fn cluster_status(&self, name: &str) {
+    fn save_screenshot(&self, name: &str) {
         let Some(folder) = std::env::var_os("HAVRE_PICTURES") else { return };
         self.eval("scrollTo(0, 0)");
         let taken = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
-        let png = BASE64_STANDARD.decode(taken["data"].as_str().expect("a picture")).expect("PNG");
-        fs::create_dir_all(&folder).expect("a folder for pictures");
-        fs::write(Path::new(&folder).join(format!("{name}.png")), png).expect("room for it");
+        let png =
+            BASE64_STANDARD.decode(taken["data"].as_str().expect("a screenshot")).expect("PNG");
+        fs::create_dir_all(&folder).expect("a folder for screenshots");
+        fs::write(Path::new(&folder).join(format!("{name}.png")), png)
+            .expect("the screenshot is saved");
     }
 }
 
 impl Drop for Tab {
     fn drop(&mut self) {
-        // The browser may have ended.
+        // The browser may have exited already.
         let _ = self.browser.call(Some(&self.session), "Page.close", json!({}));
     }
 }

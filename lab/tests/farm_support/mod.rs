@@ -1,5 +1,6 @@
-//! Three machines that share a virtual address, without daemons: filters, addresses and servers
-//! run in this process, on threads in the machines' network namespaces.
+//! A test fixture of three machines that share a virtual IP address, without daemons. The packet
+//! filters, the address management and the echo servers run in the test process, on threads in the
+//! machines' network namespaces.
 
 use std::{
     collections::BTreeMap,
@@ -40,23 +41,24 @@ use rustix::{
 use crate::support::program;
 
 pub(crate) const MODULE: ModuleId = ModuleId(1);
-/// Port whose clients are shared by their address.
+/// The port whose clients are balanced by their source address.
 pub(crate) const BY_ADDR: u16 = 7000;
-/// Port whose clients are shared by their address and port.
+/// The port whose clients are balanced by their source address and source port.
 pub(crate) const BY_PORT: u16 = 7001;
-/// First and last of the clients' addresses, by their last byte.
+/// The range of the last byte of the clients' addresses.
 pub(crate) const CLIENTS: std::ops::RangeInclusive<u8> = 120..=219;
 pub(crate) const NODES: u8 = 3;
-/// Longest wait for an answer, or for nodes to find each other.
+/// The timeout for a reply, and for the nodes to discover each other.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// How a map assigns buckets: owner and holders of each.
+/// Maps a bucket (a group of clients) to its owner node and its holders. A holder is a node that
+/// still has open connections from the bucket's clients. The holders are given as a bit set.
 pub(crate) type BucketMap = dyn Fn(u8) -> (Option<u8>, u64);
 
 pub(crate) struct FilterNode {
     pub(crate) filters: Arc<PacketFilters>,
     pub(crate) addresses: VirtualAddresses,
-    pub(crate) event: Arc<Mutex<Vec<FilterEvent>>>,
+    pub(crate) events: Arc<Mutex<Vec<FilterEvent>>>,
     pub(crate) state: PathBuf,
     serving: Arc<AtomicBool>,
 }
@@ -89,7 +91,8 @@ pub(crate) fn client6(host: u8) -> IpAddr {
     Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, u16::from(host)).into()
 }
 
-/// The bucket that `core` computes for a client, to compare with the filter's.
+/// Returns a client's bucket as the crate `core` computes it. Tests compare this bucket with the
+/// filter's decision.
 pub(crate) fn bucket_of(port: u16, from: SocketAddr) -> u8 {
     let filter = if port == BY_ADDR { RuleFilter::OnAddr } else { RuleFilter::OnPort };
     bucket(filter, PacketSource { addr: from.ip(), port: from.port(), ipid: 0 })
@@ -100,9 +103,10 @@ fn virtual_ip(addr: IpAddr) -> VirtualIp {
 }
 
 impl FilterFarm {
-    /// Builds it; every node has the addresses and serves, and the map of each is `map`.
+    /// Builds the farm. Every node gets the virtual IP addresses, runs the echo servers, and
+    /// filters by `map`.
     pub(crate) fn start(kind: InterfaceKind, map: &BucketMap) -> Self {
-        // Both ends of hundreds of connections are in this process.
+        // This process holds both ends of hundreds of connections.
         havre_linux::process::open_files::raise();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let program = program();
@@ -139,20 +143,20 @@ impl FilterFarm {
         let machine = self.lab.machine(usize::from(number));
         let state = machine.directory().join("state");
         std::fs::create_dir_all(&state).expect("a directory");
-        let event = Arc::new(Mutex::new(Vec::new()));
-        let heard = Arc::clone(&event);
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let received = Arc::clone(&events);
         machine
             .enter(|| {
-                let tell = FilterEventSink::new(move |_, event| {
-                    heard.lock().expect("never poisoned").push(event)
+                let sink = FilterEventSink::new(move |_, event| {
+                    received.lock().expect("never poisoned").push(event)
                 });
-                let filters = Arc::new(PacketFilters::start(&state, tell)?);
+                let filters = Arc::new(PacketFilters::start(&state, sink)?);
                 let known = Arc::clone(&filters);
                 let settings = VipSettings { tcp_reset: true, ..VipSettings::default() };
                 let addresses = VirtualAddresses::start(settings)?
                     .with_friends(SharedHolders::new(move |mac| known.is_friend(mac)));
                 let serving = Arc::new(AtomicBool::new(true));
-                Ok(FilterNode { filters, addresses, event, state: state.clone(), serving })
+                Ok(FilterNode { filters, addresses, events, state: state.clone(), serving })
             })
             .expect("the machine is on")
     }
@@ -204,7 +208,7 @@ impl FilterFarm {
         }
     }
 
-    /// Gives one node a map; says how long the change took.
+    /// Installs a bucket map in one node's filter. Returns how long the change took.
     pub(crate) fn set(&mut self, number: u8, map: &BucketMap) -> Result<Duration, String> {
         self.number += 1;
         let table = self.table(number, map);
@@ -216,10 +220,10 @@ impl FilterFarm {
             let done = node.filters.set(MODULE, table, ticket);
             Ok(done.map(|()| begun.elapsed()))
         });
-        done.expect("the machine is on")
+        done.expect("the machine is on").map_err(|error| error.to_string())
     }
 
-    /// Gives the map to every node that runs.
+    /// Installs a bucket map on every running node.
     pub(crate) fn set_all(&mut self, map: &BucketMap) {
         for number in 0..NODES {
             if self.nodes[usize::from(number)].is_some() {
@@ -228,7 +232,8 @@ impl FilterFarm {
         }
     }
 
-    /// Sets the addresses on a node and answers on every port with the node's number.
+    /// Adds the virtual IP addresses to a node, and starts servers that reply with the node's
+    /// number on every port.
     fn serve(&self, number: u8) {
         let node = self.node(number);
         let machine = self.lab.machine(usize::from(number));
@@ -251,13 +256,13 @@ impl FilterFarm {
             .expect("the addresses are free");
     }
 
-    /// Waits until every node has learned where the others are.
+    /// Waits until every node has learned the Ethernet addresses of the other nodes.
     fn wait_until_known(&self) {
         let mac = |number: u8| {
             let read = || interface::interfaces(&mut Netlink::open(NetlinkFamily::Route)?);
             let all = self.lab.machine(usize::from(number)).enter(read).expect("it is on");
-            let nic = all.into_iter().find(|nic| nic.name == "net0").expect("its card");
-            nic.mac.expect("an Ethernet card")
+            let nic = all.into_iter().find(|nic| nic.name == "net0").expect("the machine has net0");
+            nic.mac.expect("an Ethernet interface")
         };
         let macs: Vec<_> = (0..NODES).map(mac).collect();
         let begun = Instant::now();
@@ -270,10 +275,10 @@ impl FilterFarm {
         }
     }
 
-    /// A node dies: its processes, its addresses and its filter are gone at once.
+    /// Simulates the failure of a node by removing its servers, its addresses and its filter.
     pub(crate) fn kill(&mut self, number: u8) {
         let node = self.nodes[usize::from(number)].take().expect("it ran");
-        // The cable goes first, so that nothing that the node does at its end reaches a client.
+        // Unplug the cable first, so that no packet from the node's shutdown reaches a client.
         self.lab.unplug(usize::from(number), 0).expect("a cable can be pulled");
         let machine = self.lab.machine(usize::from(number));
         machine
@@ -287,7 +292,8 @@ impl FilterFarm {
             .expect("the machine is on");
     }
 
-    /// Ends a node's filters as a daemon does at its end, and starts them again without a table.
+    /// Restarts the code that manages a node's filters, as a restart of the daemon would. No filter
+    /// table is set afterwards.
     pub(crate) fn restart_filters(&mut self, number: u8) {
         let node = self.nodes[usize::from(number)].as_mut().expect("it runs");
         let machine = self.lab.machine(usize::from(number));
@@ -303,7 +309,7 @@ impl FilterFarm {
     }
 }
 
-/// Ends the servers, whose threads would look for work for ever.
+/// Stops the servers, whose threads would otherwise poll for ever.
 impl Drop for FilterFarm {
     fn drop(&mut self) {
         for node in self.nodes.iter().flatten() {
@@ -359,7 +365,7 @@ pub(crate) struct EchoConnection {
 }
 
 impl EchoConnection {
-    /// Connects from one address of the client; any port.
+    /// Connects from the client address `from`, with any source port.
     pub(crate) fn open(lab: &Lab, from: IpAddr, vip: IpAddr, port: u16) -> io::Result<Self> {
         lab.as_client(|| {
             let family = if vip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
@@ -376,7 +382,7 @@ impl EchoConnection {
         })
     }
 
-    /// Sends one byte; returns the number of the node that answers.
+    /// Sends one byte, and returns the number of the node that replies.
     pub(crate) fn ask(&mut self) -> io::Result<u8> {
         let mut byte = [0];
         self.stream.write_all(b"?")?;
@@ -389,7 +395,8 @@ impl EchoConnection {
     }
 }
 
-/// Sends one datagram from each of `count` ports and says which nodes answered each.
+/// Sends one datagram from each of `count` sockets. Returns each socket's address and the nodes
+/// that replied to it.
 pub(crate) fn datagrams(lab: &Lab, vip: IpAddr, count: usize) -> Vec<(SocketAddr, Vec<u8>)> {
     lab.as_client(|| {
         let hosts: Vec<u8> = CLIENTS.collect();
@@ -409,18 +416,18 @@ pub(crate) fn datagrams(lab: &Lab, vip: IpAddr, count: usize) -> Vec<(SocketAddr
         let mut answers: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
         let mut quiet_until = Instant::now() + Duration::from_millis(400);
         loop {
-            // Decided before the sockets are read: a thread that stood still past the deadline
-            // reads them once more.
+            // Check the deadline before reading the sockets. If this thread is stalled until after
+            // the deadline, it then still reads the sockets once more.
             let over = Instant::now() >= quiet_until;
-            let mut heard = false;
+            let mut received = false;
             for (place, socket) in sockets.iter().enumerate() {
                 let mut byte = [0];
                 while socket.recv_from(&mut byte).is_ok() {
                     answers.entry(place).or_default().push(byte[0]);
-                    heard = true;
+                    received = true;
                 }
             }
-            if heard {
+            if received {
                 quiet_until = Instant::now() + Duration::from_millis(400);
             } else if over {
                 break;

@@ -1,10 +1,11 @@
-//! Clusters and modules for the tests of faults.
+//! Cluster and module specifications for the fault tests.
 
 use std::path::Path;
 
 use havre_lab::machines::cluster::{ClusterSpec, ModuleSpec};
 
-/// A module `db` that replicates one directory, without witness: policy `none`.
+/// Returns a mirror module `db` that replicates one directory. It uses the quorum policy `none`, so
+/// it needs no witness.
 pub(crate) fn mirror(directory: &Path, scripts: &[(&str, &str)]) -> ModuleSpec {
     let userconfig = format!(
         "<!DOCTYPE safe>\n<safe><service mode=\"mirror\" boot=\"off\" quorum=\"none\">\
@@ -17,7 +18,8 @@ pub(crate) fn mirror(directory: &Path, scripts: &[(&str, &str)]) -> ModuleSpec {
     ModuleSpec { name: "db".to_owned(), userconfig, scripts: scripts.collect() }
 }
 
-/// Two nodes with these modules. `own`: a directory that each node has for itself, for their data.
+/// Returns a cluster of two nodes with these modules. Each node gets a private copy of the
+/// directory `own`, which holds the modules' data.
 pub(crate) fn two_nodes(own: &Path, modules: Vec<ModuleSpec>) -> ClusterSpec {
     ClusterSpec {
         nodes: vec!["node1".to_owned(), "node2".to_owned()],

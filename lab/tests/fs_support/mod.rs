@@ -1,9 +1,11 @@
-//! A directory served by a process of its own, for tests that compare it with a plain one.
+//! Serves a directory through the replicating FUSE file system, for tests that compare the mount
+//! with a plain directory.
 //!
-//! The serving process is this test program started again. It must be another process: one that
-//! waits for its own mount can be neither ended nor debugged. Guards unmount whatever happens, and
-//! a watchdog aborts the connection, because a process that waits for a hung mount cannot be
-//! killed.
+//! The FUSE server is a second instance of this test program. It must be a separate process,
+//! because a process that waits for its own mount can be neither killed nor debugged.
+//!
+//! Any other process that waits for a hung mount cannot be killed either. The mount is therefore
+//! always removed on drop, and a watchdog thread aborts the FUSE connection after a timeout.
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -39,31 +41,32 @@ use rustix::{
     mount::MountFlags,
 };
 
-/// Name of the test that [`ServedDirectory`] starts this program with.
+/// The name of the ignored test that [`ServedDirectory`] runs to start a helper process.
 const HELPER: &str = "fs_support::helper_process";
 const VARIABLE: &str = "HAVRE_TEST_HELPER";
 const WATCHDOG: Duration = Duration::from_secs(300);
 
-/// A temporary directory on a real disk.
+/// Creates a temporary directory on a real disk.
 pub(crate) fn temporary() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the build's own directory is there")
 }
 
-/// What the helper process does. [`VARIABLE`] holds `serve`, `supervise` or `holder`, then mode,
-/// directory and socket, each on a line.
+/// The entry point of a helper process. [`VARIABLE`] holds four lines: the role, the mode, the
+/// directory and the socket. The role is `serve`, `supervise` or `holder`. The last of these runs
+/// the descriptor store, which keeps a mount open while its server restarts.
 #[test]
-#[ignore = "not a test: started by others"]
+#[ignore = "not a test: started by other tests"]
 fn helper_process() {
     let Ok(command) = std::env::var(VARIABLE) else {
         println!("not a test: started by other tests");
         return;
     };
-    let words: Vec<&str> = command.split('\n').collect();
-    let [what, mode, directory, socket] = words[..] else { panic!("a broken order: {command}") };
+    let lines: Vec<&str> = command.split('\n').collect();
+    let [what, mode, directory, socket] = lines[..] else { panic!("malformed command: {command}") };
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
         .expect("Linux has it");
     match what {
-        "holder" => descriptor_store::run(Path::new(socket)).expect("the holder runs"),
+        "holder" => descriptor_store::run(Path::new(socket)).expect("the descriptor store runs"),
         "supervise" => supervise(Path::new(directory), mode, Path::new(socket)),
         _ => serve(Path::new(directory), mode, socket),
     }
@@ -99,34 +102,36 @@ fn serve(directory: &Path, mode: &str, socket: &str) {
     }
 }
 
-/// Serves until `order` exists. Then begins to collect the cache, and answers everything but the
-/// writes, so that the collector waits until the server is killed.
+/// Serves the mount until the file `command` exists. Then starts the collector, a thread that
+/// flushes the kernel's write-back cache. From then on, the server replies to every request except
+/// writes, so the collector blocks until the server is killed.
 fn end_without_answering(session: &mut FuseSession, command: &Path) {
-    struct Silent<'a>(&'a Path);
-    impl Interceptor for Silent<'_> {
+    struct WithholdReplies<'a>(&'a Path);
+    impl Interceptor for WithholdReplies<'_> {
         fn submit(&mut self, _: &mut ServedFiles, _: Operation) {
             let _ = fs::remove_file(self.0);
         }
 
         fn closed(&mut self, _: FileId) {}
     }
-    impl PendingWork for Silent<'_> {}
+    impl PendingWork for WithholdReplies<'_> {}
 
     while !command.exists() && session.turn(&mut PassThrough) != TurnOutcome::Ended {
         thread::sleep(Duration::from_millis(1));
     }
-    // The next server of this mount goes on as usual.
+    // Rename the file, so that the next server of this mount serves normally.
     if fs::rename(command, command.with_extension("taken")).is_ok() {
         let collector = session.end_writing();
         thread::spawn(move || collector.collect());
-        run(session, &mut Silent(&command.with_extension("taken")));
+        run(session, &mut WithholdReplies(&command.with_extension("taken")));
     }
 }
 
-/// An interceptor that wants to do something between turns.
+/// An interceptor of file operations that has work to do between turns. A turn is one pass of the
+/// FUSE session's request loop.
 trait PendingWork: Interceptor {
-    /// Goes on with what is pending; says whether anything still is.
-    fn go_on(&mut self, _: &mut ServedFiles) -> bool {
+    /// Continues the pending work. Returns whether any work is still pending.
+    fn continue_work(&mut self, _: &mut ServedFiles) -> bool {
         false
     }
 }
@@ -138,7 +143,7 @@ fn run(session: &mut FuseSession, interceptor: &mut impl PendingWork) {
     let mut settled = Instant::now();
     loop {
         let turn = session.turn(interceptor);
-        let pending = interceptor.go_on(session.files());
+        let pending = interceptor.continue_work(session.files());
         match turn {
             TurnOutcome::Ended => break,
             TurnOutcome::Idle if !pending => {
@@ -154,11 +159,12 @@ fn run(session: &mut FuseSession, interceptor: &mut impl PendingWork) {
         }
     }
     session.settle(interceptor);
-    while interceptor.go_on(session.files()) {}
+    while interceptor.continue_work(session.files()) {}
 }
 
-/// Does what replication does, without a network: keeps every operation for a turn, applies it,
-/// performs its changes on a second directory, and replies a turn later.
+/// An interceptor that replicates without a network. It holds each operation for one turn. It then
+/// applies the operation and repeats the changes in a second directory. The reply follows one turn
+/// later.
 struct LocalReplication {
     waiting: VecDeque<Operation>,
     applied: Vec<AppliedOperation>,
@@ -193,7 +199,7 @@ impl LocalReplication {
 
     #[track_caller]
     fn perform(&mut self, change: &ReplicatedChange, payload: &[u8]) {
-        // Encoded and decoded, as on its way to a secondary.
+        // Encode and decode the change, as happens when it is sent to a secondary.
         let mut bytes = Vec::new();
         change.encode(&mut bytes);
         let (change, _) = ReplicatedChange::decode(&bytes).expect("what was encoded");
@@ -215,7 +221,7 @@ impl Interceptor for LocalReplication {
 }
 
 impl PendingWork for LocalReplication {
-    fn go_on(&mut self, files: &mut ServedFiles) -> bool {
+    fn continue_work(&mut self, files: &mut ServedFiles) -> bool {
         for applied in std::mem::take(&mut self.applied) {
             files.reply(applied);
         }
@@ -246,10 +252,11 @@ impl PendingWork for LocalReplication {
     }
 }
 
-/// Starts a server again whenever it dies, as a service manager does.
+/// Restarts the FUSE server whenever it dies, as a service manager does.
 ///
-/// A process of its own: one that has files of the mount open cannot start the server, because
-/// closing them in the child writes their data, for which the server is needed.
+/// The supervisor is a separate process, because a process with open files on the mount cannot
+/// start the server. The new child process would inherit those files and close them. Closing a file
+/// flushes its data, and the flush would wait for a server that is not running yet.
 fn supervise(directory: &Path, mode: &str, socket: &Path) {
     loop {
         let mut server = helper("serve", mode, directory, Some(socket));
@@ -279,25 +286,27 @@ fn helper(what: &str, mode: &str, directory: &Path, socket: Option<&Path>) -> Ch
         .expect("this program can be started")
 }
 
-/// A mounted directory; unmounted when dropped.
+/// A directory that is mounted through FUSE. It is unmounted on drop.
 pub(crate) struct ServedDirectory {
     pub(crate) directory: PathBuf,
     server: Child,
     descriptor_store: Option<(Child, PathBuf)>,
-    _calm: mpsc::Sender<()>,
+    _cancel_watchdog: mpsc::Sender<()>,
 }
 
 impl ServedDirectory {
-    /// Serves `directory` in `mode`: `back`, `through` or `copy`; `mirror-back` and
-    /// `mirror-through` also keep `replica` beside it equal.
+    /// Mounts and serves `directory`. `mode` is `back`, `through` or `copy`. The modes
+    /// `mirror-back` and `mirror-through` also replicate all changes to the sibling directory
+    /// `replica`.
     pub(crate) fn start(directory: &Path, mode: &str) -> Self {
         Self::begin(directory, mode, None)
     }
 
-    /// The same with a holder, whose socket is made at `socket`.
+    /// Works like [`Self::start`], but also starts a descriptor store that listens at `socket`. The
+    /// mount then survives a crash of the server.
     pub(crate) fn start_held(directory: &Path, mode: &str, socket: &Path) -> Self {
         let descriptor_store = helper("holder", mode, directory, Some(socket));
-        wait_for("the holder", || DescriptorStoreClient::connect(socket).is_ok());
+        wait_for("the descriptor store", || DescriptorStoreClient::connect(socket).is_ok());
         Self::begin(directory, mode, Some((descriptor_store, socket.to_owned())))
     }
 
@@ -305,26 +314,32 @@ impl ServedDirectory {
         let socket = descriptor_store.as_ref().map(|(_, socket)| socket.as_path());
         let what = if socket.is_some() { "supervise" } else { "serve" };
         let server = helper(what, mode, directory, socket);
-        let (calm, alarm) = mpsc::channel();
+        let (cancel_watchdog, cancelled) = mpsc::channel();
         let watched = directory.to_owned();
         thread::spawn(move || {
-            if alarm.recv_timeout(WATCHDOG) == Err(mpsc::RecvTimeoutError::Timeout) {
+            if cancelled.recv_timeout(WATCHDOG) == Err(mpsc::RecvTimeoutError::Timeout) {
                 eprintln!("watchdog: the mount hangs, aborting it");
                 abort(&watched);
             }
         });
-        let served =
-            Self { directory: directory.to_owned(), server, descriptor_store, _calm: calm };
+        let served = Self {
+            directory: directory.to_owned(),
+            server,
+            descriptor_store,
+            _cancel_watchdog: cancel_watchdog,
+        };
         wait_for("the mount", || mounted_at(directory).is_ok_and(|found| found.is_some()));
         served
     }
 
     fn server_pid(&self) -> String {
-        let (_, socket) =
-            self.descriptor_store.as_ref().expect("without a holder nothing survives");
+        let (_, socket) = self
+            .descriptor_store
+            .as_ref()
+            .expect("a mount survives a crash only with a descriptor store");
         let mut number = String::new();
         wait_for("a server", || {
-            // Only a server that runs answers this.
+            // This call returns only once a server is running.
             rustix::fs::statfs(&self.directory).expect("the mount is there");
             number = fs::read_to_string(pid_file(socket)).unwrap_or_default();
             Path::new(&format!("/proc/{number}/status")).exists()
@@ -332,8 +347,9 @@ impl ServedDirectory {
         number
     }
 
-    /// Has strace kill the server before its `nth` use of the system call `call` during `work`.
-    /// Returns whether it came that far.
+    /// Runs `work` while strace watches the server. Strace kills the server just before it makes
+    /// the system call `call` for the `nth` time. Returns whether the server got that far and was
+    /// killed.
     pub(crate) fn crash_before(&self, call: &str, nth: u32, work: impl FnOnce()) -> bool {
         let server = self.server_pid();
         let mut tracer = Command::new("strace")
@@ -342,17 +358,19 @@ impl ServedDirectory {
             .stderr(Stdio::piped())
             .spawn()
             .expect("strace starts");
-        let mut said = BufReader::new(tracer.stderr.as_mut().expect("piped")).lines();
-        assert!(said.any(|line| line.is_ok_and(|line| line.contains("attached"))));
+        let mut output_lines = BufReader::new(tracer.stderr.as_mut().expect("piped")).lines();
+        assert!(output_lines.any(|line| line.is_ok_and(|line| line.contains("attached"))));
         work();
         tracer.kill().and_then(|()| tracer.wait()).expect("it was started here");
         self.server_pid() != server
     }
 
-    /// Kills the server as a crash would; its supervisor starts it again.
+    /// Kills the server to simulate a crash, and waits until the supervisor has started a new one.
     pub(crate) fn crash(&self) {
-        let (_, socket) =
-            self.descriptor_store.as_ref().expect("without a holder nothing survives");
+        let (_, socket) = self
+            .descriptor_store
+            .as_ref()
+            .expect("a mount survives a crash only with a descriptor store");
         let number = fs::read_to_string(pid_file(socket)).expect("the supervisor wrote it");
         let pid = number.parse().ok().and_then(rustix::process::Pid::from_raw).expect("a number");
         rustix::process::kill_process(pid, rustix::process::Signal::KILL).expect("it runs");
@@ -391,24 +409,27 @@ impl Drop for ServedDirectory {
 
 fn abort(directory: &Path) {
     if let Ok(Some(mounted)) = mounted_at(directory) {
-        // The control files may not be mounted yet; if they are, this mount fails and does no harm.
+        // The FUSE control file system may not be mounted yet. If it is already mounted, this call
+        // fails harmlessly.
         let at = "/sys/fs/fuse/connections";
         let _ = rustix::mount::mount("none", at, "fusectl", MountFlags::empty(), None);
         let _ = mounted.abort();
     }
 }
 
-/// Waits for something that takes a moment.
+/// Polls until `condition` holds, and panics after 120 s. `what` names the awaited event in the
+/// panic message.
 #[track_caller]
-pub(crate) fn wait_for(what: &str, mut there: impl FnMut() -> bool) {
+pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(120);
-    while !there() {
+    while !condition() {
         assert!(Instant::now() < deadline, "{what} did not come within 120 s");
         thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// Everything that can be seen of a tree, except inode numbers and times.
+/// Returns a description of every entry in a tree. It covers everything except inode numbers and
+/// timestamps.
 pub(crate) fn snapshot(top: &Path) -> BTreeMap<PathBuf, String> {
     let mut seen = BTreeMap::new();
     let mut links: BTreeMap<u64, PathBuf> = BTreeMap::new();
@@ -435,7 +456,8 @@ pub(crate) fn snapshot(top: &Path) -> BTreeMap<PathBuf, String> {
         } else if kind.is_file() {
             line += &format!(" content {}", digest(&path));
             if about.nlink() > 1 {
-                // Names of one file belong together on both sides.
+                // Record the file's first name, so that the hard links of both trees are compared
+                // too.
                 let first = links.entry(about.ino()).or_insert_with(|| name.clone());
                 line += &format!(" same as {}", first.display());
             }
@@ -465,7 +487,7 @@ fn xattrs(path: &Path) -> String {
     shown.concat()
 }
 
-/// Fails with the first difference of two trees.
+/// Asserts that two trees are equal, and reports the first difference.
 #[track_caller]
 pub(crate) fn assert_same_trees(left: &Path, right: &Path) {
     let (left, right) = (snapshot(left), snapshot(right));
@@ -477,7 +499,7 @@ pub(crate) fn assert_same_trees(left: &Path, right: &Path) {
     }
 }
 
-/// Two fresh directories, `mounted` and `plain`.
+/// Creates two empty directories, `mounted` and `plain`.
 pub(crate) fn pair(top: &Path) -> io::Result<(PathBuf, PathBuf)> {
     let (mounted, plain) = (top.join("mounted"), top.join("plain"));
     fs::create_dir(&mounted)?;

@@ -1,4 +1,5 @@
-//! Packages of the program under test, and servers with a clean system to install them on.
+//! Builds installation packages of the program under test. Also boots servers with a clean
+//! operating system, so that tests can install the packages there.
 
 use std::{
     env, fs,
@@ -18,7 +19,8 @@ use crate::{
 const ROOTS: &str = include_str!("roots.sh");
 const INSTALLATION: &str = include_str!("../../../docs/user/install.md");
 
-/// In the order of the columns of the page's table of commands.
+/// A package format. The variants are in the same order as the columns of the command table in
+/// docs/user/install.md.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum PackageFormat {
     Deb,
@@ -44,12 +46,14 @@ impl PackageFormat {
     }
 }
 
-/// Kept in the build directory until their script changes.
+/// Returns the directory with the clean root file systems, and builds them if needed. They are
+/// cached in the build directory until `roots.sh` changes.
 fn clean_roots() -> PathBuf {
     need::programs(&["mmdebstrap"]);
     let name = format!("roots-{}", &blake3::hash(ROOTS.as_bytes()).to_hex()[..8]);
     let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    // Each test is a process, and only the first one makes the roots.
+    // Each test is a separate process. The lock ensures that only the first one builds the root
+    // file systems.
     let lock = fs::File::create(place.with_extension("lock")).expect("a lock file");
     lock.lock().expect("the file can be locked");
     if !place.exists() {
@@ -63,7 +67,7 @@ pub(crate) fn packaging() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../runtime-linux/packaging")
 }
 
-/// Two nodes and a witness whose administrator uses one format.
+/// Two nodes and a witness on which Havre is installed from packages of one format.
 pub(crate) struct PackageSite {
     pub(crate) servers: Servers,
     format: PackageFormat,
@@ -83,13 +87,14 @@ impl PackageSite {
         Self { servers, format, _directory: directory }
     }
 
-    /// Makes this revision the one package in each administrator's folder.
+    /// Builds the package with this revision number, and puts it in the administrator's home folder
+    /// on each machine. Any other revision is removed from that folder.
     pub(crate) fn bring(&mut self, revision: u8) {
         let out = self.servers.shared().join(revision.to_string());
         if !out.exists() {
             let mut pack = Command::new(packaging().join("pack.sh"));
             pack.args([self.format.word(), "--fast", "--revision", &revision.to_string()]);
-            // Before a release: HAVRE_PROGRAMS=$PWD/target/dist.
+            // To test the programs of a release, set HAVRE_PROGRAMS=$PWD/target/dist.
             let own = || program().with_file_name("").into();
             pack.arg("--programs").arg(std::env::var_os("HAVRE_PROGRAMS").unwrap_or_else(own));
             output_of(pack.arg("--out").arg(out)).expect("it is packed");
@@ -97,7 +102,8 @@ impl PackageSite {
         self.on_all(&format!("rm -rf havre[-_][0-9]*; ln -sf {SHARED}/{revision}/* ."));
     }
 
-    /// Follows a section of a page, with this format's commands in the place of Debian's.
+    /// Runs the commands in a section of a manual page. The Debian commands are replaced with their
+    /// equivalents for this package format.
     pub(crate) fn follow(&mut self, page: &str, section: &str) -> String {
         let mut text = ManualPage::read(page).section(section);
         for row in INSTALLATION.lines().filter(|line| line.contains("| `apt-get ")) {
@@ -115,7 +121,7 @@ impl PackageSite {
         [0, 1, 2].map(|machine| self.on(machine, script))
     }
 
-    /// Writes a file; `path` may be relative to the administrator's folder.
+    /// Writes a file on a machine. `path` may be relative to the administrator's home folder.
     pub(crate) fn write(&mut self, machine: usize, path: &str, text: &str) {
         fs::write(self.servers.shared().join("text"), text).expect("writes");
         self.on(machine, &format!("install -D -m 644 {SHARED}/text {path}"));

@@ -1,8 +1,8 @@
-# Makes two clean systems in the new folder $1, from the package sources of this machine.
-#   deb   the smallest Debian with apt and systemd
-#   rpm   a stand-in for Fedora: the same files with rpm and dnf, bash as sh, and without dpkg, apt
-#         and the helpers of Debian's maintainer scripts. One package, made here, tells rpm's
-#         database what the system's libraries really provide.
+# Builds two clean root file systems in the new folder $1, from the package sources of this machine.
+#   deb   A minimal Debian with apt and systemd.
+#   rpm   A stand-in for Fedora. It has the same files plus rpm and dnf, and uses bash as sh. It
+#         lacks dpkg, apt and the helpers of Debian's maintainer scripts. This script builds and
+#         installs one package that declares to rpm what the system's libraries provide.
 # shellcheck shell=sh disable=SC2016,SC1091
 set -eu
 umask 022
@@ -15,7 +15,7 @@ set --
 for list in /etc/apt/sources.list "/etc/apt/sources.list.d/$ID.sources"; do
     if grep -qs '^[^#]' "$list"; then set -- "$@" "$list"; fi
 done
-# With mounts of its own, so that none stays if it is killed.
+# Run mmdebstrap in a separate mount namespace, so that no mount is left behind if it is killed.
 unshare --mount mmdebstrap --quiet --mode=root --variant=apt --include=systemd,systemd-sysv,dbus \
     --dpkgopt=force-unsafe-io \
     --customize-hook='mkdir -p "$1/dnf/partial"; APT_CONFIG=$MMDEBSTRAP_APT_CONFIG \

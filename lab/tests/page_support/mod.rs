@@ -1,17 +1,20 @@
-//! Gives the commands of a page of the documentation, word by word, on whole servers.
+//! Runs the commands of a documentation page verbatim on full servers in the laboratory.
 //!
-//! In a block marked `sh`, a line `node1# COMMAND` is a command for that machine, and the lines up
-//! to the next command belong to it. A block that does not begin so is only for reading.
+//! In a code block marked `sh`, a line `node1# COMMAND` starts a command for that machine. The
+//! following lines belong to that command until the next prompt. A block that does not begin with a
+//! prompt is not run.
 //!
-//! What differs from a site: the addresses 192.0.2.11, .12, .13 and .100 become those of the
-//! laboratory, `scp FILE root@MACHINE:` copies without a network, and `reboot` returns when the
-//! server is back.
+//! Three things differ from a real site:
+//!
+//! - The addresses 192.0.2.11, .12, .13 and .100 are replaced with the laboratory's addresses.
+//! - `scp FILE root@MACHINE:` copies the file without using the network.
+//! - `reboot` returns only when the server has booted again.
 
 use std::{fs, path::Path, process::Stdio, time::Duration};
 
 use havre_lab::machines::{output_within, servers::Servers};
 
-/// The machines that pages speak of, by their numbers in the laboratory.
+/// The machine names that the pages use, indexed by machine number in the laboratory.
 pub(crate) const MACHINES: [&str; 3] = ["node1", "node2", "witness"];
 const ADDRESSES: [(&str, &str); 4] = [
     ("192.0.2.100", "10.77.0.100"),
@@ -19,17 +22,17 @@ const ADDRESSES: [(&str, &str); 4] = [
     ("192.0.2.12", "10.77.0.2"),
     ("192.0.2.13", "10.77.0.3"),
 ];
-/// Where commands are given.
+/// The working directory of all commands.
 const HOME: &str = "/root";
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
 
-/// A page, or a section of one.
+/// A page of the manual, or one section of a page.
 pub(crate) struct ManualPage {
     text: String,
 }
 
 impl ManualPage {
-    /// `path` is relative to `docs/user`.
+    /// Reads a page and substitutes the laboratory's addresses. `path` is relative to `docs/user`.
     #[track_caller]
     pub(crate) fn read(path: &str) -> Self {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/user").join(path);
@@ -37,12 +40,13 @@ impl ManualPage {
         ADDRESSES.iter().fold(page, |page, (shown, here)| page.replacing(shown, here))
     }
 
-    /// The same with another word, for what a reader would replace too.
+    /// Returns the page with the text `shown` replaced by `here`. Use this only for values that a
+    /// reader of the manual would have to adapt too.
     pub(crate) fn replacing(&self, shown: &str, here: &str) -> Self {
         Self { text: self.text.replace(shown, here) }
     }
 
-    /// What stands between `## heading` and the next heading of that level.
+    /// Returns the text between `## heading` and the next heading of the same level.
     #[track_caller]
     pub(crate) fn section(&self, heading: &str) -> Self {
         let found = self.text.split_once(&format!("\n## {heading}\n"));
@@ -50,13 +54,13 @@ impl ManualPage {
         Self { text: rest.split_once("\n## ").map_or(rest, |(own, _)| own).to_owned() }
     }
 
-    /// The contents of the blocks that are marked with a language.
+    /// Returns the contents of the code blocks that are marked with `language`.
     pub(crate) fn blocks(&self, language: &str) -> Vec<&str> {
         let inside = self.text.split("```").skip(1).step_by(2);
         inside.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
     }
 
-    /// The commands, each with the number of its machine.
+    /// Returns the page's commands, each with the number of its machine.
     pub(crate) fn commands(&self) -> Vec<(usize, String)> {
         let mut commands: Vec<(usize, String)> = Vec::new();
         let blocks = self.blocks("sh").into_iter().filter(|block| prompted(block).is_some());
@@ -69,7 +73,7 @@ impl ManualPage {
         commands
     }
 
-    /// Gives every command; each must succeed. Returns what they printed.
+    /// Runs every command and asserts that it succeeds. Returns the output of all commands.
     #[track_caller]
     pub(crate) fn run(&self, site: &mut Servers) -> String {
         let commands = self.commands();
@@ -83,13 +87,14 @@ fn prompted(line: &str) -> Option<(usize, &str)> {
     Some((MACHINES.iter().position(|name| *name == machine)?, command))
 }
 
-/// The file and the machine of `scp FILE root@MACHINE:`.
+/// Parses `scp FILE root@MACHINE:` into the file and the machine's number. Returns `None` for any
+/// other command.
 pub(crate) fn copied(command: &str) -> Option<(&str, usize)> {
     let (file, to) = command.strip_prefix("scp ")?.strip_suffix(':')?.split_once(" root@")?;
     Some((file, MACHINES.iter().position(|name| *name == to)?))
 }
 
-/// Gives one command, which must succeed. Returns what it printed.
+/// Runs one command on a machine and asserts that it succeeds. Returns its output.
 pub(crate) fn give(site: &mut Servers, machine: usize, command: &str) -> String {
     eprintln!("{}# {command}", MACHINES[machine]);
     if command == "reboot" {
@@ -105,8 +110,8 @@ pub(crate) fn give(site: &mut Servers, machine: usize, command: &str) -> String 
     shell.args(["-ec", &format!("exec 2>&1; cd {HOME}\n{command}")]);
     let child = shell.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("a shell starts");
     let done = output_within(child, COMMAND_LIMIT).expect("the command ends");
-    let said = String::from_utf8_lossy(&done.stdout).into_owned();
-    eprint!("{said}");
-    assert!(done.status.success(), "{}# {command}: {}\n{said}", MACHINES[machine], done.status);
-    said
+    let output = String::from_utf8_lossy(&done.stdout).into_owned();
+    eprint!("{output}");
+    assert!(done.status.success(), "{}# {command}: {}\n{output}", MACHINES[machine], done.status);
+    output
 }

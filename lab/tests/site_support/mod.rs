@@ -1,5 +1,5 @@
-//! Two nodes and a witness on which nothing is installed yet, packages to install there, and a
-//! client of their web servers.
+//! Helpers for the site tests. They provide an empty cluster of two nodes and a witness, module
+//! packages to install on it, and a client for web servers.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use havre_lab::machines::{Lab, cluster::ClusterSpec};
 
 use crate::site::{LIMIT, OperatedCluster};
 
-/// A free address of the laboratory, to be used as a virtual one.
+/// Returns a free address in the laboratory's network, for use as a virtual IP address.
 pub(crate) fn virtual_address(number: u8) -> IpAddr {
     let IpAddr::V4(first) = IpAddr::from(Lab::virtual_v4(0)) else { unreachable!("it is IPv4") };
     let [a, b, c, d] = first.octets();
@@ -22,12 +22,13 @@ pub(crate) fn virtual_address(number: u8) -> IpAddr {
 }
 
 impl OperatedCluster {
-    /// Two nodes and a witness that run and have no module yet. `own`: directories that each node
-    /// has at one path.
+    /// Starts two nodes and a witness without any module. Each node gets a private copy of the
+    /// directories in `own`, at the same path.
     pub(crate) fn bare(own: &[&str]) -> Self {
         let mut site = Self::build(|path| {
-            // Servers run as users of their own.
-            fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("our own");
+            // Applications run as other users, which must be able to enter the directory.
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755))
+                .expect("the test owns the directory");
             ClusterSpec {
                 nodes: vec!["node1".to_owned(), "node2".to_owned()],
                 witness: true,
@@ -41,7 +42,8 @@ impl OperatedCluster {
         site
     }
 
-    /// Packs a module of the source tree after editing its userconfig.xml; returns the package.
+    /// Packs a module from the source tree after applying `edits` to its `userconfig.xml`. Returns
+    /// the path of the package.
     pub(crate) fn package(&self, module: &str, edits: &[(&str, &str)]) -> PathBuf {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules").join(module);
         let folder = self.path(&format!("edited-{module}"));
@@ -63,12 +65,14 @@ impl OperatedCluster {
         safe
     }
 
-    /// What a client of the network gets from a web server, asked again while it does not answer.
+    /// Fetches a page from a web server. The request comes from the laboratory's client network.
+    /// Retries while the server does not respond.
     pub(crate) fn fetch(&self, server: SocketAddr, path: &str) -> std::io::Result<String> {
         let begun = Instant::now();
         loop {
             match self.cluster.lab().as_client(|| fetch(server, path)) {
-                // Any other code than 200 is an answer.
+                // Retry connection errors only. An error of kind `Other` means that the server
+                // replied with a status other than 200.
                 Err(error) if error.kind() != ErrorKind::Other && begun.elapsed() < LIMIT => {}
                 done => return done,
             }
@@ -83,9 +87,9 @@ pub(crate) fn fetch(server: SocketAddr, path: &str) -> std::io::Result<String> {
     stream.set_read_timeout(Some(limit))?;
     stream.set_write_timeout(Some(limit))?;
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply)?;
+    let (head, body) = reply.split_once("\r\n\r\n").unwrap_or((&reply, ""));
     if head.contains(" 200 ") {
         return Ok(body.to_owned());
     }

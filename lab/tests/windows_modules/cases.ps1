@@ -1,13 +1,14 @@
-# Runs the scripts of the modules in an empty directory. Functions stand in for Windows' commands.
+# Tests the PowerShell scripts of the Windows modules. Run it in an empty directory. The functions
+# in this file are stubs for the Windows commands that the scripts call.
 param([string] $Modules)
 $ErrorActionPreference = 'Stop'
 
 function Expect([string] $Outcome, [string] $Script, [string] $Pattern) {
     $global:LASTEXITCODE = 0
-    $said = try { & "$Modules/$($Script.Replace('/', '/bin/')).ps1" @args }
+    $printed = try { & "$Modules/$($Script.Replace('/', '/bin/')).ps1" @args }
     catch { "$_"; $global:LASTEXITCODE = 1 }
     $was = if ($LASTEXITCODE) { 'fails' } else { 'passes' }
-    if ($was -ne $Outcome -or "$said" -notlike $Pattern) { throw "$Script $was, saying: $said" }
+    if ($was -ne $Outcome -or "$printed" -notlike $Pattern) { throw "$Script $was, with the output: $printed" }
 }
 
 $env:SAFE, $env:COMPUTERNAME, $env:SystemRoot = '', 'NODE1', $PWD

@@ -1,7 +1,7 @@
 //! A laboratory whose nodes run `havre.exe` under wine, with a witness on Linux.
 //!
-//! `cargo xtask windows` sets the three variables that it needs. Drive C: of each node is a disk
-//! that loses in a power cut what was not flushed.
+//! `cargo xtask windows` sets the three environment variables that this fixture needs. Drive C: of
+//! each node is a disk that loses all unflushed data in a power cut.
 
 use std::{
     env, fs,
@@ -23,9 +23,9 @@ use crate::{
 };
 
 const VARIABLES: [&str; 3] = ["HAVRE_WINDOWS_EXE", "WINELOADER", "WINEPREFIX"];
-/// Between two questions: each starts a program under wine.
+/// The pause between two polls. It is long because each poll starts a program under wine.
 const PAUSE: Duration = Duration::from_millis(300);
-/// Long enough for a busy machine.
+/// The heartbeat settings. The timeout is long enough for a busy machine.
 pub(crate) const HEART: &str =
     r#"<heart pulse="500" timeout="6000"><heartbeat name="default" ident="flow"/></heart>"#;
 
@@ -34,7 +34,8 @@ pub(crate) struct WineCluster {
 }
 
 impl WineCluster {
-    /// Two nodes and a witness that run; those in `windows` under wine.
+    /// Starts two nodes and a witness. The nodes that are listed in `windows` run under wine, and
+    /// the others run on Linux.
     pub(crate) fn start(windows: &[usize]) -> Self {
         for name in VARIABLES {
             need::that(env::var_os(name).is_some(), &format!("{name}: run cargo xtask windows"));
@@ -44,7 +45,8 @@ impl WineCluster {
         for &node in windows {
             let script = wine.script(node);
             fs::write(&script, include_str!("node.sh")).expect("writes");
-            fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("our own");
+            fs::set_permissions(&script, fs::Permissions::from_mode(0o755))
+                .expect("the test owns the file");
             wine.windows(node, &["--install"]);
             wine.windows(node, &["--boot"]);
             wine.site.cluster.set_program(node, &script);
@@ -83,49 +85,49 @@ impl WineCluster {
         self.site.cluster.lab().machine(node).directory().join("node.sh")
     }
 
-    /// A place on a node's drive C:, as this process reaches it.
+    /// Translates `path` on a node's drive C: into a path that the test process can open.
     pub(crate) fn on_c(&self, node: usize, path: &str) -> PathBuf {
         let machine = self.site.cluster.lab().machine(node);
         machine.seen_from_outside(&self.site.path("c").join(path)).expect("the machine is on")
     }
 
-    /// Runs a program of Windows, which must succeed.
+    /// Runs a Windows program on a node and asserts that it succeeds. Returns its output.
     #[track_caller]
-    pub(crate) fn windows(&self, node: usize, words: &[&str]) -> String {
-        let said = self.site.run(node, Command::new(self.script(node)).args(words));
-        assert!(said.ok, "{words:?}: {}", said.text);
-        said.text
+    pub(crate) fn windows(&self, node: usize, arguments: &[&str]) -> String {
+        let output = self.site.run(node, Command::new(self.script(node)).args(arguments));
+        assert!(output.ok, "{arguments:?}: {}", output.text);
+        output.text
     }
 
-    /// What `havre` says when it succeeds, or when it fails.
+    /// Runs `havre` on a node. Returns its output as `Ok` if it succeeded, and as `Err` otherwise.
     pub(crate) fn havre(&self, node: usize, line: &str) -> Result<String, String> {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        self.site.cluster.havre(node, &words).map_err(|error| format!("{error:#}"))
+        let arguments: Vec<&str> = line.split_whitespace().collect();
+        self.site.cluster.havre(node, &arguments).map_err(|error| format!("{error:#}"))
     }
 
     #[track_caller]
     pub(crate) fn does(&self, node: usize, line: &str) -> String {
-        self.havre(node, line).unwrap_or_else(|said| panic!("{said}\n{}", self.traces()))
+        self.havre(node, line).unwrap_or_else(|output| panic!("{output}\n{}", self.traces()))
     }
 
     #[track_caller]
     pub(crate) fn refuses(&self, node: usize, line: &str, reason: &str) {
-        let said = self.havre(node, line).expect_err("it is refused");
-        assert!(said.contains(reason), "{said}");
+        let output = self.havre(node, line).expect_err("it is refused");
+        assert!(output.contains(reason), "{output}");
     }
 
-    /// Repeats a command until it succeeds and says `part`.
+    /// Repeats a `havre` command until it succeeds and its output contains `part`.
     #[track_caller]
     pub(crate) fn says(&self, node: usize, line: &str, part: &str) {
-        let there = || self.havre(node, line).ok().filter(|said| said.contains(part));
-        self.until(there, || format!("`{line}` never says {part}: {:?}", self.havre(node, line)));
+        let probe = || self.havre(node, line).ok().filter(|output| output.contains(part));
+        self.until(probe, || format!("`{line}` never says {part}: {:?}", self.havre(node, line)));
     }
 
-    /// Waits until the only module is ready in that state.
+    /// Waits until the node's only module is in `state` and Ready.
     #[track_caller]
     pub(crate) fn reaches(&self, node: usize, state: State) {
-        let there = || self.status(node).filter(|it| (it.state, it.phase) == (state, Phase::Ready));
-        self.until(there, || format!("node {node} is never {state:?}: {:?}", self.status(node)));
+        let probe = || self.status(node).filter(|it| (it.state, it.phase) == (state, Phase::Ready));
+        self.until(probe, || format!("node {node} is never {state:?}: {:?}", self.status(node)));
     }
 
     fn status(&self, node: usize) -> Option<ModuleStatus> {
@@ -136,12 +138,12 @@ impl WineCluster {
     #[track_caller]
     pub(crate) fn until<T>(
         &self,
-        there: impl Fn() -> Option<T>,
+        probe: impl Fn() -> Option<T>,
         missing: impl Fn() -> String,
     ) -> T {
         let slowly = || {
             thread::sleep(PAUSE);
-            there()
+            probe()
         };
         until(slowly, || format!("{}\n{}", missing(), self.traces()))
     }
@@ -150,7 +152,7 @@ impl WineCluster {
         format!("node1:\n{}\nnode2:\n{}", self.site.trace(0), self.site.trace(1))
     }
 
-    /// Writes the folder of a module as an editor of Windows does; returns its path.
+    /// Writes a module's folder with Windows line endings, and returns its path.
     pub(crate) fn module(&self, name: &str, files: &[(&str, &str)]) -> String {
         let folder = self.site.path(name);
         for (path, text) in files {
@@ -174,7 +176,7 @@ impl WineCluster {
         self.reaches(primary, State::Prim);
     }
 
-    /// Brings back a machine that lost its power.
+    /// Boots a machine again after a power cut, and starts its daemon.
     pub(crate) fn revive(&mut self, node: usize) {
         self.site.cluster.power_on(node).expect("the machine starts");
         self.windows(node, &["--boot"]);

@@ -1,9 +1,10 @@
 #!/bin/sh
-# Windows on one machine of the laboratory, in whose directory this script lies.
-#   --install                 makes its prefix from $WINEPREFIX, and puts havre.exe on drive C:
-#   --boot                    starts wine's server and services
-#   --state-dir DIR WORD...   havre.exe, which is left to find its own state directory
-#   PROGRAM WORD...           any other program
+# Runs Windows programs under wine on the laboratory machine whose directory contains this script.
+#   --install                Creates the wine prefix from the template in $WINEPREFIX, and copies
+#                            havre.exe to drive C:.
+#   --boot                   Starts wine's server and services.
+#   --state-dir DIR ARG...   Runs havre.exe. DIR is ignored, so the default directory is used.
+#   PROGRAM ARG...           Runs any other program.
 set -eu
 machine=${0%/*}
 drive=${machine%/*}/c
@@ -22,7 +23,7 @@ case $1 in
         sync -f "$drive"
         ;;
     --boot)
-        # They live on, and must not hold the pipes of the caller.
+        # Wine's server and services keep running, so they must not inherit the caller's pipes.
         exec >>"$machine/trace.log" 2>&1
         "${WINELOADER%/*}/wineserver" --persistent
         exec "$WINELOADER" cmd /c exit

@@ -1,4 +1,4 @@
-//! Memory for unbuffered reads and writes.
+//! Aligned memory for reads and writes that bypass the page cache.
 
 use std::{
     fmt,
@@ -7,8 +7,8 @@ use std::{
 
 use super::BLOCK_BYTES;
 
-/// Bytes that begin at a multiple of [`BLOCK_BYTES`], if there are that many. The default is empty,
-/// and allocates nothing.
+/// A byte buffer whose address is a multiple of [`BLOCK_BYTES`]. A buffer that is shorter than one
+/// block is not aligned. The default buffer is empty and allocates nothing.
 #[derive(Default)]
 pub struct BlockBuffer {
     memory: Box<[u8]>,
@@ -16,8 +16,8 @@ pub struct BlockBuffer {
 }
 
 impl BlockBuffer {
-    /// Filled with ones: the system would hand out zeroed pages only at their first use, when
-    /// memory may be short.
+    /// Allocates a buffer and fills it with ones. The operating system would allocate the pages of
+    /// a zeroed buffer only at their first use, and memory may be short by then.
     pub fn new(len: usize) -> Self {
         let alignment = if len < BLOCK_BYTES { 1 } else { BLOCK_BYTES };
         let memory = vec![u8::MAX; len + alignment - 1].into_boxed_slice();

@@ -1,8 +1,10 @@
-//! What an element of the stream asks of a target's disk, and its bytes.
+//! Encodes and decodes block operations. The source (the primary) sends them to the target (the
+//! secondary) as elements of the replication stream.
 //!
-//! The element's own fields stay empty, since decoding them would allocate. Its payload is: kind
-//! u8, disk u8, length u32, offset u64, size and origin of the disk u64 (all LE), then data or
-//! digests.
+//! The operation is in the element's payload. The element's own fields stay empty, because decoding
+//! them would allocate memory. The payload begins with these little-endian fields: kind (u8), disk
+//! (u8), length (u32), offset (u64), size of the disk (u64) and origin of the disk (u64). The data
+//! or the digests follow.
 
 use havre_core::replication::{intent::DirtyRegionId, stream::ItemKey};
 
@@ -14,9 +16,9 @@ pub(super) const HEAD_BYTES: usize = 30;
 pub(super) enum BlockStep {
     Write,
     Zero,
-    /// Asks which pieces of a region differ from the digests that follow.
+    /// Asks the target which pieces of a region differ from the digests in the payload.
     Compare(DiskShape),
-    /// Asks for the first regions that hold data, from this one on.
+    /// Asks the target for the next regions that hold data, starting at the given region.
     Survey(DiskShape),
 }
 
@@ -36,7 +38,7 @@ impl BlockStep {
         head
     }
 
-    /// Bytes that follow the head.
+    /// Returns the number of bytes that follow the head in the payload.
     pub(super) const fn data_bytes(self, extent: DiskExtent, geometry: BlockGeometry) -> usize {
         match self {
             Self::Write => extent.len as usize,
@@ -74,12 +76,13 @@ pub(super) fn key_of(dirty_region: DirtyRegionId) -> ItemKey {
     ItemKey(dirty_region.0.to_le_bytes().to_vec())
 }
 
-/// Reads an item's key, or the set of pieces in an answer.
+/// Decodes a single number. Such a number is either the key of a dirty item or the reply to a
+/// comparison. In a reply, the number is a bit set of pieces.
 pub(super) fn number_in(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// Reads the regions in the answer to a survey.
+/// Decodes the region numbers in the reply to a [`BlockStep::Survey`].
 pub(super) fn numbers_in(bytes: &[u8]) -> Option<Vec<u64>> {
     bytes.chunks(size_of::<u64>()).map(number_in).collect()
 }
@@ -94,7 +97,7 @@ mod tests {
     const SERVER: BlockGeometry = BlockGeometry::SERVER;
 
     #[test]
-    fn a_step_keeps_its_bytes() {
+    fn the_encoding_of_a_step_is_stable() {
         let extent = DiskExtent { disk: 2, offset: 1 << 32, len: 8192 };
         let head = b"?\x02\0\x20\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x01\0\0\x07\0\0\0\0\0\0\0";
         let compare = BlockStep::Compare(DiskShape { size: 1 << 40, origin: 7 });

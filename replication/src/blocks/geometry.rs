@@ -1,37 +1,46 @@
-//! How disks are divided into regions, which are dirty or not, and regions into compared pieces.
+//! Divides a virtual disk into regions, and a region into pieces.
+//!
+//! A region is the unit that is marked as dirty. A piece is the unit that a resync compares and
+//! copies.
 
 use havre_core::replication::intent::{DirtyRegionId, DirtyRegionSet};
 
 use super::{BLOCK_BYTES, DiskExtent, TRANSFER_BYTES_MAX, buffer::is_zero};
 
-/// What one dirty bit of an image covers.
+/// The size of a region. A disk image has one dirty bit for each region.
 pub const REGION_BYTES: u64 = 4 << 20;
-/// The beginning of a piece's BLAKE3; zeros for a piece of zeros.
+/// The length of a piece's digest. The digest is the beginning of the piece's BLAKE3 hash, or all
+/// zeros if the piece contains only zeros.
 pub(super) const DIGEST_BYTES: usize = 16;
-/// Bits of a mark that number the region; the disk is above them.
+/// The number of low bits in a [`DirtyRegionId`] that hold the region number. The higher bits hold
+/// the disk number.
 const REGION_BITS: u32 = 32;
 
-/// Sizes in bytes. Those of the simulator are tiny, so that few blocks make many regions.
+/// The sizes into which a disk is divided, in bytes. The simulator uses tiny sizes, so that a disk
+/// of a few blocks has many regions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockGeometry {
     pub block_bytes: usize,
     pub region_bytes: u64,
-    /// A region has at most 64 pieces, so that a set of them is one number.
+    /// The size of a piece. A region has at most 64 pieces, so that a set of pieces fits in a
+    /// `u64`.
     pub piece_bytes: usize,
-    /// Of the longest read or write: a multiple of a piece.
+    /// The size of the longest read or write. It is a multiple of `piece_bytes`.
     pub transfer_bytes: usize,
 }
 
-/// What both copies of a disk have in common.
+/// The properties that both copies of a disk have in common.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskShape {
     pub size: u64,
-    /// Drawn when the disk is made; a secondary's empty image takes its primary's.
+    /// A random number that is chosen when the disk is created. An empty image on the secondary
+    /// adopts the origin of the primary's image.
     pub origin: u64,
 }
 
 impl BlockGeometry {
-    /// Part of the stream's format and of `havre-disk 1`.
+    /// The sizes that servers use. They are part of the stream format and of the image format
+    /// `havre-disk 1`.
     pub const SERVER: Self = Self {
         block_bytes: BLOCK_BYTES,
         region_bytes: REGION_BYTES,
@@ -39,17 +48,19 @@ impl BlockGeometry {
         transfer_bytes: TRANSFER_BYTES_MAX,
     };
 
-    /// Of the digests of one region.
+    /// Returns the total size of the digests of one region.
     pub const fn digests_bytes(self) -> usize {
         (self.region_bytes as usize).div_ceil(self.piece_bytes) * DIGEST_BYTES
     }
 
-    /// A buffer holds one transfer, or the digests of both copies of a region.
+    /// Returns the size of a buffer. A buffer must hold either one transfer or the digests of both
+    /// copies of a region.
     pub(super) fn buffer_bytes(self) -> usize {
         self.transfer_bytes.max(2 * self.digests_bytes())
     }
 
-    /// Writes the digests of `bytes`, which begin `offset` bytes into their region.
+    /// Writes the digests of `bytes` into `digests`. `offset` is the position of `bytes` within
+    /// their region.
     pub fn digest(self, bytes: &[u8], offset: u64, digests: &mut [u8]) {
         let digests = digests.chunks_mut(DIGEST_BYTES).skip(offset as usize / self.piece_bytes);
         for (piece, digest) in bytes.chunks(self.piece_bytes).zip(digests) {
@@ -59,18 +70,18 @@ impl BlockGeometry {
         }
     }
 
-    /// The region of the extent's first byte.
-    pub const fn mark_at(self, extent: DiskExtent) -> DirtyRegionId {
+    /// Returns the region that contains the first byte of `extent`.
+    pub const fn dirty_region_at(self, extent: DiskExtent) -> DirtyRegionId {
         dirty_region_of(extent.disk, extent.offset / self.region_bytes)
     }
 
     pub(super) fn dirty_regions(self, extent: DiskExtent) -> DirtyRegionSet {
         let count = extent.end().div_ceil(self.region_bytes) - extent.offset / self.region_bytes;
-        let first = self.mark_at(extent);
+        let first = self.dirty_region_at(extent);
         DirtyRegionSet::of(&[0, 1, 2].map(|next| DirtyRegionId(first.0 + next))[..count as usize])
     }
 
-    /// The pieces of `region` that `extent` touches.
+    /// Returns the pieces of `region` that `extent` overlaps, as a bit set.
     pub(super) fn pieces(self, region: DiskExtent, extent: DiskExtent) -> u64 {
         let first = extent.offset.saturating_sub(region.offset) / self.piece_bytes as u64;
         let end = extent.end().min(region.end()) - region.offset;
@@ -82,19 +93,20 @@ pub const fn dirty_region_of(disk: u8, region: u64) -> DirtyRegionId {
     DirtyRegionId((disk as u64) << REGION_BITS | region)
 }
 
-/// The disk and the region of a mark.
+/// Returns the disk number and the region number of a dirty region.
 pub const fn place_of(dirty_region: DirtyRegionId) -> (u8, u64) {
     ((dirty_region.0 >> REGION_BITS) as u8, dirty_region.0 & ((1 << REGION_BITS) - 1))
 }
 
-/// What is known of a module's disks without waiting for them.
+/// The information about a module's disks that is available without waiting for disk I/O.
 pub trait BlockDisks {
     fn geometry(&self) -> BlockGeometry;
-    /// `None` beyond the last disk.
+    /// Returns the size and origin of a disk, or `None` if there is no disk with this number.
     fn shape(&self, disk: u8) -> Option<DiskShape>;
-    /// Whether the blocks are surely one hole.
+    /// Returns whether the whole extent is known to be a hole (unallocated space that reads as
+    /// zeros).
     fn is_hole(&self, extent: DiskExtent) -> bool;
-    /// The dirty regions, after the jobs that have ended.
+    /// Returns the dirty regions. The result reflects only the jobs that have ended.
     fn dirty_regions(&self) -> Vec<DirtyRegionId>;
 
     fn size(&self, disk: u8) -> u64 {
@@ -105,7 +117,8 @@ pub trait BlockDisks {
         self.size(disk).div_ceil(self.geometry().region_bytes)
     }
 
-    /// What a mark covers: less than a region at the end of a disk.
+    /// Returns the extent that a dirty region covers. The last region of a disk may be shorter than
+    /// the others.
     fn extent_of(&self, dirty_region: DirtyRegionId) -> DiskExtent {
         let ((disk, region), bytes) = (place_of(dirty_region), self.geometry().region_bytes);
         let offset = region * bytes;

@@ -1,5 +1,11 @@
-//! Decides when a job for the disk may begin: several at once, but those that meet one after the
-//! other. Changes of the same blocks so end in the order in which they were given, on both copies.
+//! Decides when a disk job may begin.
+//!
+//! Several jobs may run at the same time, but jobs that conflict run one after the other. Changes
+//! to the same blocks therefore complete in the order in which they were queued, on both nodes.
+//!
+//! The queue also schedules the renewal of the images' labels. A label identifies a copy of the
+//! data, and contains a counter called the *edition*. Each renewal increments the edition, so an
+//! old edition reveals that an image was restored from a backup.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,24 +16,28 @@ use super::{
     work::{ChangedPart, JobPurpose},
 };
 
-/// Room that is made at the start: more than requests, copies and marks need together.
+/// The initial capacity of the queue. It is enough for the jobs of all requests, resync reads and
+/// updates of dirty regions together.
 const JOBS_MAX: usize = 128;
 
 #[derive(Debug, Clone)]
 pub struct JobQueue {
     waiting: VecDeque<DiskJob>,
-    /// Of each job that has begun and not ended.
+    /// The part of the images that each running job changes.
     running: Vec<ChangedPart>,
     edition_period: Duration,
     edition_at: Instant,
-    /// Since the last edition.
+    /// Whether any blocks have changed since the last edition.
     is_changed: bool,
-    /// The last period ended without a new edition, so a backup of any age may pass for current.
+    /// Whether the last period ended without a new edition. While editions are paused, even an old
+    /// backup could have the current edition. The labels are therefore renewed before the next
+    /// write.
     is_paused: bool,
 }
 
 impl JobQueue {
-    /// An image that is put back from a backup older than `edition_period` is recognised.
+    /// Creates an empty queue. An image that is restored from a backup is detected if the backup is
+    /// older than `edition_period`.
     pub fn new(edition_period: Duration) -> Self {
         Self {
             waiting: VecDeque::with_capacity(JOBS_MAX),
@@ -41,24 +51,25 @@ impl JobQueue {
 
     pub(super) fn push(&mut self, purpose: JobPurpose, work: DiskWork, buffer: BlockBuffer) {
         if matches!(work.changes(), ChangedPart::Blocks(_)) && std::mem::take(&mut self.is_paused) {
-            self.command(JobPurpose::Upkeep, DiskWork::RenewLabelsFirst);
+            self.push_work(JobPurpose::Upkeep, DiskWork::RenewLabelsFirst);
         }
         self.waiting.push_back(DiskJob { purpose, work, buffer, found: Vec::new() });
     }
 
     /// Adds a job that needs no buffer.
-    pub(super) fn command(&mut self, purpose: JobPurpose, work: DiskWork) {
+    pub(super) fn push_work(&mut self, purpose: JobPurpose, work: DiskWork) {
         self.push(purpose, work, BlockBuffer::default());
     }
 
-    /// Whether a job is about to change these blocks, or has just done so.
+    /// Returns whether a waiting or running job changes any of these blocks.
     pub(super) fn changes(&self, extent: DiskExtent) -> bool {
         let waiting = self.waiting.iter().map(|job| job.work.changes());
         let mut parts = self.running.iter().copied().chain(waiting);
         parts.any(|part| part.meets(ChangedPart::Blocks(extent)))
     }
 
-    /// Takes the next job whose turn it is.
+    /// Removes and returns the next job. Returns `None` if no job is waiting, or if the next job
+    /// conflicts with a running job.
     pub fn begin_next(&mut self, now: Instant) -> Option<DiskJob> {
         if self.edition_at <= now {
             self.edition_at = now + self.edition_period;
@@ -66,7 +77,7 @@ impl JobQueue {
                 let is_changed = std::mem::take(&mut self.is_changed);
                 self.is_paused = !is_changed;
                 let work = if is_changed { DiskWork::RenewLabels } else { DiskWork::CheckLabels };
-                self.command(JobPurpose::Upkeep, work);
+                self.push_work(JobPurpose::Upkeep, work);
             }
         }
         let is_free =
@@ -77,17 +88,17 @@ impl JobQueue {
         Some(job)
     }
 
-    /// Whether the job that has begun last is the only one.
+    /// Returns whether exactly one job is running and no job is waiting.
     pub fn has_only_one(&self) -> bool {
         self.waiting.is_empty() && self.running.len() == 1
     }
 
     pub(super) fn ended(&mut self, work: &DiskWork) {
         let index = self.running.iter().position(|part| *part == work.changes());
-        self.running.swap_remove(index.expect("it had begun"));
+        self.running.swap_remove(index.expect("the job is running"));
     }
 
-    /// The jobs that have not begun.
+    /// Returns the jobs that have not begun.
     pub fn waiting(&self) -> impl Iterator<Item = &DiskJob> {
         self.waiting.iter()
     }

@@ -1,4 +1,5 @@
-//! A block volume in the role of source.
+//! A block volume in the source role, which is its role on the primary. The source serves the
+//! initiator's requests and sends the changes to the target (the secondary).
 
 mod copying;
 mod requests;
@@ -33,20 +34,22 @@ use crate::{
 };
 
 const MALFORMED: ReplicationError =
-    ReplicationError::Protocol("the other node speaks of regions that no disk has");
+    ReplicationError::Protocol("the other node refers to regions that do not exist on any disk");
 
-/// What a server or the simulator supplies besides disks and link.
+/// The services that a server or the simulator (the host) provides to a [`BlockSource`].
 pub trait BlockSourceHost: SourceLink {
     fn disks(&self) -> &impl BlockDisks;
-    /// Sends and keeps an element, with these parts as its payload.
+    /// Sends an element and stores it for retransmission. The two parts of `payload` are sent one
+    /// after the other.
     fn ship(&mut self, seq: Seq, element: StreamElement, payload: [&[u8]; 2]);
-    /// Answers the initiator.
+    /// Returns the result of a request to the initiator.
     fn complete(&mut self, request: BlockRequest, result: Result<(), BlockFault>);
-    /// Takes the target's answer to a question of a verification.
+    /// Handles the target's reply to a verification request.
     fn verified(&mut self, _: Instant, _body: &[u8]) -> Result<(), ReplicationError> {
         Ok(())
     }
-    /// The question about a block that is [held](BlockSource::hold) now.
+    /// Returns a verification request that describes the block to the target. While this runs,
+    /// [`BlockSource::hold`] blocks all writes to that block.
     fn describe_held(&mut self, _number: u64) -> Option<Vec<u8>> {
         None
     }
@@ -56,14 +59,15 @@ pub trait BlockSourceHost: SourceLink {
 pub struct BlockSource<H> {
     pub host: H,
     pub jobs: JobQueue,
-    /// The host keeps it current.
+    /// The current time, which the host updates.
     pub now: Instant,
     state: SourceDriverState,
-    /// By their tags.
+    /// The requests in progress, indexed by tag.
     taken: [Option<TakenRequest>; REQUESTS_MAX],
     copies: RegionCopies,
-    complain_at: Instant,
-    /// Reads fail too then: the other node may have newer data.
+    next_warning_at: Instant,
+    /// Whether this node is fenced. While it is fenced, even reads fail, because the other node may
+    /// have newer data.
     is_fenced: bool,
 }
 
@@ -76,7 +80,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
             now,
             state: SourceDriverState::new(machine),
             taken: Default::default(),
-            complain_at: Instant::ZERO,
+            next_warning_at: Instant::ZERO,
             is_fenced: false,
         }
     }
@@ -89,9 +93,10 @@ impl<H: BlockSourceHost> BlockSource<H> {
         earliest(self.state.machine.deadline(), Some(self.jobs.deadline()))
     }
 
-    /// Has the host describe a block at a moment at which no write of it is under way.
+    /// Queues a job that holds back writes to a block. The host then describes the block for
+    /// verification ([`BlockSourceHost::describe_held`]).
     pub fn hold(&mut self, number: u64, block: DiskExtent) {
-        self.jobs.command(JobPurpose::Verify { number }, DiskWork::Hold(block));
+        self.jobs.push_work(JobPurpose::Verify { number }, DiskWork::Hold(block));
     }
 
     pub fn job_ended(&mut self, job: DiskJob, result: Result<(), DiskFailure>) {
@@ -106,16 +111,19 @@ impl<H: BlockSourceHost> BlockSource<H> {
             }
             JobPurpose::Sync => self.input(SourceInput::Synced { ok }),
             JobPurpose::Copy { round } => self.copy_was_read(round, job, result),
-            // No write of that block begins before the host asks for the next job.
+            // No write to the held block can begin until the host asks for the next job.
             JobPurpose::Verify { number } => {
                 if let Some(body) = self.host.describe_held(number) {
                     self.input(SourceInput::Verify(body));
                 }
             }
-            // It goes on serving: a removed image that is still open may be the only copy.
+            // The node continues to serve. If the image was deleted while it is open, the open file
+            // may be the only copy of the data.
             JobPurpose::Upkeep | JobPurpose::Element(_) => {
                 if let Err(DiskFailure { text, .. }) = result {
-                    self.warn(format!("{text}: swap when the other node is SECOND Ready"));
+                    self.warn(format!(
+                        "{text}: run `havre swap` when the other node is SECOND Ready"
+                    ));
                 }
             }
         }
@@ -145,7 +153,8 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
         Some(key_of(dirty_region))
     }
 
-    /// A region beyond the end stands for the last one: comparing that shows the other size.
+    /// Maps a region beyond the end of a disk to the disk's last region. Comparing the last region
+    /// then reveals that the two copies differ in size.
     fn dirty_regions_of_target(
         &mut self,
         items: &[ItemKey],
@@ -158,11 +167,11 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
     }
 
     fn persist_dirty_regions(&mut self, batch: BatchId, dirty_regions: Vec<DirtyRegionId>) {
-        self.jobs.command(JobPurpose::DirtyRegions(batch), DiskWork::Mark(dirty_regions));
+        self.jobs.push_work(JobPurpose::DirtyRegions(batch), DiskWork::Mark(dirty_regions));
     }
 
     fn clear_dirty_regions(&mut self, dirty_regions: Vec<DirtyRegionId>) {
-        self.jobs.command(JobPurpose::Upkeep, DiskWork::Unmark(dirty_regions));
+        self.jobs.push_work(JobPurpose::Upkeep, DiskWork::Unmark(dirty_regions));
     }
 
     fn apply(&mut self, ticket: RequestTicket) {
@@ -178,7 +187,7 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
 
     fn flush(&mut self, ticket: RequestTicket) {
         let disk = self.request(ticket).extent.disk;
-        self.jobs.command(JobPurpose::Flush(ticket), DiskWork::Flush { disk });
+        self.jobs.push_work(JobPurpose::Flush(ticket), DiskWork::Flush { disk });
     }
 
     fn ship(&mut self, ticket: RequestTicket, seq: Seq, sync: bool) {
@@ -190,7 +199,7 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
     }
 
     fn sync_all(&mut self) {
-        self.jobs.command(JobPurpose::Sync, DiskWork::FlushAll);
+        self.jobs.push_work(JobPurpose::Sync, DiskWork::FlushAll);
     }
 
     fn enumerate(&mut self, restart: bool) {

@@ -1,6 +1,8 @@
-//! A block volume in the role of target.
+//! A block volume in the target role, which is its role on the secondary. The target applies the
+//! elements of the replication stream to its images.
 //!
-//! An element is taken off the stream, and acknowledged, only when there is a buffer for it.
+//! The target reads an element from the stream only when a buffer is free for the element's data.
+//! Until then, the element is not acknowledged either.
 
 use std::collections::VecDeque;
 
@@ -29,17 +31,20 @@ use crate::{
     driver::{TargetDriver, TargetDriverState, TargetLink},
 };
 
-/// Elements that may have ended behind one that has not.
+/// The maximum number of elements whose results have not yet been reported to the state machine.
+/// Results are reported in order, so one slow element holds back all later results.
 const UNREPORTED_MAX: usize = 1024;
 
-/// What a server or the simulator supplies besides disks and link.
+/// The services that a server or the simulator (the host) provides to a [`BlockTarget`].
 pub trait BlockTargetHost: TargetLink {
     fn disks(&self) -> &impl BlockDisks;
-    /// From now on the dirty regions in the images are the source's, and not this node's own.
+    /// Tells the host that the source has taken over this node's dirty regions. From now on, the
+    /// dirty regions in the images describe the source's changes instead of this node's changes.
     fn dirty_regions_handed_over(&mut self) {}
     fn caught_up(&mut self);
-    /// Takes a question of a verification. `Some`: it is answered by
-    /// [`answer_held`](Self::answer_held), when no write of that block is under way.
+    /// Handles a verification request. If the reply depends on a block that may be changing, this
+    /// returns the block. Writes to the block are then held back, and
+    /// [`answer_held`](Self::answer_held) is called to send the reply.
     fn verify(&mut self, _: Seq, _body: &[u8]) -> Result<Option<DiskExtent>, ReplicationError> {
         Ok(None)
     }
@@ -50,11 +55,12 @@ pub trait BlockTargetHost: TargetLink {
 pub struct BlockTarget<H> {
     pub host: H,
     pub jobs: JobQueue,
-    /// The host keeps it current.
+    /// The current time, which the host updates.
     pub now: Instant,
     state: TargetDriverState,
     buffers: Vec<BlockBuffer>,
-    /// Elements in their order, each with its result once it has one.
+    /// The elements that have not been reported to the state machine, in stream order. An element
+    /// has a result once it has been applied.
     unreported: VecDeque<(Seq, Option<Result<(), StoreFailure>>)>,
 }
 
@@ -79,12 +85,12 @@ impl<H: BlockTargetHost> BlockTarget<H> {
         earliest(self.state.machine.deadline(), Some(self.jobs.deadline()))
     }
 
-    /// Whether it can [take](Self::take) another message.
+    /// Returns whether [`take`](Self::take) can accept another message.
     pub fn has_room(&self) -> bool {
         !self.buffers.is_empty() && self.unreported.len() < UNREPORTED_MAX
     }
 
-    /// Takes a message of the source. After an error, the host drops the connection.
+    /// Handles a message from the source. If this returns an error, the host closes the connection.
     pub fn take(&mut self, message: ToTarget, payload: &[u8]) -> Result<(), ReplicationError> {
         let ToTarget::Element { seq, element } = message else {
             self.input(TargetInput::Message(message));
@@ -94,7 +100,7 @@ impl<H: BlockTargetHost> BlockTarget<H> {
             StreamElement::Change { .. } | StreamElement::Item { .. } => {
                 let work = self.unpack(payload);
                 Some(work.ok_or(ReplicationError::Protocol(
-                    "the primary sends something else than blocks of these disks",
+                    "the primary sent data that is not a valid block operation for these disks",
                 ))?)
             }
             _ => None,
@@ -104,19 +110,20 @@ impl<H: BlockTargetHost> BlockTarget<H> {
         }
         self.unreported.push_back((seq, work.is_none().then_some(Ok(()))));
         if let Some(work) = work {
-            let buffer = self.buffers.pop().expect("there is room");
+            let buffer = self.buffers.pop().expect("a buffer is free");
             self.jobs.push(JobPurpose::Element(seq), work, buffer);
         } else if let StreamElement::Verify(body) = element
             && let Some(block) = self.host.verify(seq, &body)?
         {
             *self.result_of(seq) = None;
-            self.jobs.command(JobPurpose::Element(seq), DiskWork::Hold(block));
+            self.jobs.push_work(JobPurpose::Element(seq), DiskWork::Hold(block));
         }
         Ok(())
     }
 
-    /// Copies an element's data into the last buffer. The source's digests go behind the place for
-    /// this copy's.
+    /// Copies an element's data into the last free buffer and returns the disk work to do. For a
+    /// comparison, the start of the buffer is reserved for this node's digests, and the source's
+    /// digests follow.
     fn unpack(&mut self, payload: &[u8]) -> Option<DiskWork> {
         let geometry = self.host.disks().geometry();
         let (step, region, data) = BlockStep::decode(payload, geometry)?;
@@ -129,7 +136,8 @@ impl<H: BlockTargetHost> BlockTarget<H> {
             }
             BlockStep::Survey(shape) => (0, DiskWork::Survey { region, shape: Some(shape) }),
         };
-        self.buffers.last_mut().expect("there is room")[at..at + data.len()].copy_from_slice(data);
+        self.buffers.last_mut().expect("a buffer is free")[at..at + data.len()]
+            .copy_from_slice(data);
         Some(work)
     }
 
@@ -141,7 +149,7 @@ impl<H: BlockTargetHost> BlockTarget<H> {
     pub fn job_ended(&mut self, job: DiskJob, result: Result<(), DiskFailure>) {
         self.jobs.ended(&job.work);
         match (job.purpose, result.map_err(|failure| StoreFailure(failure.text))) {
-            // No write of that block begins before the host asks for the next job.
+            // No write to the held block can begin until the host asks for the next job.
             (JobPurpose::Element(seq), result) if matches!(job.work, DiskWork::Hold(_)) => {
                 self.host.answer_held(seq);
                 *self.result_of(seq) = Some(result);
@@ -166,7 +174,7 @@ impl<H: BlockTargetHost> BlockTarget<H> {
                 let (own, others) = job.buffer.split_at(geometry.digests_bytes());
                 let pairs = own.chunks(DIGEST_BYTES).zip(others.chunks(DIGEST_BYTES)).zip(0..);
                 let differing = pairs.map(|((own, other), piece)| u64::from(own != other) << piece);
-                (geometry.mark_at(region), differing.sum::<u64>().to_le_bytes().to_vec())
+                (geometry.dirty_region_at(region), differing.sum::<u64>().to_le_bytes().to_vec())
             }
             DiskWork::Survey { .. } => (
                 DirtyRegionId::EVERYTHING,
@@ -177,7 +185,8 @@ impl<H: BlockTargetHost> BlockTarget<H> {
         Some(ToSource::Answer { item: key_of(dirty_region), body })
     }
 
-    /// Tells the machine of the elements that have ended in their turn. Returns whether any had.
+    /// Reports the applied elements to the state machine, in stream order. Returns whether it
+    /// reported any.
     pub fn report_applied(&mut self) -> bool {
         let mut is_active = false;
         while let Some((seq, Some(result))) = self.unreported.pop_front_if(|(_, end)| end.is_some())
@@ -188,7 +197,8 @@ impl<H: BlockTargetHost> BlockTarget<H> {
         is_active
     }
 
-    /// Leaves out regions beyond this copy's end. A larger disk begins with a new resync.
+    /// Converts item keys to dirty regions. Regions beyond the end of this node's copy are omitted.
+    /// This is safe because a disk that has grown always starts a new resync.
     fn dirty_regions_of(&self, items: &[ItemKey]) -> Vec<DirtyRegionId> {
         let dirty_regions = items.iter().filter_map(|item| number_in(&item.0)).map(DirtyRegionId);
         let is_here = |(disk, region)| region < self.host.disks().regions(disk);
@@ -220,20 +230,21 @@ impl<H: BlockTargetHost> TargetDriver for BlockTarget<H> {
 
     fn forget_dirty_regions(&mut self) {
         self.host.dirty_regions_handed_over();
-        self.jobs.command(JobPurpose::Upkeep, DiskWork::Unmark(self.host.disks().dirty_regions()));
+        self.jobs
+            .push_work(JobPurpose::Upkeep, DiskWork::Unmark(self.host.disks().dirty_regions()));
     }
 
     fn mark(&mut self, items: &[ItemKey]) {
         self.jobs
-            .command(JobPurpose::Upkeep, DiskWork::LogIntentFirst(self.dirty_regions_of(items)));
+            .push_work(JobPurpose::Upkeep, DiskWork::LogIntentFirst(self.dirty_regions_of(items)));
     }
 
     fn unmark(&mut self, items: &[ItemKey]) {
-        self.jobs.command(JobPurpose::Upkeep, DiskWork::Unmark(self.dirty_regions_of(items)));
+        self.jobs.push_work(JobPurpose::Upkeep, DiskWork::Unmark(self.dirty_regions_of(items)));
     }
 
     fn sync_all(&mut self) {
-        self.jobs.command(JobPurpose::Sync, DiskWork::FlushAll);
+        self.jobs.push_work(JobPurpose::Sync, DiskWork::FlushAll);
     }
 
     fn observe(&mut self, event: &VolumeEvent) {

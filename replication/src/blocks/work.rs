@@ -1,4 +1,5 @@
-//! What is done to the images of a module, by somebody who may wait for the disk.
+//! The jobs that read or change a module's disk images. They run on a thread that may block on disk
+//! I/O.
 
 use havre_core::{
     ids::Seq,
@@ -15,7 +16,7 @@ pub struct DiskJob {
     pub(super) purpose: JobPurpose,
     pub work: DiskWork,
     pub buffer: BlockBuffer,
-    /// The result of a survey.
+    /// The result of a [`DiskWork::Survey`]: the regions that hold data.
     pub found: Vec<u64>,
 }
 
@@ -32,14 +33,14 @@ pub(super) enum JobPurpose {
         number: u64,
     },
     Element(Seq),
-    /// Nothing waits for its end.
+    /// Maintenance of labels or dirty regions. No request waits for the result.
     Upkeep,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskFailure {
     pub kind: DiskFailureKind,
-    /// What has failed, and what to do.
+    /// A message that says what has failed and what to do.
     pub text: String,
 }
 
@@ -54,52 +55,56 @@ pub enum DiskFailureKind {
 #[derive(Debug, Clone)]
 pub enum DiskWork {
     Read(DiskExtent),
-    /// If it fails for lack of room, the buffer gets what the disk holds there now.
+    /// Writes the buffer. If the write fails because the file system is full, the buffer is filled
+    /// with the current content of the extent.
     Write(DiskExtent),
     Zero(DiskExtent),
-    /// Does nothing, but is ordered like a write.
+    /// Does no I/O, but is ordered like a write, so that no write to the extent runs at the same
+    /// time.
     Hold(DiskExtent),
     Flush {
         disk: u8,
     },
     FlushAll,
-    /// Puts the digests of a region at the beginning of the buffer. A target first gives its disk
-    /// the source's size.
+    /// Writes the digests of a region to the start of the buffer. A target first resizes its disk
+    /// to the size of the source's disk.
     Digest {
         region: DiskExtent,
         shape: Option<DiskShape>,
     },
-    /// Finds the first regions with data, from this one on: as many as the source's machine takes
-    /// in one list. A target first gives its disk the source's size.
+    /// Finds the next regions that hold data, starting at `region`. It finds at most as many
+    /// regions as the source's state machine accepts in one list. A target first resizes its disk
+    /// to the size of the source's disk.
     Survey {
         region: DiskExtent,
         shape: Option<DiskShape>,
     },
     Mark(Vec<DirtyRegionId>),
-    /// The same, and later writes wait for it.
+    /// Marks regions as dirty like `Mark`, and makes later writes wait until that is done.
     LogIntentFirst(Vec<DirtyRegionId>),
     Unmark(Vec<DirtyRegionId>),
     RenewLabels,
-    /// The same, and later writes wait for it.
+    /// Renews the labels like `RenewLabels`, and makes later writes wait until that is done.
     RenewLabelsFirst,
     CheckLabels,
 }
 
-/// What two jobs must not change at once, because their order matters.
+/// The part of the images that a job changes. Two jobs must not change the same part at the same
+/// time, because their order matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ChangedPart {
     Nothing,
     Blocks(DiskExtent),
     DirtyRegions,
-    /// Marks that later changes of blocks wait for.
+    /// The dirty regions. Later changes to blocks must wait for this job.
     DirtyRegionsBeforeBlocks,
     Labels,
-    /// Labels that later changes of blocks wait for.
+    /// The labels. Later changes to blocks must wait for this job.
     LabelsBeforeBlocks,
 }
 
 impl ChangedPart {
-    /// Whether a job that changes `other` must wait for an earlier one that changes this.
+    /// Returns whether a job that changes `other` must wait for an earlier job that changes `self`.
     pub(super) fn meets(self, other: Self) -> bool {
         match (self, other) {
             (Self::DirtyRegionsBeforeBlocks, Self::Blocks(_) | Self::DirtyRegions)
@@ -126,13 +131,14 @@ impl DiskWork {
         }
     }
 
-    /// Whether it is still done when the role has ended: regions that a clean end has cleared need
-    /// not be compared at the next start.
+    /// Returns whether this work must still be done after the role has ended. That is true for
+    /// updates of the dirty regions. A clean shutdown clears dirty regions, which saves comparing
+    /// them at the next start.
     pub fn outlives_role(&self) -> bool {
         self.changes() == ChangedPart::DirtyRegions
     }
 
-    /// Whether it takes a moment on a fast disk, and needs no scratch buffer.
+    /// Returns whether this work is quick on a fast disk and needs no scratch buffer.
     pub const fn is_short(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Write(_) | Self::Flush { .. } | Self::FlushAll)
     }

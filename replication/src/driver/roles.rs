@@ -1,11 +1,12 @@
-//! The role of a data path, and how the control loop's commands change it.
+//! The role of a data path (idle, source or target), and how the control loop's commands change it.
+//! The source runs on the primary, and the target runs on the secondary.
 //!
 //! ```text
 //!   source <-- Serve -- idle -- Follow --> target -- Serve --> source
 //! ```
-//! `Close` leads back to idle. Before `Serve` and `Close`, a target makes durable what it has
-//! received. Commands are carried out one after the other, except that a fence and a probe
-//! overtake.
+//! `Close` returns the data path to idle. Before a target executes `Serve` or `Close`, it makes
+//! everything that it has received durable. Commands run one after the other, except that `Fence`
+//! and `Probe` run immediately.
 
 use std::collections::VecDeque;
 
@@ -30,11 +31,12 @@ struct RunningCommand<A> {
     op: OpId,
     request: VolumeRequest,
     asker: A,
-    /// How the role's machine has ended it, while the role is being changed.
+    /// The result from the role's state machine. It is stored here while the role is being changed.
     outcome: Outcome,
 }
 
-/// The role and its commands. `A` says where the answer to a command goes.
+/// The current role, and the commands that are running or waiting. `A` identifies the recipient of
+/// a command's reply.
 #[derive(Debug, Clone)]
 pub struct DataPathRoles<S, T, A> {
     pub role: DataPathRole<S, T>,
@@ -55,7 +57,8 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
         OpId(self.last_op)
     }
 
-    /// Returns whether the role's machine has taken the command.
+    /// Passes a command to the role's state machine. Returns `false` if the command does not apply
+    /// to the current role.
     fn pass_on(&mut self, op: OpId, request: &VolumeRequest) -> bool {
         use DataPathRole::{Source, Target};
         use VolumeRequest::{Admit, Close, Serve, Settle, Standalone};
@@ -84,13 +87,15 @@ pub trait DataPathDriver {
     type Asker;
 
     fn roles(&mut self) -> &mut DataPathRoles<Self::Source, Self::Target, Self::Asker>;
-    /// Ends the present role, and then checks the copy (`Prepare`), opens it (`Serve`, `Follow`) or
-    /// leaves it alone (`Close`). `None`: [`role_changed`](Self::role_changed) follows.
+    /// Ends the current role. What follows depends on the request: `Prepare` checks the copy,
+    /// `Serve` and `Follow` open the copy, and `Close` does nothing more. Returns `None` if the
+    /// change continues in the background. The implementation then calls
+    /// [`role_changed`](Self::role_changed) later.
     fn change_role(&mut self, request: &VolumeRequest) -> Option<Outcome>;
     fn answer(&mut self, asker: Self::Asker, outcome: Outcome);
     fn report(&mut self, event: VolumeEvent);
 
-    /// Takes a command of the control loop. A probe of a disk is not for the driver.
+    /// Handles a command from the control loop. The caller must handle disk probes itself.
     fn command(&mut self, request: VolumeRequest, asker: Self::Asker) {
         let roles = self.roles();
         let op = roles.next_op();
@@ -113,7 +118,8 @@ pub trait DataPathDriver {
         self.answer(asker, outcome);
     }
 
-    /// Passes the role's reports on, and goes on with the commands. Returns whether there were any.
+    /// Forwards the role's reports and starts the waiting commands. Returns whether there was
+    /// anything to do.
     fn advance(&mut self) -> bool {
         let mut is_active = false;
         while self.take_reports() || self.begin_command() {
@@ -122,7 +128,7 @@ pub trait DataPathDriver {
         is_active
     }
 
-    /// Completes the command for which the role was changed.
+    /// Completes the command that caused the change of role.
     fn role_changed(&mut self, changed: Outcome) {
         let Some(RunningCommand { asker, outcome, .. }) = self.roles().running.take() else {
             return;
@@ -146,7 +152,8 @@ pub trait DataPathDriver {
             VolumeRequest::Admit { .. } | VolumeRequest::Standalone { .. } => {
                 Some(Outcome::Failed("this node is not the primary".into()))
             }
-            // Nothing was received that is not durable.
+            // `Settle` makes received data durable. Only a target receives data, so there is
+            // nothing to do.
             VolumeRequest::Settle => Some(Outcome::Done),
             VolumeRequest::Prepare if !is_idle => Some(Outcome::Done),
             _ => self.change_role(&request),

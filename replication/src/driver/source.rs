@@ -1,4 +1,5 @@
-//! Carries out the actions of the source's machine, and tells it what the target says.
+//! Drives the state machine of the source (the primary's side of replication). The driver executes
+//! the machine's actions and passes the target's messages to the machine.
 
 use havre_core::{
     effect::{Outcome, VolumeEvent},
@@ -20,24 +21,27 @@ use havre_core::{
 use super::RoleReports;
 use crate::ReplicationError;
 
-/// The connection to the target, and the elements that the target has not received.
+/// The connection to the target, with a buffer of the elements that the target has not yet
+/// received.
 pub trait SourceLink {
-    /// Lets the target connect.
+    /// Starts to accept connections from the target.
     fn listen(&mut self) -> Result<(), ReplicationError>;
-    /// Sends a message if the target is connected. An element is also kept.
+    /// Sends a message if the target is connected. If the message is an element, it is also
+    /// buffered for retransmission.
     fn send(&mut self, message: &ToTarget);
-    /// Sends the kept elements after this one again.
+    /// Retransmits the buffered elements that follow `after`.
     fn resend(&mut self, after: Seq);
-    /// Drops the kept elements up to this one.
+    /// Drops the buffered elements up to and including `received`.
     fn release(&mut self, received: Seq);
-    /// Closes the connection, if there is one, after what was sent on it.
+    /// Closes the connection, if there is one, after the queued messages have been sent.
     fn disconnect(&mut self);
 }
 
 #[derive(Debug, Clone)]
 pub struct SourceDriverState {
     pub machine: ReplicationSource,
-    /// The machine's actions, and the room for those that follow from carrying them out.
+    /// The pending actions of the state machine. Executing them can produce further actions, so
+    /// this list is swapped with the empty list `spare` during execution.
     out: Out<SourceAction>,
     spare: Out<SourceAction>,
     pub reports: RoleReports,
@@ -49,16 +53,17 @@ impl SourceDriverState {
     }
 }
 
-/// A store in the role of source. Each required method carries out the [`SourceAction`] of its
-/// name, and reports with [`tell`](Self::tell), at once or later.
+/// A store (directories or block volumes) in the source role. Each required method executes the
+/// [`SourceAction`] of the same name. The method reports its result with [`tell`](Self::tell),
+/// either immediately or later.
 pub trait SourceDriver {
     fn state(&mut self) -> &mut SourceDriverState;
     fn link(&mut self) -> &mut impl SourceLink;
     fn now(&self) -> Instant;
 
-    /// The name of a dirty region in the stream.
+    /// Returns the key that identifies a dirty region in the stream.
     fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey>;
-    /// The target's dirty regions, by the names that they have here.
+    /// Converts the keys of the target's dirty regions to this node's identifiers.
     fn dirty_regions_of_target(
         &mut self,
         items: &[ItemKey],
@@ -75,26 +80,28 @@ pub trait SourceDriver {
     fn enumerate(&mut self, restart: bool);
     fn copy_item(&mut self, item: DirtyRegionId);
     fn ship_item(&mut self, seq: Seq);
-    /// Takes the target's answer to a step of the resync.
+    /// Handles the target's reply to a step of the resync.
     fn step_answered(&mut self, item: &ItemKey, body: &[u8]) -> Result<(), ReplicationError>;
-    /// Adds what the machine does not know to its count.
+    /// Completes the state machine's progress figures with the amounts that only the store knows.
     fn progress(&self, counted: ResyncProgress) -> ResyncProgress;
-    /// The stream is given up, and with it a resync that is under way.
+    /// Called when the stream is abandoned. A resync that is in progress is abandoned too.
     fn discard(&mut self);
-    /// The target is in sync.
+    /// Called when the target is in sync.
     fn caught_up(&mut self);
 
-    /// Takes the target's answer to a question of a verification.
+    /// Handles the target's reply to a verification request.
     fn verified(&mut self, body: &[u8]) -> Result<(), ReplicationError>;
-    /// The target asks how large the copy is, before it lets its own be replaced.
+    /// Handles the target's request for the size of the source's copy. The target asks before it
+    /// allows its own copy to be replaced.
     fn sizes_wanted(&mut self) -> Result<(), ReplicationError> {
         Err(ReplicationError::Protocol(
-            "the other node asks for the sizes of directories, and there are none",
+            "the other node asked for the sizes of the replicated directories, but this volume \
+             has no directories",
         ))
     }
 
-    /// Takes a command of the control loop. A store that prepares some of them ends with
-    /// [`obey`](Self::obey).
+    /// Handles a command from the control loop. A store can override this method to prepare for a
+    /// command, and must then finish by calling [`obey`](Self::obey).
     fn command(&mut self, op: OpId, command: SourceCommand) {
         self.obey(op, command);
     }
@@ -108,7 +115,8 @@ pub trait SourceDriver {
         self.input(SourceInput::Command { op, command });
     }
 
-    /// Tells the machine something. [`run`](Self::run) must follow, unless that is the caller.
+    /// Passes an input to the state machine. The caller must call [`run`](Self::run) afterwards,
+    /// unless `run` is already executing.
     #[inline]
     fn tell(&mut self, input: SourceInput) {
         let now = self.now();
@@ -126,7 +134,8 @@ pub trait SourceDriver {
         self.state().reports.events.push(event);
     }
 
-    /// Returns whether the machine's deadline had come.
+    /// Handles the state machine's timeout if its deadline has passed. Returns whether the deadline
+    /// had passed.
     fn handle_timeout(&mut self, now: Instant) -> bool {
         let SourceDriverState { machine, out, .. } = self.state();
         let is_due = machine.deadline().is_some_and(|deadline| deadline <= now);
@@ -137,7 +146,7 @@ pub trait SourceDriver {
         is_due
     }
 
-    /// Carries out every action, and those that follow from them.
+    /// Executes all pending actions, including the actions that they cause.
     fn run(&mut self) {
         loop {
             let SourceDriverState { out, spare, .. } = self.state();
@@ -152,14 +161,15 @@ pub trait SourceDriver {
         self.link().release(received);
     }
 
-    /// Like [`tell`](Self::tell), it leaves the actions to [`run`](Self::run).
+    /// Reports the loss of the target and closes the connection. The caller must call
+    /// [`run`](Self::run) afterwards, as with [`tell`](Self::tell).
     fn lose_peer(&mut self, reason: String) {
         self.tell(SourceInput::Peer(PeerInput::Gone { reason }));
         self.link().disconnect();
     }
 
-    /// A change was made that the stream does not carry. The target is dropped, and must not resume
-    /// the stream: only a resync makes the copies equal.
+    /// Abandons the stream because a change could not be sent in it. The target is disconnected and
+    /// must not resume the stream, because only a resync can make the copies equal again.
     fn give_up_stream(&mut self, reason: String) {
         if mutant::active(Mutant::FileResumesAfterGap) {
             return self.lose_peer(reason);
@@ -168,7 +178,7 @@ pub trait SourceDriver {
         self.link().disconnect();
     }
 
-    /// Takes a message of the target.
+    /// Handles a message from the target.
     fn receive(&mut self, message: ToSource) {
         match translate(self, message) {
             Ok(Some(input)) => self.tell(SourceInput::Peer(input)),

@@ -1,4 +1,5 @@
-//! Carries out the actions of the target's machine.
+//! Drives the state machine of the target (the secondary's side of replication) and executes its
+//! actions.
 
 use havre_core::{
     effect::VolumeEvent,
@@ -16,21 +17,22 @@ use crate::ReplicationError;
 
 /// The connection to the source.
 pub trait TargetLink {
-    /// Begins to connect; the machine is told when that has succeeded.
+    /// Starts to connect. The state machine receives an input when the connection is established.
     fn connect(&mut self, now: Instant) -> Result<(), ReplicationError>;
     /// Sends a message if the source is connected.
     fn send(&mut self, message: &ToSource);
-    /// Closes the connection after what was sent on it.
+    /// Closes the connection after the queued messages have been sent.
     fn disconnect(&mut self, now: Instant);
 }
 
 #[derive(Debug, Clone)]
 pub struct TargetDriverState {
     pub machine: ReplicationTarget,
-    /// The machine's actions, and the room for those that follow from carrying them out.
+    /// The pending actions of the state machine. Executing them can produce further actions, so
+    /// this list is swapped with the empty list `spare` during execution.
     out: Out<TargetAction>,
     spare: Out<TargetAction>,
-    /// Whether the machine wants the element applied that has arrived last.
+    /// Whether the state machine has asked to apply the most recently received element.
     is_wanted: bool,
     pub reports: RoleReports,
 }
@@ -42,27 +44,30 @@ impl TargetDriverState {
     }
 }
 
-/// A store in the role of target. Each required method carries out the [`TargetAction`] of its
-/// name, and reports with [`tell`](Self::tell), at once or later.
+/// A store (directories or block volumes) in the target role. Each required method executes the
+/// [`TargetAction`] of the same name. The method reports its result with [`tell`](Self::tell),
+/// either immediately or later.
 pub trait TargetDriver {
     fn state(&mut self) -> &mut TargetDriverState;
     fn link(&mut self) -> &mut impl TargetLink;
     fn now(&self) -> Instant;
 
-    /// A resync begins. The store calls [`send_dirty_regions`](Self::send_dirty_regions), at once or later.
+    /// Called when a resync begins. The store must call
+    /// [`send_dirty_regions`](Self::send_dirty_regions), either immediately or later.
     fn begin_stream(&mut self);
     fn forget_dirty_regions(&mut self);
     fn mark(&mut self, items: &[ItemKey]);
     fn unmark(&mut self, items: &[ItemKey]);
     fn sync_all(&mut self);
-    /// Shows the store an event before the control loop gets it.
+    /// Lets the store inspect an event before the control loop receives it.
     fn observe(&mut self, _: &VolumeEvent) {}
 
     fn command(&mut self, op: OpId, command: TargetCommand) {
         self.input(TargetInput::Command { op, command });
     }
 
-    /// Tells the machine something. [`run`](Self::run) must follow, unless that is the caller.
+    /// Passes an input to the state machine. The caller must call [`run`](Self::run) afterwards,
+    /// unless `run` is already executing.
     #[inline]
     fn tell(&mut self, input: TargetInput) {
         let now = self.now();
@@ -86,13 +91,14 @@ pub trait TargetDriver {
         self.run();
     }
 
-    /// Returns whether the element is to be applied, and is neither a repetition nor out of turn.
+    /// Reports a received element to the state machine, and returns whether the element must be
+    /// applied. A duplicate or out-of-sequence element is not applied.
     fn accepts(&mut self, seq: Seq, element: &StreamElement) -> bool {
         self.input(TargetInput::Received { seq, kind: element.into() });
         std::mem::take(&mut self.state().is_wanted)
     }
 
-    /// Tells the source where this copy may differ.
+    /// Sends the source the list of items in which this node's copy may differ.
     fn send_dirty_regions(&mut self, items: Vec<ItemKey>, everything: bool) {
         for items in in_messages(items) {
             self.link().send(&ToSource::DirtyRegions { items, everything: false, last: false });
@@ -100,7 +106,7 @@ pub trait TargetDriver {
         self.link().send(&ToSource::DirtyRegions { items: Vec::new(), everything, last: true });
     }
 
-    /// Carries out every action, and those that follow from them.
+    /// Executes all pending actions, including the actions that they cause.
     fn run(&mut self) {
         loop {
             let TargetDriverState { out, spare, .. } = self.state();

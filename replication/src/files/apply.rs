@@ -1,9 +1,9 @@
-//! Performs [`ReplicatedChange`]s on the secondary's underlying directories, strictly in the order
-//! given.
+//! Applies [`ReplicatedChange`]s to the secondary's backing directories, strictly in the order in
+//! which they arrive.
 //!
-//! A change may be performed twice; the rules for that stand in `havre_core::replication::record`
-//! and are followed here. A change whose directory is not there is an error, because the copies
-//! have diverged.
+//! A change may be applied twice. This file follows the rules for repeated changes in
+//! `havre_core::replication::record`. If the directory of a change does not exist, the copies have
+//! diverged, so the change fails.
 
 use std::{
     collections::HashMap,
@@ -34,11 +34,11 @@ use crate::{
 
 mod attributes;
 
-/// A change that the operating system refused. Changes before it stand.
+/// A change that the operating system refused. The earlier changes remain applied.
 #[derive(Debug)]
 pub struct ApplyError {
     what: String,
-    /// What the operating system said.
+    /// The error from the operating system.
     pub source: io::Error,
 }
 
@@ -50,21 +50,23 @@ impl fmt::Display for ApplyError {
 
 impl std::error::Error for ApplyError {}
 
-/// Performs changes; holds the files that the source has bound.
+/// Applies changes, and holds the files that the source has bound. A *bound* file is an open file
+/// that later changes refer to by its [`FileId`].
 #[derive(Debug)]
 pub struct ChangeApplier {
     places: ReplicatedDirectories,
     files: HashMap<FileId, Handle>,
-    /// Bound files that have no name and are kept on disk instead of open, each with the number of
-    /// its replicated directory.
+    /// The *stashed* files. These are bound files without a name, which were moved to a holding
+    /// folder (the stash) and closed to save file descriptors. The value is the number of the
+    /// file's replicated directory.
     stashed: HashMap<FileId, u8>,
     open_max: usize,
     leftovers: Vec<Location>,
 }
 
 impl ChangeApplier {
-    /// Makes one with no file bound. The source binds any number of files without a name, so those
-    /// are stashed once more than `open_max` files are open.
+    /// Creates an applier with no bound files. The source can bind any number of files that have no
+    /// name. When more than `open_max` files are open, such files are stashed and closed.
     pub fn new(places: ReplicatedDirectories, open_max: usize) -> Self {
         places.roots().for_each(|root| root.drop_stashed(None));
         Self {
@@ -76,7 +78,7 @@ impl ChangeApplier {
         }
     }
 
-    /// Drops every binding: a new connection begins.
+    /// Drops every binding. It is called when a new connection begins.
     pub fn unbind_all(&mut self) {
         self.files.clear();
         if !std::mem::take(&mut self.stashed).is_empty() {
@@ -88,8 +90,8 @@ impl ChangeApplier {
         &mut self.places
     }
 
-    /// The file that is bound to `id`. One that could not be bound has no replicated name, so its
-    /// changes are void.
+    /// Returns the file that is bound to `id`, or `None` if no file is bound. A file that could not
+    /// be bound has no replicated name, so changes to it are ignored.
     pub fn file(&self, id: FileId) -> io::Result<Option<Handle>> {
         if let Some(file) = self.files.get(&id) {
             return Ok(Some(Arc::clone(file)));
@@ -98,8 +100,9 @@ impl ChangeApplier {
         self.stashed.get(&id).map(stashed).transpose()
     }
 
-    /// Marks the directories that have stayed because they hold excluded files. If this node
-    /// becomes primary, its secondary must get them again.
+    /// Marks leftover directories as dirty. These are the directories that could not be removed
+    /// because they hold excluded files. If this node becomes primary, it must send them to its
+    /// secondary.
     pub fn mark_leftovers(&mut self, dirty: &mut DirtySet) -> Result<(), ReplicationError> {
         if self.leftovers.is_empty() {
             return Ok(());
@@ -108,7 +111,7 @@ impl ChangeApplier {
         dirty.persist_own(trees, OwnDirtyRegion::Leftover)
     }
 
-    /// Performs one change; `payload` are the bytes of a write.
+    /// Applies one change. If the change is a write, `payload` holds its data.
     pub fn apply(&mut self, change: &ReplicatedChange, payload: &[u8]) -> Result<(), ApplyError> {
         let done = self.perform(change, payload);
         done.map_err(|source| ApplyError { what: describe(change), source })
@@ -185,7 +188,8 @@ impl ChangeApplier {
         }
     }
 
-    /// Whether a change concerns an excluded place: the source sends those changes too.
+    /// Returns whether a change affects an excluded path and must be ignored. The source does not
+    /// filter out such changes.
     fn leaves_alone(&self, change: &ReplicatedChange) -> bool {
         let places = &self.places;
         let is_directory = |place: &Location| match change {
@@ -206,7 +210,7 @@ impl ChangeApplier {
         named.any(|place| places.excludes_as(place, || is_directory(place)))
     }
 
-    /// Binds a file of the replicated directory number `root`.
+    /// Binds `id` to a file in the replicated directory with the number `root`.
     fn bind(&mut self, id: FileId, file: Handle, root: u8) -> io::Result<()> {
         self.unbind(id);
         self.files.insert(id, file);
@@ -225,8 +229,9 @@ impl ChangeApplier {
         }
     }
 
-    /// Closes every file of one replicated directory that has no name. A file that can still get a
-    /// name is stashed; nobody can reach the others any more.
+    /// Closes the nameless bound files of one replicated directory. A file that can still be given
+    /// a name is moved to the stash. The other files are dropped, because they can never become
+    /// visible again.
     fn stash_unnamed(&mut self, root: u8) -> io::Result<()> {
         let top = self.places.root(root)?;
         let device = top.status(ITSELF)?.identity.device;
@@ -279,7 +284,8 @@ impl ChangeApplier {
         self.bind(id, file, location.root)
     }
 
-    /// Makes an entry that has no content of its own, or accepts an equal one.
+    /// Creates an entry that has no content (a directory, a symbolic link or a node). If an equal
+    /// entry already exists, it is reused.
     fn make(
         &mut self,
         location: &Location,
@@ -292,7 +298,8 @@ impl ChangeApplier {
                 return Err(error);
             }
             match (entry, dir.status(name)?.kind) {
-                // A removed directory stays here if it holds excluded files.
+                // The directory may have survived an earlier removal because it holds excluded
+                // files.
                 (NewEntry::Directory, InodeKind::Directory) => attributes::renew((&*dir, name))?,
                 (NewEntry::Symlink(target), InodeKind::Symlink)
                     if dir.read_link(name)? == target => {}
@@ -310,14 +317,14 @@ impl ChangeApplier {
         }
     }
 
-    /// Returns whether the entry is gone.
+    /// Removes an entry, except for the excluded files in it. Returns whether the entry is gone.
     fn remove(&mut self, location: &Location) -> io::Result<bool> {
         let (dir, name) = self.places.parent(location)?;
         self.places.forget_parents();
         removal::remove(&self.places, &*dir, name, location)
     }
 
-    /// Makes room for another entry.
+    /// Removes the entry at `location`, so that another entry can take its name.
     fn clear_name(&mut self, location: &Location) -> io::Result<()> {
         if self.remove(location)? { Ok(()) } else { Err(ErrorKind::DirectoryNotEmpty.into()) }
     }
@@ -326,7 +333,8 @@ impl ChangeApplier {
         use ErrorKind::{DirectoryNotEmpty, IsADirectory, NotADirectory};
         let (from_dir, from_name) = self.places.parent(from)?;
         let (to_dir, to_name) = self.places.parent(to)?;
-        // If the source had no entry with the new name, one that is here is left over.
+        // If the new name was free on the source, any entry with that name here is a leftover and
+        // is replaced.
         let mode = if mode == RenameMode::NoReplace { RenameMode::Replace } else { mode };
         let rename = || from_dir.rename(from_name, (&*to_dir, to_name), mode);
         let done = match rename() {
@@ -356,8 +364,8 @@ impl ChangeApplier {
         let Some(file) = self.file(id)? else { return Ok(()) };
         let own = file.status(ITSELF)?.identity;
         if self.places.status(location)?.is_some_and(|there| there.identity == own) {
-            // Done before. It must not be repeated: a file whose last name was removed cannot get
-            // another one.
+            // The link already exists. Linking again would first remove the name. If that is the
+            // file's last name, the file could not get a new one.
             return Ok(());
         }
         self.give_name((&*file, ITSELF), location)?;
@@ -368,7 +376,7 @@ impl ChangeApplier {
         Ok(())
     }
 
-    /// Links to a name, replacing what has it.
+    /// Creates a hard link at `location`, and replaces any entry that has that name.
     fn give_name(&mut self, (from, entry): EntryOf<'_>, location: &Location) -> io::Result<()> {
         let (dir, name) = self.places.parent(location)?;
         match from.link(entry, (&*dir, name)) {
@@ -391,7 +399,7 @@ const fn node(kind: NodeKind) -> NewEntry<'static> {
     }
 }
 
-/// `None` if there is no regular file.
+/// Returns the opened file, or `None` if the entry is missing or is not a regular file.
 fn regular(opened: io::Result<Handle>) -> io::Result<Option<Handle>> {
     let Some(file) = found(opened)? else { return Ok(None) };
     Ok((file.status(ITSELF)?.kind == InodeKind::File).then_some(file))
@@ -411,7 +419,7 @@ fn set_access(file: &dyn FileHandle, access: AccessRights) -> io::Result<()> {
     file.set_mode(ITSELF, access.mode)
 }
 
-/// The change in a few words, for an error's text.
+/// Describes a change in a few words for an error message.
 fn describe(change: &ReplicatedChange) -> String {
     let [first, second] = change.locations();
     let text = format!("{change:?}");

@@ -1,24 +1,27 @@
-//! Numbers of open files on the stream, and which of them the target has bound.
+//! Tracks the ids by which the replication stream refers to open files. An id is *bound* when the
+//! target (the secondary) has opened the file, so that later changes can refer to the file by its
+//! id.
 //!
-//! Each mount numbers its files from 1; on the stream the number of the replicated directory
-//! stands in the top byte.
+//! Each mount numbers its files from 1. To make the ids unique in the stream, the top byte holds
+//! the number of the replicated directory.
 
 use std::collections::HashMap;
 
 use havre_core::replication::record::{AttributeTarget, FileId, Location, ReplicatedChange};
 
-/// Files bound at once; the one unused for longest is closed for another.
+/// The maximum number of bound files. When it is exceeded, the least recently used files are
+/// closed.
 const BOUND_MAX: usize = 4_096;
-/// Bits of a file's number within its mount.
+/// The number of bits that hold a file's id within its mount.
 const ROOT_SHIFT: u32 = 56;
 
-/// Gives a mount's file id its name on the stream.
+/// Converts the id of a file within its mount to the file's id in the stream.
 pub const fn global(root: u8, id: FileId) -> FileId {
     FileId(id.0 | (root as u64) << ROOT_SHIFT)
 }
 
-/// Gives every file id of a change its name on the stream. `place` replaces the path whose
-/// attributes it changes.
+/// Converts every file id in a change to its id in the stream. A change may instead name a path
+/// whose attributes it sets. If `place` is given, it replaces that path.
 pub(super) fn for_stream(change: &mut ReplicatedChange, root: u8, place: Option<&Location>) {
     let map = |id| global(root, id);
     match change {
@@ -47,27 +50,27 @@ pub(super) fn for_stream(change: &mut ReplicatedChange, root: u8, place: Option<
     }
 }
 
-/// Counts how often an entry crossed between what is replicated and what is not. A file that was
-/// bound under an older count may be unknown to the target.
+/// Counts *crossings*: moves of an entry from a replicated path to an excluded path, or the
+/// reverse. If a file was bound before the latest crossing, the target may not have the file.
 pub(super) type CrossingCount = u64;
 
 #[derive(Debug, Clone, Copy)]
 struct FileBinding {
-    /// When it was last used; `None`: it has lost its name, could not be bound again, and stays
-    /// bound.
+    /// The time at which the file was last used. It is `None` if the file has lost its name. Such a
+    /// file could not be bound again, so it is never evicted.
     last: Option<u64>,
-    /// The count when it was bound.
+    /// The crossing count at the time when the file was bound.
     names: CrossingCount,
 }
 
-/// Ids bound at the target.
+/// The file ids that are bound on the target.
 #[derive(Debug, Default)]
 pub(super) struct BoundFiles {
     files: HashMap<FileId, FileBinding>,
     clock: u64,
-    /// Grows when an entry crosses between what is replicated and what is not.
+    /// Incremented when an entry moves between a replicated path and an excluded path.
     names: CrossingCount,
-    /// To be closed with the next change.
+    /// The files that the target must close. The list is sent along with the next change.
     closing: Vec<FileId>,
 }
 
@@ -77,21 +80,22 @@ impl BoundFiles {
         self.closing.clear();
     }
 
-    /// Whether `id` need not be bound before its next use.
+    /// Returns whether `id` is bound, so that it can be used without binding it again.
     pub(super) fn contains(&self, id: FileId) -> bool {
-        self.files.get(&id).is_some_and(|bond| bond.names == self.names)
+        self.files.get(&id).is_some_and(|binding| binding.names == self.names)
     }
 
     pub(super) const fn names(&self) -> CrossingCount {
         self.names
     }
 
-    /// Everything that has a name is to be bound again before its next use.
+    /// Records that an entry has moved between a replicated path and an excluded path. Every file
+    /// that has a name must be bound again before its next use.
     pub(super) const fn names_crossed(&mut self) {
         self.names += 1;
     }
 
-    /// Notes that a change that uses `id` is shipped.
+    /// Records that `id` is used by a change that is being sent.
     pub(super) fn used(&mut self, id: FileId) {
         self.clock += 1;
         if let Some(FileBinding { last: Some(last), .. }) = self.files.get_mut(&id) {
@@ -99,13 +103,14 @@ impl BoundFiles {
         }
     }
 
-    /// Notes that a change is shipped that binds `id` by a name of this count.
+    /// Records that `id` is bound by a change that is being sent. `names` is the crossing count at
+    /// the time when the file's name was looked up.
     pub(super) fn bind(&mut self, id: FileId, names: CrossingCount) {
         self.clock += 1;
-        let bond = self.files.entry(id).or_insert(FileBinding { last: Some(self.clock), names });
-        bond.names = names;
-        if bond.last.is_some() {
-            bond.last = Some(self.clock);
+        let binding = self.files.entry(id).or_insert(FileBinding { last: Some(self.clock), names });
+        binding.names = names;
+        if binding.last.is_some() {
+            binding.last = Some(self.clock);
         }
         self.closing.retain(|closing| *closing != id);
         if self.files.len() > BOUND_MAX {
@@ -113,34 +118,36 @@ impl BoundFiles {
         }
     }
 
-    /// The file has lost its last known name, so it could not be bound again.
+    /// Protects a file from eviction. The file has lost its last known name, so it could not be
+    /// bound again.
     pub(super) fn keep(&mut self, id: FileId) {
-        if let Some(bond) = self.files.get_mut(&id) {
-            bond.last = None;
+        if let Some(binding) = self.files.get_mut(&id) {
+            binding.last = None;
         }
     }
 
-    /// The file is not used any more.
+    /// Records that the file is no longer used, so that the target closes it.
     pub(super) fn close(&mut self, id: FileId) {
         if self.files.remove(&id).is_some() {
             self.closing.push(id);
         }
     }
 
-    /// Takes what is to be closed before the next change, a bounded number.
+    /// Removes and returns the files that must be closed before the next change, at most
+    /// [`BOUND_MAX`] of them.
     pub(super) fn take_closing(&mut self) -> Vec<FileId> {
         let count = self.closing.len().min(BOUND_MAX);
         self.closing.drain(..count).collect()
     }
 
     fn evict(&mut self) {
-        let mut times: Vec<u64> = self.files.values().filter_map(|bond| bond.last).collect();
+        let mut times: Vec<u64> = self.files.values().filter_map(|binding| binding.last).collect();
         times.sort_unstable();
         let Some(limit) = times.get(BOUND_MAX / 4).copied() else { return };
         let old: Vec<FileId> = self
             .files
             .iter()
-            .filter(|(_, bond)| bond.last.is_some_and(|last| last < limit))
+            .filter(|(_, binding)| binding.last.is_some_and(|last| last < limit))
             .map(|(id, _)| *id)
             .collect();
         for id in old {

@@ -1,9 +1,9 @@
-//! Renames between replicated and excluded places: for the secondary an entry disappears, or a new
-//! one arrives.
+//! Replicates renames between replicated paths and excluded paths. The secondary has no excluded
+//! entries, so it sees such a rename as the removal of an entry or the creation of a new entry.
 //!
-//! Programs that save by writing `x.tmp` and renaming it to `x` do this all the time when `*.tmp`
-//! is excluded. What comes is shipped with its content as long as it is small; a directory or a
-//! large file costs a resync instead.
+//! If `*.tmp` is excluded, this happens whenever a program saves a file by writing `x.tmp` and
+//! renaming it to `x`. A small file that arrives in this way is sent with its content. A directory
+//! or a large file causes a resync instead.
 
 use havre_core::replication::{
     record::{AccessRights, AttributeTarget, FileId, Location, RenameMode, ReplicatedChange},
@@ -13,27 +13,28 @@ use havre_core::replication::{
 use super::directories::ReplicatedDirectories;
 use crate::fs::{ACCESS_ACL, ITSELF, InodeKind, InodeStatus, OpenFor, Xattrs};
 
-/// Regions of the largest file that is shipped within one change.
+/// A file of up to this many regions is sent with its content, as part of the rename.
 const REGIONS_MAX: u32 = 2;
-/// Names the file that arrives while its changes are carried out; no mount ever gives this id out.
+/// The temporary id of a file that is renamed from an excluded path to a replicated path. No mount
+/// ever assigns this id.
 const ARRIVING: FileId = FileId(u64::MAX);
 
-/// What is shipped in place of a rename.
+/// The changes that are sent instead of the rename.
 #[derive(Debug, Default)]
 pub(super) struct Crossing {
     pub(super) changes: Vec<ReplicatedChange>,
-    /// The bytes of the only write among them.
+    /// The data of the write in `changes`. There is at most one write.
     pub(super) payload: Vec<u8>,
 }
 
-/// Whether a change moves between what is replicated and what is not.
+/// Returns whether a change moves an entry between a replicated path and an excluded path.
 pub(super) fn crosses(places: &ReplicatedDirectories, change: &ReplicatedChange) -> bool {
     let ReplicatedChange::Rename { from, to, mode } = change else { return false };
     places.crosses(from, to, *mode)
 }
 
-/// What the target is told of a rename that has just been carried out here; `None`: it cannot be
-/// told in one change.
+/// Takes a rename that has just been applied on this node, and returns the changes to send to the
+/// target. Returns `None` if the effect of the rename cannot be sent in one stream element.
 pub(super) fn of(places: &ReplicatedDirectories, change: &ReplicatedChange) -> Option<Crossing> {
     let ReplicatedChange::Rename { from, to, mode } = change else { return None };
     if *mode == RenameMode::Exchange {
@@ -56,7 +57,7 @@ fn arrival(places: &ReplicatedDirectories, to: &Location) -> Option<Crossing> {
     let (parent, name) = to.split()?;
     let dir = places.open(&parent, OpenFor::Entries).ok()?;
     let status = dir.status(name).ok()?;
-    // Unlink first: other names of the entry that was replaced must keep its content.
+    // Unlink first, because other hard links to the replaced entry must keep the old content.
     let mut crossing = Crossing::default();
     crossing.changes.push(ReplicatedChange::Unlink { location: to.clone() });
     match status.kind {
@@ -95,13 +96,14 @@ impl Crossing {
             let len = u32::try_from(self.payload.len()).ok()?;
             self.changes.push(ReplicatedChange::Write { id, offset: 0, len });
         }
-        // The new file inherits from its directory, which the moved one has not done.
+        // On the target, the file is newly created and inherits an ACL from its directory. On this
+        // node, the file was only renamed and inherited nothing.
         let name = ACCESS_ACL.to_vec();
         self.changes.push(ReplicatedChange::RemoveXattr { target: target(), name });
         for (name, value) in xattrs {
             self.changes.push(ReplicatedChange::SetXattr { target: target(), name, value });
         }
-        // Writing takes set-id bits away.
+        // The mode is set again because writing clears the set-id bits.
         self.changes.push(ReplicatedChange::SetMode { target: target(), mode: attributes.mode });
         let (accessed, modified) = (Some(status.accessed), Some(attributes.modified));
         self.changes.push(ReplicatedChange::SetTimes { target: target(), accessed, modified });

@@ -1,8 +1,10 @@
-//! Reaches places below the replicated directories, and says which of them are excluded.
+//! Opens paths below the replicated directories, and decides which paths are excluded from
+//! replication.
 //!
-//! Each directory is held by a handle that was opened before anything was mounted over it, and no
-//! walk follows a symbolic link, so what the peer names can never lead out. The parents of the last
-//! places are kept open; renaming or removing a directory empties that cache.
+//! Each replicated directory is reached through a handle that was opened before anything was
+//! mounted over the directory. Path lookups never follow symbolic links, so a path from the peer
+//! cannot lead outside the directory. The most recently used parent directories are cached as open
+//! handles. Renaming or removing a directory empties that cache.
 
 use std::{collections::VecDeque, io, sync::Arc};
 
@@ -11,7 +13,7 @@ use havre_core::replication::record::{Location, RenameMode};
 use super::{exclusions::ExcludedEntries, geometry::FileGeometry};
 use crate::fs::{FileHandle, Handle, ITSELF, InodeKind, InodeStatus, OpenFor, found};
 
-/// Parent directories that are kept open.
+/// The maximum number of parent directories in the cache.
 const PARENTS_MAX: usize = 32;
 
 /// An open directory and the name of an entry in it.
@@ -26,7 +28,7 @@ pub struct ReplicatedDirectories {
 }
 
 impl Clone for ReplicatedDirectories {
-    /// Shares the directories, not the open parents.
+    /// The clone shares the replicated directories, but starts with an empty cache of parents.
     fn clone(&self) -> Self {
         Self { roots: self.roots.clone(), geometry: self.geometry, parents: VecDeque::new() }
     }
@@ -39,7 +41,7 @@ struct ReplicatedRoot {
 }
 
 impl ReplicatedDirectories {
-    /// Takes the underlying directories, in the order of the configuration.
+    /// Takes the backing directories, in the order in which they are configured.
     pub fn new(roots: impl IntoIterator<Item = (Handle, ExcludedEntries)>) -> Self {
         let roots = roots.into_iter().map(|(dir, excluded)| ReplicatedRoot { dir, excluded });
         Self { roots: roots.collect(), geometry: FileGeometry::SERVER, parents: VecDeque::new() }
@@ -58,31 +60,35 @@ impl ReplicatedDirectories {
         self.roots.iter().map(|root| &*root.dir)
     }
 
-    /// The replicated directories themselves, as places.
+    /// Returns the location of each replicated directory.
     pub fn tops(&self) -> impl DoubleEndedIterator<Item = Location> {
         (0..=u8::MAX).zip(&self.roots).map(|(root, _)| Location::new(root, *b""))
     }
 
-    /// One replicated directory. It is not found if the peer names one that this node lacks.
+    /// Returns the replicated directory with the number `root`. Fails with `NotFound` if this node
+    /// has no such directory. That can happen when the number comes from the peer.
     pub fn root(&self, root: u8) -> io::Result<&Handle> {
         Ok(&self.roots.get(usize::from(root)).ok_or(io::ErrorKind::NotFound)?.dir)
     }
 
-    /// Whether the place is left alone on both nodes. What is not there counts as a directory.
+    /// Returns whether the location is excluded from replication. A location that does not exist is
+    /// treated as a directory.
     pub fn excludes(&self, location: &Location) -> bool {
         self.excludes_as(location, || self.is_directory(location) != Some(false))
     }
 
-    /// As [`excludes`](Self::excludes), also for a place where nothing is yet or any more:
-    /// `directory` says whether it is one.
+    /// Works like [`excludes`](Self::excludes), but `directory` says whether the entry is a
+    /// directory. This is for entries that do not exist yet or no longer exist.
     pub fn excludes_as(&self, location: &Location, directory: impl FnOnce() -> bool) -> bool {
         self.roots.get(usize::from(location.root)).is_none_or(|root| {
             !location.path.is_empty() && root.excluded.contains(&location.path, directory)
         })
     }
 
-    /// Whether a rename or link, done or to be done, leads from what is replicated to what is not
-    /// or back. That includes a directory above an excluded path, whose content changes sides.
+    /// Returns whether a rename or link leads from a replicated path to an excluded path, or the
+    /// reverse. It can be called before or after the operation. Renaming a directory that contains
+    /// an excluded path also counts, because part of its content then becomes replicated or
+    /// excluded.
     pub fn crosses(&self, from: &Location, to: &Location, mode: RenameMode) -> bool {
         let moved = || self.is_directory(from).or_else(|| self.is_directory(to)) == Some(true);
         let is_above_excluded = |place: &Location| {
@@ -95,7 +101,7 @@ impl ReplicatedDirectories {
             return true;
         }
         if mode == RenameMode::Exchange {
-            // Each may be of either kind.
+            // Each of the two entries may be a file or a directory.
             let excluded =
                 |directory| [from, to].map(|place| self.excludes_as(place, || directory));
             let all = [excluded(true), excluded(false)].concat();
@@ -104,12 +110,13 @@ impl ReplicatedDirectories {
         self.excludes_as(from, moved) != self.excludes_as(to, moved)
     }
 
-    /// `None`: there is nothing.
+    /// Returns whether the entry is a directory, or `None` if it does not exist or cannot be read.
     pub fn is_directory(&self, location: &Location) -> Option<bool> {
         Some(self.status(location).ok()??.kind == InodeKind::Directory)
     }
 
-    /// What is at a place now, whatever is kept open.
+    /// Returns the current status of an entry, or `None` if it does not exist. The cache of parents
+    /// is not used.
     pub fn status(&self, location: &Location) -> io::Result<Option<InodeStatus>> {
         found(self.open(location, OpenFor::Status).and_then(|entry| entry.status(ITSELF)))
     }
@@ -131,14 +138,15 @@ impl ReplicatedDirectories {
         Ok(dir)
     }
 
-    /// Opens the directory that holds the entry `location`, and says the entry's name. A replicated
-    /// directory is no entry, so that is invalid input.
+    /// Opens the directory that contains the entry at `location`, and returns it with the entry's
+    /// name. Fails with `InvalidInput` if `location` is a replicated directory itself.
     pub fn parent<'a>(&mut self, location: &'a Location) -> io::Result<EntryInDirectory<'a>> {
         let (parent, name) = location.split().ok_or(io::ErrorKind::InvalidInput)?;
         Ok((self.directory(&parent)?, name))
     }
 
-    /// As [`parent`](Self::parent), but a replicated directory comes with [`ITSELF`].
+    /// Works like [`parent`](Self::parent), but also accepts a replicated directory itself. In that
+    /// case, it returns that directory and the name [`ITSELF`].
     pub fn entry<'a>(&mut self, location: &'a Location) -> io::Result<EntryInDirectory<'a>> {
         if location.path.is_empty() {
             return Ok((self.directory(location)?, ITSELF));
@@ -151,7 +159,7 @@ impl ReplicatedDirectories {
         self.root(location.root)?.open(&location.path, purpose)
     }
 
-    /// Forgets open parents: a directory was renamed or removed.
+    /// Empties the cache of parents. Call this after a directory was renamed or removed.
     pub fn forget_parents(&mut self) {
         self.parents.clear();
     }

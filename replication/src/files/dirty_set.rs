@@ -1,14 +1,16 @@
-//! The dirty set: which parts of the local copy may differ from the peer's, kept durable in the
-//! write-intent log.
+//! The dirty set lists the parts of the local copy that may differ from the peer's copy. It is
+//! stored durably in the write-intent log.
 //!
-//! The source's machine knows dirty regions as numbers, called marks; here they stand for
-//! [`DirtyItem`]s. Clearing is lazy: a mark that is cleared here and not yet in the log costs a
-//! comparison after a crash, nothing else. When even a snapshot does not fit, the log holds one
-//! record that stands for everything.
+//! The source's state machine identifies each dirty region by a number. This module maps the
+//! numbers to [`DirtyItem`]s, such as a region of a file or a directory tree. Dirty regions are
+//! cleared in memory first and in the log later. After a crash, a region that was not yet cleared
+//! in the log only causes an unnecessary comparison. If even a snapshot of the set does not fit in
+//! the log, the log holds a single record that marks everything as dirty.
 //!
-//! Hints ride along: renames and links that the peer has not carried out. They save copying;
-//! nothing depends on them. The log also knows for which directories its marks were made: they name
-//! them by position.
+//! The log also stores *hints*. A hint is a rename or link that the peer has not applied yet. Hints
+//! save copying, but correctness does not depend on them. Finally, the log stores the *scope*,
+//! which is a digest of the configured directories. It is needed because dirty items refer to a
+//! directory by its position in the configuration.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -28,65 +30,75 @@ use havre_core::{
 use super::intent_log::{AppendError, IntentLog, LoadedIntentLog};
 use crate::ReplicationError;
 
-/// Hints kept at most; without them renamed directories are copied.
+/// The maximum number of hints. Without a hint, a resync copies a renamed directory instead of
+/// renaming it.
 const HINTS_MAX: usize = 1_024;
-/// Cleared marks still in the log after which a snapshot is written.
+/// The log is replaced by a snapshot when more than this many of its dirty regions have been
+/// cleared in memory.
 const STALE_MAX: usize = 2_048;
 
 const TAG_EVERYTHING: u8 = 0;
 const TAG_ITEM: u8 = 1;
-/// A release that does not know records of this kind skips them. An empty one voids the hints
-/// before it.
+/// The tag of a hint record. A release that does not understand such a record skips it. An empty
+/// hint record cancels all earlier hints.
 const TAG_HINT: u8 = 2;
-/// Follows [`TAG_HINT`] before a [`ReplicationScope`]; no encoded step begins with this byte.
+/// Follows [`TAG_HINT`] in a record that holds a [`ReplicationScope`]. No encoded resync step
+/// begins with this byte.
 const SCOPE: u8 = 0xff;
-/// The same before the note of [`DirtySet::known`].
+/// Follows [`TAG_HINT`] in a record that holds the value of [`DirtySet::known`].
 const KNOWN: u8 = 0xfe;
-/// Follows [`TAG_HINT`] alone, while [`DirtySet::is_rescoped`] holds.
+/// Follows [`TAG_HINT`] in a record that has no content. The log contains this record while
+/// [`DirtySet::is_rescoped`] is true.
 const RESCOPED: u8 = 0xfd;
 
-/// Digest of what is replicated.
+/// A digest of the configuration that says what is replicated.
 pub type ReplicationScope = [u8; 16];
 
-/// Why a secondary has set a mark itself.
+/// The reason why a secondary has marked an item as dirty on its own initiative. Normally it only
+/// stores the primary's dirty regions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OwnDirtyRegion {
-    /// The resync copies more than the primary's marks promise. It lasts until the resync ends.
+    /// The resync changes an item that the primary's dirty regions do not cover. The item stays
+    /// dirty until the resync ends.
     Resync,
-    /// A directory has stayed because it holds excluded files. It lasts until the next resync.
+    /// A directory could not be removed because it holds excluded files. It stays dirty until the
+    /// next resync.
     Leftover,
 }
 
-/// The marks of one module on this node.
+/// The dirty regions of one module on this node.
 #[derive(Debug)]
 pub struct DirtySet {
     log: IntentLog,
     ids: HashMap<DirtyItem, DirtyRegionId>,
     items: HashMap<DirtyRegionId, DirtyItem>,
-    /// Marks in the log, except those that are cleared here and would come back after a crash.
+    /// The dirty regions that are in the log and have not been cleared in memory. Regions that were
+    /// cleared only in memory reappear after a crash.
     marked: BTreeMap<DirtyRegionId, ()>,
     everything: bool,
-    /// Marks that a secondary has set for its own reasons, so that its primary cannot clear them.
+    /// The dirty regions that a secondary has set for its own reasons. The primary cannot clear
+    /// them.
     own: HashMap<DirtyRegionId, OwnDirtyRegion>,
     hints: Vec<ResyncStep>,
     hints_logged: usize,
-    /// What the marks were made for; `None`: the log does not say.
+    /// The scope to which the dirty regions refer, or `None` if the log does not record it.
     scope: Option<ReplicationScope>,
     is_rescoped: bool,
-    /// What was known of the directories when the last data path ended, until later changes have
-    /// been searched for.
+    /// What the previous data path knew about the directories when it shut down. The scan for
+    /// offline changes needs this value, so it is stored until that scan has finished.
     known: Option<Vec<u8>>,
     stale: usize,
-    /// The log may hold less than is marked here.
+    /// Whether a write to the log has failed, so that the log may lack some dirty regions.
     unsure: bool,
     next: u64,
 }
 
 impl DirtySet {
-    /// Takes over what was read from a log. If that is `rotten`, everything is marked.
+    /// Builds the set from the records of a log. If the log is damaged, everything is marked as
+    /// dirty.
     pub fn recovered(loaded: LoadedIntentLog) -> io::Result<Self> {
         let LoadedIntentLog { log, records, mut rotten } = loaded;
-        let mut table = Self {
+        let mut set = Self {
             log,
             ids: HashMap::new(),
             items: HashMap::new(),
@@ -104,41 +116,44 @@ impl DirtySet {
         };
         for record in &records {
             match record.split_first() {
-                Some((&TAG_EVERYTHING, [])) => table.everything = true,
+                Some((&TAG_EVERYTHING, [])) => set.everything = true,
                 Some((&TAG_ITEM, bytes)) => match DirtyItem::decode(bytes) {
                     Ok(item) => {
-                        let id = table.id(item);
-                        table.marked.insert(id, ());
+                        let id = set.id(item);
+                        set.marked.insert(id, ());
                     }
                     Err(_) => rotten = true,
                 },
-                Some((&TAG_HINT, [])) => table.hints.clear(),
-                Some((&TAG_HINT, [SCOPE, scope @ ..])) => table.scope = scope.try_into().ok(),
-                Some((&TAG_HINT, [RESCOPED])) => table.is_rescoped = true,
-                Some((&TAG_HINT, [KNOWN, known @ ..])) => table.known = Some(known.to_vec()),
+                Some((&TAG_HINT, [])) => set.hints.clear(),
+                Some((&TAG_HINT, [SCOPE, scope @ ..])) => set.scope = scope.try_into().ok(),
+                Some((&TAG_HINT, [RESCOPED])) => set.is_rescoped = true,
+                Some((&TAG_HINT, [KNOWN, known @ ..])) => set.known = Some(known.to_vec()),
                 Some((&TAG_HINT, bytes)) => {
                     if let Ok(hint) = ResyncStep::decode(bytes) {
-                        table.hint(hint);
+                        set.hint(hint);
                     }
                 }
                 _ => rotten = true,
             }
         }
-        table.hints_logged = table.hints.len();
+        set.hints_logged = set.hints.len();
         if rotten {
-            tracing::error!("the intent log is damaged: the whole copy will be compared");
-            table.everything = true;
-            table.snapshot().map_err(io::Error::other)?;
+            tracing::error!("the write-intent log is damaged: the whole copy will be compared");
+            set.everything = true;
+            set.snapshot().map_err(io::Error::other)?;
         }
-        Ok(table)
+        Ok(set)
     }
 
-    /// Says what is replicated. If the marks were made for something else, everything is marked.
+    /// Sets the scope. If the dirty regions were recorded for a different scope, everything is
+    /// marked as dirty.
     pub fn set_scope(&mut self, scope: ReplicationScope) -> Result<(), ReplicationError> {
         match self.scope.replace(scope) {
             Some(known) if known == scope => return Ok(()),
             Some(_) => {
-                tracing::info!("other directories are replicated: the whole copy will be compared");
+                tracing::info!(
+                    "the set of replicated directories has changed: the whole copy will be compared"
+                );
                 self.ids.clear();
                 self.items.clear();
                 self.marked.clear();
@@ -152,34 +167,37 @@ impl DirtySet {
         self.rewrite()
     }
 
-    /// Whether the scope has changed since this node last took a role.
+    /// Returns whether the scope has changed since this node last took a role.
     pub const fn is_rescoped(&self) -> bool {
         self.is_rescoped
     }
 
-    /// Notes durably that the change of scope has been dealt with.
+    /// Records durably that the change of scope has been handled.
     pub fn forget_rescoping(&mut self) -> Result<(), ReplicationError> {
         if std::mem::take(&mut self.is_rescoped) { self.rewrite() } else { Ok(()) }
     }
 
-    /// What was known when a data path ended, if nobody has looked for later changes since.
+    /// Returns what the previous data path knew about the directories when it shut down. Returns
+    /// `None` if no scan for offline changes is outstanding.
     pub fn known(&self) -> Option<&[u8]> {
         self.known.as_deref()
     }
 
-    /// Writes that down together with every mark; `None`: there is nothing to search for.
+    /// Stores the value for [`known`](Self::known) and rewrites the log with all dirty regions.
+    /// Pass `None` if no scan for offline changes is needed.
     pub fn set_known(&mut self, known: Option<Vec<u8>>) -> Result<(), ReplicationError> {
         self.known = known;
         self.rewrite()
     }
 
-    /// Every mark in the log, [`DirtyRegionId::EVERYTHING`] among them if the whole copy is marked.
+    /// Returns all dirty regions. The list includes [`DirtyRegionId::EVERYTHING`] if the whole copy
+    /// is dirty.
     pub fn dirty_regions(&self) -> Vec<DirtyRegionId> {
         let everything = self.everything.then_some(DirtyRegionId::EVERYTHING);
         self.marked.keys().copied().chain(everything).collect()
     }
 
-    /// The number that stands for `item`, a new one if it has none.
+    /// Returns the id of `item`, and assigns a new id if the item has none.
     pub fn id(&mut self, item: DirtyItem) -> DirtyRegionId {
         if let Some(id) = self.ids.get(&item) {
             return *id;
@@ -195,28 +213,28 @@ impl DirtySet {
         self.items.get(&id)
     }
 
-    /// Whether `item` is marked durably.
+    /// Returns whether `item` is durably marked as dirty.
     pub fn is_dirty(&self, item: &DirtyItem) -> bool {
         self.ids.get(item).is_some_and(|id| self.marked.contains_key(id))
     }
 
-    /// Whether `item` is marked or about to be.
+    /// Returns whether `item` is dirty or is about to be marked as dirty.
     pub fn knows(&self, item: &DirtyItem) -> bool {
         self.ids.contains_key(item)
     }
 
-    /// Every item that is marked or about to be.
+    /// Returns every item that is dirty or is about to be marked as dirty.
     pub fn items(&self) -> impl Iterator<Item = &DirtyItem> {
         self.ids.keys()
     }
 
-    /// Whether a durable mark covers all that is at or below a place.
+    /// Returns whether a durable dirty item covers `place` and everything below it.
     pub(super) fn covers(&self, place: &Location) -> bool {
         let mut places = successors(Some(place.clone()), |at| Some(at.split()?.0));
         self.everything || places.any(|directory| self.is_dirty(&DirtyItem::Tree { directory }))
     }
 
-    /// Makes marks of the secondary's own durable.
+    /// Durably marks items as dirty for one of the secondary's own reasons.
     pub fn persist_own(
         &mut self,
         items: impl IntoIterator<Item = DirtyItem>,
@@ -235,8 +253,8 @@ impl DirtySet {
         if dirty_regions.iter().any(is_new) { self.persist(&dirty_regions) } else { Ok(()) }
     }
 
-    /// Makes marks of the primary durable on the secondary.
-    pub fn persist_told(
+    /// Stores the primary's dirty regions durably on the secondary.
+    pub fn persist_from_primary(
         &mut self,
         dirty_regions: &[DirtyRegionId],
     ) -> Result<(), ReplicationError> {
@@ -248,38 +266,41 @@ impl DirtySet {
         self.persist(dirty_regions)
     }
 
-    /// The primary has cleared these marks.
-    pub fn clear_told(&mut self, dirty_regions: &[DirtyRegionId]) {
+    /// Clears the dirty regions that the primary has cleared. A region stays dirty if the secondary
+    /// has set it for its own reasons.
+    pub fn clear_from_primary(&mut self, dirty_regions: &[DirtyRegionId]) {
         let told = dirty_regions.iter().filter(|dirty_region| !self.own.contains_key(dirty_region));
         self.clear_now(&told.copied().collect::<Vec<_>>());
     }
 
-    /// The resync has ended, and all that it has copied is durable.
+    /// Clears the dirty regions that the secondary set during a resync. Call this when the resync
+    /// has ended and all copied data is durable.
     pub fn resync_ended(&mut self) {
         let ended = self.own.iter().filter(|(_, why)| **why == OwnDirtyRegion::Resync);
         self.clear_now(&ended.map(|(dirty_region, _)| *dirty_region).collect::<Vec<_>>());
     }
 
-    /// Whether the whole copy is marked.
+    /// Returns whether the whole copy is marked as dirty.
     pub const fn is_everything(&self) -> bool {
         self.everything
     }
 
-    /// Remembers a rename or link.
+    /// Records a rename or link as a hint for the next resync.
     pub fn hint(&mut self, hint: ResyncStep) {
         if self.hints.len() < HINTS_MAX {
             self.hints.push(hint);
         }
     }
 
-    /// What to try before anything is copied.
+    /// Returns the renames and links that a resync tries before it copies anything.
     pub fn hints(&self) -> Vec<ResyncStep> {
         self.hints.clone()
     }
 
-    /// Makes marks durable.
+    /// Writes dirty regions durably to the log.
     ///
-    /// Fails if the log cannot be written; then nothing may change that is not marked already.
+    /// Fails if the log cannot be written. In that case, only data that is already dirty may be
+    /// changed.
     pub fn persist(&mut self, dirty_regions: &[DirtyRegionId]) -> Result<(), ReplicationError> {
         let everything = dirty_regions.contains(&DirtyRegionId::EVERYTHING);
         let mut records = Vec::with_capacity(dirty_regions.len());
@@ -311,17 +332,18 @@ impl DirtySet {
         Ok(())
     }
 
-    /// Writes the whole log anew, because what was read from it may be in a cache only.
+    /// Rewrites the whole log. This is needed after the log was read, because its records may have
+    /// come from a cache and may not be durable.
     pub fn rewrite(&mut self) -> Result<(), ReplicationError> {
         Ok(self.snapshot()?)
     }
 
-    /// Clears marks: here at once, in the log later.
+    /// Clears dirty regions in memory immediately, and in the log later.
     pub fn clear(&mut self, dirty_regions: &[DirtyRegionId]) {
         self.clear_beyond(dirty_regions, STALE_MAX);
     }
 
-    /// Clears marks in the log too, so that a crash does not bring them back.
+    /// Clears dirty regions in memory and in the log, so that they do not reappear after a crash.
     pub fn clear_now(&mut self, dirty_regions: &[DirtyRegionId]) {
         self.clear_beyond(dirty_regions, 0);
     }
@@ -345,14 +367,15 @@ impl DirtySet {
             self.void_hints();
         }
         if self.stale > 0 && (empty || self.stale > stale_max) {
-            // Failing costs nothing: the old records stand.
+            // A failure is harmless, because the old records remain valid.
             if let Err(error) = self.snapshot() {
-                tracing::warn!(%error, "the intent log cannot be compacted");
+                tracing::warn!(%error, "the write-intent log cannot be compacted");
             }
         }
     }
 
-    /// Forgets renames and links: the peer has performed some of them and changed further since.
+    /// Discards all hints. The hints become invalid if the peer applies some of them and then makes
+    /// further changes.
     pub fn void_hints(&mut self) {
         self.hints.clear();
         if std::mem::take(&mut self.hints_logged) > 0 && !self.unsure {
@@ -360,7 +383,7 @@ impl DirtySet {
         }
     }
 
-    /// Takes every mark out, durably: the peer holds them.
+    /// Durably clears every dirty region. Call this when the peer has taken over the dirty regions.
     pub fn clear_all(&mut self) {
         let dirty_regions = self.dirty_regions();
         self.clear(&dirty_regions);
@@ -380,7 +403,8 @@ impl DirtySet {
         records.extend(self.hints.iter().map(|hint| tagged(TAG_HINT, &hint.encode())));
         match self.log.replace(&records) {
             Err(AppendError::Full) => {
-                // In the log only: here the marks are still known and cleared one by one.
+                // Only the log marks everything as dirty. The set in memory still has the
+                // individual regions and clears them one by one.
                 self.hints.clear();
                 records.truncate(scopes);
                 records.push(vec![TAG_EVERYTHING]);

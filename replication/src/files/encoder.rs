@@ -1,5 +1,8 @@
-//! Turns an operation of the application into the changes that the secondary gets: files are bound
-//! before their first use, and a rename at the edge of an exclusion becomes what it means there.
+//! Converts an operation of the application into the changes that are sent to the secondary.
+//!
+//! The encoder *binds* each file before its first use: it makes the secondary open the file under
+//! an id. The encoder also handles renames between a replicated path and an excluded path, which
+//! the secondary sees as a removal or a creation.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,45 +19,50 @@ use super::{
     operation::{ApplicationFiles, FileOperation, FileReference},
 };
 
-/// Knows which files the secondary holds open in the present stream.
+/// Encodes operations, and tracks which files the secondary has open in the current stream.
 #[derive(Debug, Default)]
 pub struct ChangeEncoder {
     bound: BoundFiles,
-    /// The files that were made without a name in this stream, outside the excluded directories.
+    /// The files that were created without a name during this stream, outside the excluded
+    /// directories.
     temporaries: HashSet<FileId>,
-    /// What must be shipped with a change that is being applied, as it was before that.
+    /// For each operation in progress, the extra information to send with it. Most of it is
+    /// collected before the operation is applied.
     prefixes: HashMap<RequestTicket, ShippedContext>,
 }
 
 #[derive(Debug, Default)]
 struct ShippedContext {
     opens: Vec<ReplicatedChange>,
-    /// The count of crossed names when the change was submitted.
+    /// The value of the [`CrossingCount`] when the change was submitted.
     names: CrossingCount,
-    /// The replicated name of a file that the application has reached by an excluded one.
+    /// A replicated name of the file. It is set only if the application has reached the file
+    /// through an excluded name, or through no known name.
     hidden_name: Option<Location>,
-    /// Shipped in place of the change.
+    /// The changes to send instead of the operation's own changes.
     instead: Option<Crossing>,
-    /// Follows the change.
+    /// A change of the modification time, which is sent after the operation's changes.
     times: Option<ReplicatedChange>,
-    /// The file that loses its last name by this change.
+    /// The file whose last name this change removes.
     orphan: Option<FileId>,
-    /// The change names a file that the target cannot have.
+    /// Whether the change refers to a file that the target cannot have.
     impossible: bool,
 }
 
-/// What is shipped of one operation.
+/// The data to send for one operation.
 #[derive(Debug)]
 pub struct EncodedOperation {
     pub changes: Vec<u8>,
-    /// Takes the place of the operation's own payload.
+    /// If present, this replaces the operation's own payload.
     pub payload: Option<Vec<u8>>,
-    /// These changes do not make the copies equal: the stream must end, and a resync must follow.
+    /// Whether these changes are not enough to make the copies equal. If so, the stream must end
+    /// and a resync must follow.
     pub needs_resync: bool,
 }
 
 impl ChangeEncoder {
-    /// Notes, before an operation is applied, where the files are that it names.
+    /// Records the locations of the files that an operation refers to. Call this before the
+    /// operation is applied.
     pub fn before(
         &mut self,
         ticket: RequestTicket,
@@ -88,7 +96,7 @@ impl ChangeEncoder {
             }
             let is_subject = operation.file.is_some_and(|it| it.id == id);
             let hidden = prefix.hidden_name.clone().filter(|_| is_subject);
-            // The target binds nothing at an excluded place.
+            // The target does not bind files at excluded paths.
             let location = hidden.or_else(|| files.location(id).filter(|at| !excluded(at)));
             prefix
                 .opens
@@ -101,7 +109,8 @@ impl ChangeEncoder {
                 {
                     self.temporaries.insert(global(root, *id));
                 }
-                // Being bound is not enough: the target makes nothing at an excluded place.
+                // A binding does not prove that the target has the file, because the target does
+                // not create files at excluded paths.
                 ReplicatedChange::LinkOpen { id, .. } => {
                     let is_made = self.temporaries.contains(&global(root, *id));
                     prefix.impossible = !is_made && prefix.hidden_name.is_none();
@@ -123,16 +132,17 @@ impl ChangeEncoder {
         }
     }
 
-    /// Notes, after an operation was applied, which modification time the file has got by it: the
-    /// kernel tells only of those that it keeps itself.
+    /// Records the modification time that an applied operation gave to the file. The kernel does
+    /// not report this time as a change, because it reports only the modification times that it
+    /// maintains itself.
     pub fn after(&mut self, ticket: RequestTicket, root: u8, id: FileId, modified: FileTime) {
         let target = AttributeTarget::Id(global(root, id));
         let times = ReplicatedChange::SetTimes { target, accessed: None, modified: Some(modified) };
         self.prefixes.entry(ticket).or_default().times = Some(times);
     }
 
-    /// Finds, after an operation was applied, what is shipped of a rename between what is
-    /// replicated and what is not.
+    /// Works out which changes to send for a rename between a replicated path and an excluded path.
+    /// Call this after the operation was applied.
     pub fn cross(
         &mut self,
         ticket: RequestTicket,
@@ -157,18 +167,18 @@ impl ChangeEncoder {
         }
     }
 
-    /// The operation changed nothing.
+    /// Forgets an operation that changed nothing.
     pub fn forget(&mut self, ticket: RequestTicket) {
         self.prefixes.remove(&ticket);
     }
 
-    /// A file is not used any more.
+    /// Records that a file is no longer used.
     pub fn closed(&mut self, id: FileId) {
         self.bound.close(id);
         self.temporaries.remove(&id);
     }
 
-    /// Forgets the stream: nothing is bound in the next one.
+    /// Forgets the current stream. The next stream starts with no bound files.
     pub fn discard(&mut self) {
         self.bound.clear();
         self.temporaries.clear();
@@ -191,7 +201,7 @@ impl ChangeEncoder {
         EncodedOperation { changes, payload, needs_resync: prefix.impossible }
     }
 
-    /// Encodes the changes of one operation, with what must precede them.
+    /// Encodes the changes of one operation, preceded by the changes that close and bind files.
     fn encode_bound(
         &mut self,
         prefix: &ShippedContext,

@@ -1,5 +1,5 @@
-//! Decides what is never replicated: the housekeeping directory, `lost+found`, and what
-//! `<notreplicated>` excludes.
+//! Decides which entries are never replicated: the housekeeping directory, `lost+found`, and the
+//! entries that `<notreplicated>` excludes.
 
 use std::path::Path;
 
@@ -8,23 +8,24 @@ use regex::bytes::Regex;
 
 use crate::ReplicationError;
 
-/// Directory inside each replicated directory for Havre's own files; never replicated.
+/// The directory for Havre's own files inside each replicated directory. It is never replicated.
 pub const HOUSEKEEPING: &[u8] = b".havre";
 
-/// What `<notreplicated>` names in one replicated directory, besides Havre's own files.
+/// The entries that are excluded in one replicated directory: those that `<notreplicated>` names,
+/// and Havre's own files.
 #[derive(Debug, Clone, Default)]
 pub struct ExcludedEntries {
     paths: Vec<Vec<u8>>,
     names: Vec<Regex>,
-    /// If there is one, only files whose names match one are replicated, and all directories,
-    /// because each may lead to such a file.
+    /// If this list is not empty, a file is replicated only if its name matches one of these
+    /// patterns. Directories are not affected, because any directory may contain a matching file.
     only: Vec<Regex>,
 }
 
 impl ExcludedEntries {
-    /// Reads `<notreplicated>` of one `<replicated>`.
+    /// Reads the `<notreplicated>` elements of one `<replicated>` element.
     ///
-    /// Fails with the regular expression and its fault.
+    /// Fails if a regular expression is invalid. The error contains the expression and the reason.
     pub fn new(config: &ReplicatedConfig) -> Result<Self, ReplicationError> {
         let paths = config.excluded_paths.iter().map(|path| relative(path)).collect();
         let (mut names, mut only) = (Vec::new(), Vec::new());
@@ -40,17 +41,18 @@ impl ExcludedEntries {
         Ok(Self { paths, names, only })
     }
 
-    /// Whether the entry at `path` (relative to the root) is left alone on both nodes.
+    /// Returns whether the entry at `path` is excluded. The path is relative to the replicated
+    /// directory.
     ///
-    /// Everything below an excluded directory is excluded; callers that walk need to ask only
-    /// for entries of directories that are not. `is_directory` is called only if it matters.
+    /// Everything below an excluded directory is excluded too, so a caller that walks a tree can
+    /// skip excluded directories. `is_directory` is called only if the result depends on it.
     pub fn contains(&self, path: &[u8], is_directory: impl FnOnce() -> bool) -> bool {
         let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let omitted = !self.only.is_empty() && !self.only.iter().any(|regex| regex.is_match(name));
         self.names_any_of(path) || omitted && !is_directory()
     }
 
-    /// Whether an excluded path lies below `path`.
+    /// Returns whether there is an excluded path below `path`.
     pub(super) fn lie_below(&self, path: &[u8]) -> bool {
         let is_below = |excluded: &Vec<u8>| {
             excluded.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/"))
@@ -75,7 +77,7 @@ impl ExcludedEntries {
     }
 }
 
-/// A configured relative path in the form of `Location::path`.
+/// Converts a configured relative path to the form of `Location::path`.
 fn relative(path: &Path) -> Vec<u8> {
     let bytes = path.as_os_str().as_encoded_bytes();
     let bytes = bytes.strip_prefix(b"./").unwrap_or(bytes);

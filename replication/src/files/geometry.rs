@@ -1,18 +1,20 @@
-//! The sizes in which files are marked, compared and sent. Both nodes must use the same ones.
+//! The units in which files are marked as dirty, compared and sent. Both nodes must use the same
+//! sizes.
 
 use std::ops::Range;
 
 use havre_core::replication::item::{BLOCK_BYTES, REGION_BYTES};
 
-/// Pages that a region has at most.
+/// The maximum number of pages in a region.
 pub(super) const PAGES_MAX: u64 = 1_024;
 
-/// Servers use the default. The simulator uses a few bytes, so that large files are cheap.
+/// The sizes into which files are divided. Servers use the default. The simulator uses sizes of a
+/// few bytes, so that files with many regions are cheap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileGeometry {
-    /// What one dirty region covers.
+    /// The number of bytes that one dirty region covers.
     pub region_bytes: u64,
-    /// What one digest covers; a region is a whole number of blocks.
+    /// The number of bytes that one digest covers. A region consists of a whole number of blocks.
     pub block_bytes: u64,
 }
 
@@ -25,23 +27,24 @@ impl Default for FileGeometry {
 impl FileGeometry {
     pub const SERVER: Self = Self { region_bytes: REGION_BYTES, block_bytes: BLOCK_BYTES };
 
-    /// Bytes of one write step: on its way it should stay in the CPU's second-level cache.
+    /// Returns the size of one write step of a resync. It is small enough for the data to stay in
+    /// the CPU's second-level cache while it is being sent.
     pub const fn payload_bytes(self) -> u64 {
         4 * self.block_bytes
     }
 
-    /// The unit in which changes of a region are remembered.
+    /// Returns the size of a page, which is the unit in which changes within a region are tracked.
     pub(super) const fn page_bytes(self) -> u64 {
         self.region_bytes.div_ceil(PAGES_MAX)
     }
 
-    /// The bytes of a region that a file of this size has.
+    /// Returns the byte range of region `index` in a file of the given size.
     pub(super) fn region(self, index: u32, size: u64) -> Range<u64> {
         let start = u64::from(index) * self.region_bytes;
         start..(start + self.region_bytes).min(size).max(start)
     }
 
-    /// How many regions a file of this size has.
+    /// Returns the number of regions in a file of the given size.
     pub(super) fn regions(self, size: u64) -> u32 {
         u32::try_from(size.div_ceil(self.region_bytes)).unwrap_or(u32::MAX)
     }

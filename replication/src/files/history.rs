@@ -1,10 +1,14 @@
-//! What a source knows of its marks beyond the mark log: when the last change under each was made,
-//! and which pages of a region or names of a directory changed. It saves comparing and copying
-//! twice; it is in memory only, and without it everything under a mark is compared.
+//! Extra details about each dirty region, which the write-intent log does not hold. The source (the
+//! primary) tracks when the region last changed. It also tracks which pages of a file, or which
+//! names in a directory, have changed.
 //!
-//! The pages of a region are known while every difference that its mark stands for was made by this
-//! data path and kept from the target. What was shipped has most likely arrived, so comparing it is
-//! cheaper than sending it again. See docs/adr/0015-known-pages-are-sent.md.
+//! A resync uses these details to avoid comparing or copying data twice. They exist only in memory.
+//! Without them, the resync compares the whole dirty region.
+//!
+//! The changed pages of a region are known only under two conditions: this data path made every
+//! change to the region, and it sent none of those changes to the target (the secondary). If a
+//! change was sent, it has most likely arrived, so comparing the region is cheaper than sending the
+//! pages again. See docs/adr/0015-known-pages-are-sent.md.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -25,16 +29,19 @@ use super::{
 #[cfg(test)]
 mod tests;
 
-/// Marks from which on the pages of further regions are not noted: 512 GiB, in 24 MiB of memory.
+/// The maximum number of regions whose pages are tracked. That covers 512 GiB of data with 24 MiB
+/// of memory.
 const REGIONS_MAX: usize = 1 << 17;
-/// Changed names that are noted in all; directories with further ones are listed completely.
+/// The maximum total number of changed names that are tracked. If a directory's changes exceed the
+/// limit, the resync lists the whole directory.
 const NAMES_MAX: usize = 1 << 18;
 
-/// Number of a change among those of one data path.
+/// The sequence number of a change within one run of the data path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct ChangeCount(u64);
 
-/// Counts changes when they have been made: who reads it and then a file has seen them.
+/// Counts changes after they have been applied. A thread that reads the counter and then reads a
+/// file therefore sees all the counted changes.
 #[derive(Debug, Clone, Default)]
 pub struct ChangeCounter(Arc<AtomicU64>);
 
@@ -48,12 +55,12 @@ impl ChangeCounter {
     }
 }
 
-/// Pages of one region.
+/// A set of pages within one region.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangedPages(Box<[u64; PAGES as usize / 64]>);
 
 impl ChangedPages {
-    /// Adds the pages that these bytes touch, counted from the start of the region.
+    /// Adds the pages that overlap `bytes`. The range is relative to the start of the region.
     pub(super) fn add(&mut self, geometry: FileGeometry, bytes: Range<u64>) {
         let (end, page_bytes) = (bytes.end.min(geometry.region_bytes), geometry.page_bytes());
         for page in bytes.start / page_bytes..end.div_ceil(page_bytes) {
@@ -61,7 +68,8 @@ impl ChangedPages {
         }
     }
 
-    /// Their bytes, neighbours together, counted from the start of the region.
+    /// Returns the byte ranges of the pages, relative to the start of the region. Adjacent pages
+    /// are merged into one range.
     pub(super) fn runs(&self, geometry: FileGeometry) -> impl Iterator<Item = Range<u64>> {
         let has = |page: &u64| self.0[*page as usize / 64] & 1 << (page % 64) != 0;
         let mut end = 0;
@@ -73,20 +81,20 @@ impl ChangedPages {
     }
 }
 
-/// An item to copy, with what is known of it.
+/// An item that the resync must copy, with the details that are known about its changes.
 #[derive(Debug, Clone)]
-pub struct CopyOrder {
+pub struct CopyRequest {
     pub item: DirtyItem,
-    /// The last change under it.
+    /// The sequence number of the last change to the item.
     pub changed: ChangeCount,
-    /// All that differs in a region; `None`: it must be compared.
+    /// All pages that differ in a region. If this is `None`, the region must be compared.
     pub pages: Option<ChangedPages>,
-    /// All entries of a directory that differ; `None`: it must be listed.
+    /// All entries that differ in a directory. If this is `None`, the directory must be listed.
     pub names: Option<BTreeSet<Vec<u8>>>,
 }
 
-impl From<DirtyItem> for CopyOrder {
-    /// An item that is compared, whatever was copied before.
+impl From<DirtyItem> for CopyRequest {
+    /// Creates a request that compares the whole item, even if the item was copied before.
     fn from(item: DirtyItem) -> Self {
         Self { item, changed: ChangeCount(u64::MAX), pages: None, names: None }
     }
@@ -97,18 +105,19 @@ struct DirtyRegionHistory {
     changed: ChangeCount,
     pages: Option<ChangedPages>,
     names: Option<BTreeSet<Vec<u8>>>,
-    /// `pages` and `names` list only changes since a copy began. If that copy is lost, everything
-    /// under the mark must be compared.
+    /// Whether `pages` and `names` list only the changes since a copy of the item began. If the
+    /// copied data does not reach the target, the whole item must be compared.
     relies_on_copy: bool,
 }
 
-/// The changes under each mark. A mark that is not here was last changed before any copy began.
+/// The changes in each dirty region. If a dirty region has no entry, its last change happened
+/// before any copying began.
 #[derive(Debug, Default)]
 pub struct DirtyChanges {
     geometry: FileGeometry,
     counter: ChangeCounter,
     dirty_regions: HashMap<DirtyRegionId, DirtyRegionHistory>,
-    /// How many names all marks hold.
+    /// The total number of names that are stored for all dirty regions.
     names: usize,
 }
 
@@ -126,7 +135,8 @@ impl DirtyChanges {
         (is_region && self.dirty_regions.len() < REGIONS_MAX).then(ChangedPages::default)
     }
 
-    /// A change is about to bring a mark that is not set: nothing differs on its account yet.
+    /// Starts tracking a region that is still clean and is about to become dirty. Nothing in the
+    /// region differs yet.
     pub fn begin(&mut self, dirty_region: DirtyRegionId, item: &DirtyItem) {
         let (pages, names) = (self.no_pages(item), no_names(item));
         self.dirty_regions.entry(dirty_region).or_insert(DirtyRegionHistory {
@@ -136,7 +146,7 @@ impl DirtyChanges {
         });
     }
 
-    /// An operation was applied that is not shipped.
+    /// Records an operation that was applied but not sent to the target.
     pub fn applied(
         &mut self,
         dirty_region: DirtyRegionId,
@@ -161,7 +171,8 @@ impl DirtyChanges {
         }
     }
 
-    /// A change was made that is not shipped. `bytes`: of the file, if its content changed.
+    /// Records a change that was applied but not sent to the target. If the content of a file
+    /// changed, `bytes` is the changed range of the file.
     pub fn changed(
         &mut self,
         dirty_region: DirtyRegionId,
@@ -181,7 +192,8 @@ impl DirtyChanges {
         }
     }
 
-    /// Anything may differ under a mark as of now, whatever was copied so far.
+    /// Records that any part of a dirty region may now differ, even if the region was copied
+    /// before.
     pub fn doubt(&mut self, dirty_region: DirtyRegionId) {
         let changed = self.counter.count();
         self.forget(dirty_region);
@@ -189,7 +201,8 @@ impl DirtyChanges {
             .insert(dirty_region, DirtyRegionHistory { changed, ..DirtyRegionHistory::default() });
     }
 
-    /// A mark was cleared, or a change under it was shipped, or the target has named it.
+    /// Drops the details of a dirty region. Call this in three cases: the region was cleared, a
+    /// change to the region was sent, or the target has reported the region as dirty.
     pub fn forget(&mut self, dirty_region: DirtyRegionId) {
         if !self.dirty_regions.is_empty()
             && let Some(history) = self.dirty_regions.remove(&dirty_region)
@@ -198,18 +211,20 @@ impl DirtyChanges {
         }
     }
 
-    /// The copy of an item begins; changes are noted anew.
-    pub fn take(&mut self, dirty_region: DirtyRegionId, item: DirtyItem) -> CopyOrder {
+    /// Returns the known changes of an item, and resets them so that only later changes are
+    /// tracked. Call this when the resync begins to copy the item.
+    pub fn take(&mut self, dirty_region: DirtyRegionId, item: DirtyItem) -> CopyRequest {
         let none = self.no_pages(&item);
         let history = self.dirty_regions.entry(dirty_region).or_default();
         history.relies_on_copy = true;
         let pages = std::mem::replace(&mut history.pages, none);
         self.names -= history.name_count();
         let names = std::mem::replace(&mut history.names, no_names(&item));
-        CopyOrder { item, changed: history.changed, pages, names }
+        CopyRequest { item, changed: history.changed, pages, names }
     }
 
-    /// What was sent may not have arrived.
+    /// Drops the details that assume that earlier copies reached the target. The copied data may
+    /// not have arrived.
     pub fn discard(&mut self) {
         self.dirty_regions.retain(|_, history| !history.relies_on_copy);
         self.names = self.dirty_regions.values().map(DirtyRegionHistory::name_count).sum();

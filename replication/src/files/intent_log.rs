@@ -1,14 +1,17 @@
-//! The write-intent log of directories: small records, appended with one write for each batch.
+//! The write-intent log of replicated directories. Before data is changed, the log records that
+//! this data may differ from the peer's copy. The log holds small records, and appends each batch
+//! with one write.
 //!
-//! [`DirtySet`](super::dirty_set::DirtySet) decides what the records mean; here they are bytes. The
-//! log has two files of a fixed size, so that neither an append nor a compaction needs space. One
-//! of them is active; [`IntentLog::replace`] writes a snapshot into the other and activates it with
-//! one block.
+//! This file treats records as bytes. [`DirtySet`](super::dirty_set::DirtySet) defines their
+//! meaning. The log consists of two files of a fixed size, so that appending and compacting never
+//! need free disk space. One file is active. [`IntentLog::replace`] writes a snapshot into the
+//! inactive file and then activates that file by writing its header block.
 //!
-//! Layout: block 0 is the header (magic, generation, nonce, number of snapshot frames, hash); then
-//! frames, each at a block boundary (magic, blocks, payload length, records, nonce, sequence, hash,
-//! records as length and bytes). Blocks are never rewritten within a generation, so a torn append
-//! can damage nothing that was acknowledged earlier.
+//! Block 0 of a file is the header. Its fields are: magic, generation, nonce, number of snapshot
+//! frames, and hash. Frames follow, each at a block boundary. A frame's fields are: magic, blocks,
+//! payload length, number of records, nonce, sequence, hash, and then the length and bytes of each
+//! record. Blocks are never rewritten within a generation of the log, so a torn append cannot
+//! damage records that were acknowledged earlier.
 
 use std::{
     fmt::Debug,
@@ -20,57 +23,59 @@ use havre_core::rng::Rng;
 #[cfg(test)]
 mod tests;
 
-/// Bytes before the payload of a frame.
+/// The size of a frame's header, which precedes the payload.
 const FRAME_HEAD: usize = 48;
-/// Longest frame: one write of the device.
+/// The maximum size of a frame in blocks. A frame is written to the device with one write.
 const FRAME_BLOCKS_MAX: usize = 64;
-/// What is read at once when a log is opened.
+/// The number of blocks that are read at a time when a log is opened.
 const WINDOW_BLOCKS: usize = 2 * FRAME_BLOCKS_MAX;
 
 const HEADER_MAGIC: u64 = u64::from_le_bytes(*b"HVMARKS1");
 const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"HVMF");
 
-/// One of the two files. Offsets, lengths and the addresses of buffers are multiples of a block.
+/// One of the log's two files. Offsets, lengths and buffer addresses are multiples of the block
+/// size.
 pub trait IntentLogFile: Debug + Send {
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
-    /// The bytes are durable when it returns.
+    /// Writes `bytes`, and returns only when they are durable.
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 }
 
-/// Both files, each of `capacity_blocks` blocks, which are zeros where nothing was written.
+/// The log's two files. Each has `capacity_blocks` blocks, and unwritten blocks read as zeros.
 #[derive(Debug)]
 pub struct IntentLogFiles {
     pub files: [Box<dyn IntentLogFile>; 2],
-    /// Whether one of them was missing and the other was not.
+    /// Whether exactly one of the two files was missing.
     pub lacks_one: bool,
-    /// A power of two, at least 64.
+    /// The block size. It is a power of two and at least 64.
     pub block_bytes: usize,
     pub capacity_blocks: usize,
 }
 
-/// Why records could not be appended. What was durable before stays durable.
+/// The reason why records could not be appended. Records that were already durable stay durable.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The log has no room: write a snapshot with [`IntentLog::replace`].
-    #[error("the intent log is full")]
+    /// The log is full. The caller must write a snapshot with [`IntentLog::replace`].
+    #[error("the write-intent log is full")]
     Full,
-    /// The operating system refused; whether the records are durable is unknown.
-    #[error("intent log: {0}")]
+    /// An I/O error occurred. It is unknown whether the records are durable.
+    #[error("write-intent log: {0}")]
     Io(#[from] io::Error),
 }
 
-/// What was found when the log was opened.
+/// The result of opening a log.
 #[derive(Debug)]
 pub struct LoadedIntentLog {
     /// The log, ready for appending.
     pub log: IntentLog,
-    /// Every record since the last snapshot, the snapshot's first.
+    /// The records of the last snapshot, followed by all records that were appended since.
     pub records: Vec<Vec<u8>>,
-    /// Acknowledged records are damaged or missing: anything may differ from the peer.
+    /// Whether acknowledged records are damaged or missing. If so, any data may differ from the
+    /// peer's.
     pub rotten: bool,
 }
 
-/// The open log. Dropping it loses nothing.
+/// An open log. It can be dropped without losing records.
 #[derive(Debug)]
 pub struct IntentLog {
     files: [Box<dyn IntentLogFile>; 2],
@@ -85,7 +90,8 @@ pub struct IntentLog {
 }
 
 impl IntentLog {
-    /// `rng` must differ from that of every earlier run on these files.
+    /// Opens the log and reads its records. The seed of `rng` must differ from the seed of every
+    /// earlier run that used these files.
     pub fn open(place: IntentLogFiles, rng: Rng) -> io::Result<LoadedIntentLog> {
         let IntentLogFiles { files, lacks_one, block_bytes, capacity_blocks } = place;
         let mut log = Self {
@@ -111,12 +117,13 @@ impl IntentLog {
         self.write_frames(self.active, records)
     }
 
-    /// Replaces everything by `records`, atomically.
+    /// Atomically replaces the content of the log with `records`.
     pub fn replace<R: AsRef<[u8]>>(&mut self, records: &[R]) -> Result<(), AppendError> {
         let other = 1 - self.active;
         let before = (self.generation, self.nonce, self.sequence, self.next_block);
         self.generation += 1;
-        // Drawn anew, so that frames of an abandoned attempt never pass for this one's.
+        // A new nonce ensures that frames from an abandoned attempt are never mistaken for frames
+        // of this snapshot.
         self.nonce = self.rng.next_u64();
         self.sequence = 0;
         self.next_block = 1;
@@ -192,7 +199,8 @@ impl IntentLog {
     }
 }
 
-/// A part of a file in memory: a whole log is long, and every module has one.
+/// A window into a log file. Only part of the file is held in memory, because a log is large and
+/// every module has its own log.
 struct IntentLogWindow<'a> {
     file: &'a dyn IntentLogFile,
     capacity_blocks: usize,
@@ -205,7 +213,8 @@ impl<'a> IntentLogWindow<'a> {
         Self { file, capacity_blocks, start: 0, buffer: AlignedBuffer::new(block_bytes) }
     }
 
-    /// The file's bytes from a block on: at least as many as a frame may have, fewer at the end.
+    /// Returns the file's bytes starting at `block`. The result is at least as long as the largest
+    /// frame, except near the end of the file.
     fn at(&mut self, block: usize) -> io::Result<&[u8]> {
         let end = self.capacity_blocks.min(block + FRAME_BLOCKS_MAX);
         if block < self.start || end > self.start + self.buffer.blocks() {
@@ -219,7 +228,7 @@ impl<'a> IntentLogWindow<'a> {
         Ok(self.after(block))
     }
 
-    /// What is in memory from a block on.
+    /// Returns the bytes that are already in memory, starting at `block`.
     fn after(&self, block: usize) -> &[u8] {
         match block.checked_sub(self.start) {
             Some(skipped) if skipped < self.buffer.blocks() => {
@@ -255,8 +264,9 @@ fn parse_header(block: &[u8]) -> IntentLogHeader {
     }
 }
 
-/// Reads the frame with which `image` begins, if a whole frame of this nonce (and sequence)
-/// begins there: its length in blocks, and its records.
+/// Parses the frame at the start of `image`, and returns its length in blocks and its records.
+/// Returns `None` if the frame is damaged or has another nonce. If `sequence` is given, the frame's
+/// sequence number must match too.
 fn parse_frame(
     image: &[u8],
     block_bytes: usize,
@@ -303,10 +313,10 @@ fn half(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(*bytes[at..].first_chunk().expect("callers pass whole headers"))
 }
 
-/// Memory aligned to a block, as `O_DIRECT` asks.
+/// Memory that is aligned to the block size, as `O_DIRECT` requires.
 #[derive(Debug)]
 struct AlignedBuffer {
-    /// Bytes of a block.
+    /// The block size in bytes.
     block: usize,
     memory: Vec<u8>,
     length: usize,
@@ -356,7 +366,8 @@ impl AlignedBuffer {
         block[32..48].copy_from_slice(&digest);
     }
 
-    /// Packs as many records as one frame takes; returns how many.
+    /// Fills the buffer with one frame that holds as many records as fit. Returns the number of
+    /// records in the frame.
     fn fill_frame<R: AsRef<[u8]>>(
         &mut self,
         records: &[R],
@@ -374,7 +385,10 @@ impl AlignedBuffer {
             count += 1;
         }
         if count == 0 {
-            return Err(io::Error::new(ErrorKind::InvalidInput, "an intent record is too long"));
+            return Err(io::Error::new(
+                ErrorKind::InvalidInput,
+                "a record is too long for the write-intent log",
+            ));
         }
         let blocks = (FRAME_HEAD + length).div_ceil(self.block);
         self.clear(blocks);

@@ -1,5 +1,9 @@
-//! The labels of a module's directories, and this node's notes of them: their stored form, and how
-//! names and editions advance. [`havre_core::replication::label`] explains what they are for.
+//! Stores and advances the labels of a module's directories, and this node's notes about them.
+//!
+//! A *label* is a file in a replicated directory. It holds a random name for this copy of the data
+//! and a counter, the *edition*. A *note* is this node's record of the label that it wrote last.
+//! Comparing the two reveals a directory that was replaced or restored. See
+//! [`havre_core::replication::label`] for details.
 
 use std::path::Path;
 
@@ -16,38 +20,39 @@ mod line;
 pub use line::LINE_BYTES;
 use line::LabelNote;
 
-/// The file `.havre/label` of a directory, as it is found.
+/// The content and inode number of a directory's `.havre/label` file.
 #[derive(Debug, Clone, Copy)]
 pub struct LabelFile<'a> {
     pub content: &'a [u8],
     pub inode: u64,
 }
 
-/// What this node has noted of the labels of one module.
+/// This node's notes about the labels of one module.
 #[derive(Debug, Default)]
 pub struct LabelNotes {
     notes: Vec<LabelNote>,
-    /// Positions of the notes whose directories are in use, in the order of
+    /// The indices of the notes whose directories are in use, in the order of the calls to
     /// [`begin`](Self::begin).
     in_use: Vec<usize>,
 }
 
-/// What to store for a new edition. The labels must be durable before the notes are written.
+/// The data to store for a new edition. The labels must be durable before the notes are written.
 #[derive(Debug)]
 pub struct LabelEdition {
-    /// One for each directory in use.
+    /// One label for each directory in use.
     pub labels: Vec<Vec<u8>>,
     pub notes: Vec<u8>,
 }
 
 impl LabelNotes {
-    /// Reads stored notes, and leaves damaged ones out.
+    /// Decodes stored notes, and skips damaged notes.
     pub fn decode(stored: &[u8]) -> Self {
         let notes = stored.chunks(LINE_BYTES).filter_map(LabelNote::decode).collect();
         Self { notes, in_use: Vec::new() }
     }
 
-    /// Replaces the notes by the stored ones, which are older if writing has failed.
+    /// Replaces the notes in memory with the stored notes. The stored notes are older if a write
+    /// has failed.
     pub fn replace(&mut self, stored: Self) {
         if self.in_use.is_empty() {
             self.notes.clear();
@@ -65,7 +70,7 @@ impl LabelNotes {
         self.notes.iter().position(|note| note.place == place)
     }
 
-    /// Says which copy a directory holds.
+    /// Compares a directory's label with the note, and returns which copy the directory holds.
     pub fn judge(&self, directory: &Path, file: Option<LabelFile<'_>>) -> CopyIdentity {
         let Some(at) = self.position(directory) else { return CopyIdentity::Unlabelled };
         let note = &self.notes[at];
@@ -76,18 +81,20 @@ impl LabelNotes {
         standing(Some(note.noted()), found)
     }
 
-    /// Whether a file system began at the directory when it was last used.
+    /// Returns whether the directory was a mount point when it was last used.
     pub fn was_mount_point(&self, directory: &Path) -> bool {
         self.position(directory).is_some_and(|at| self.notes[at].mounted)
     }
 
-    /// The time of the last edition, if the data path was killed after it.
+    /// Returns the time of the last edition if the data path was killed after that edition. Returns
+    /// `None` after a clean shutdown.
     pub fn killed_after(&self) -> Option<FileTime> {
         self.notes.iter().filter(|note| !note.at_rest).map(|note| note.until).max()
     }
 
-    /// Takes a directory into use. Its copy keeps its name only if `file` has the noted one; leave
-    /// the content out to give it a new name.
+    /// Starts using a directory. The copy keeps its random name only if the label in `file` has the
+    /// same name as this node's note. To give the copy a new name, pass a `file` with empty
+    /// content.
     pub fn begin(&mut self, directory: &Path, file: LabelFile<'_>, mounted: bool, rng: &mut Rng) {
         let at = self.position(directory).unwrap_or_else(|| {
             self.notes.push(LabelNote::blank(line::digest(directory)));
@@ -102,12 +109,13 @@ impl LabelNotes {
         self.in_use.push(at);
     }
 
-    /// Takes all directories out of use.
+    /// Stops using all directories.
     pub fn end(&mut self) {
         self.in_use.clear();
     }
 
-    /// Advances the edition of each directory in use. `at_rest`: the data path has ended in order.
+    /// Advances the edition of each directory in use. `at_rest` says whether the data path has shut
+    /// down cleanly.
     pub fn next_edition(&mut self, now: FileTime, at_rest: bool) -> LabelEdition {
         let advance = |at: &usize| {
             let note = &mut self.notes[*at];

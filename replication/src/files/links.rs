@@ -1,7 +1,8 @@
-//! Finds the replicated names of files with several hard links.
+//! Finds the replicated names of files that have several hard links.
 //!
-//! A file system cannot list the names of an inode, so a replicated directory is walked once, when
-//! the names of a file are first needed and not known otherwise.
+//! A file system cannot list the names of an inode. The code here therefore builds an index by
+//! walking a replicated directory once. The walk happens when a file's names are first needed and
+//! are not known in any other way.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -23,11 +24,11 @@ use super::{
 };
 use crate::fs::{InodeKind, InodeStatus, OpenFor, found};
 
-/// Names that were added since a walk, after which the index is built anew.
+/// The index is rebuilt after this many names have been added to it.
 const ADDED_MAX: usize = 1 << 20;
 
-/// Calls `visit` for every replicated entry below `top` that is no directory. Stops early, and
-/// returns `false`, when `visit` does.
+/// Calls `visit` for every replicated entry below `top` that is not a directory. If `visit` returns
+/// `false`, the walk stops and returns `false`.
 pub fn walk(
     places: &ReplicatedDirectories,
     top: &Location,
@@ -51,13 +52,14 @@ pub fn walk(
     Ok(true)
 }
 
-/// Names that files had when they were last seen, by replicated directory and inode number.
+/// The last known names of files, by replicated directory and inode number.
 #[derive(Debug, Default)]
 pub struct LinkIndex {
     names: HashMap<(u8, u64), Vec<Location>>,
     /// The replicated directories that have been walked.
     walked: BTreeSet<u8>,
-    /// Files without a known name for which there has been a walk.
+    /// The files whose names a walk has already searched for, because none of their names was
+    /// known.
     searched: HashSet<FileId>,
     added: usize,
 }
@@ -75,13 +77,15 @@ impl LinkIndex {
         self.names.entry((place.root, inode)).or_default().push(place.clone());
     }
 
-    /// Entries have become replicated, or have ceased to be, without anybody seeing their names.
+    /// Empties the index. This is needed when entries have become replicated or excluded and their
+    /// names are not known.
     fn forget(&mut self) {
         *self = Self::default();
     }
 
-    /// Notes the names of every file with several links, and of the file `wanted`. The walk is
-    /// given up when `go_on`, which is called for each entry, says so.
+    /// Walks a replicated directory and records the names of every file that has several links. The
+    /// names of the inode `wanted` are recorded in any case. `go_on` is called for each entry, and
+    /// the walk stops if it returns `false`.
     pub(super) fn walk(
         &mut self,
         places: &ReplicatedDirectories,
@@ -101,7 +105,7 @@ impl LinkIndex {
         Ok(())
     }
 
-    /// Those of the noted names that the file still has.
+    /// Returns the recorded names that still refer to the file.
     pub(super) fn names(
         &self,
         places: &ReplicatedDirectories,
@@ -114,7 +118,8 @@ impl LinkIndex {
         self.names.get(&(root, inode)).into_iter().flatten().rev().filter_map(check)
     }
 
-    /// A replicated name of the file that an operation changes, if the application knows none.
+    /// Returns a replicated name of the file that an operation changes. This applies only if the
+    /// application has not reached the file through a replicated name.
     pub(super) fn hidden_name(
         &mut self,
         places: &ReplicatedDirectories,
@@ -142,7 +147,8 @@ impl LinkIndex {
         if let Some(place) = self.names(places, file).next().transpose()? {
             return Ok(Some(place.clone()));
         }
-        // A file that has lost a name may have had only one at the time of the walk.
+        // A file that has lost its known name may be missing from the index, because it may have
+        // had only one link during the last walk.
         let has_none = match nameless {
             Some(id) => !self.searched.insert(id),
             None => self.is_walked(file.0),
@@ -154,7 +160,7 @@ impl LinkIndex {
         Ok(self.names.get(&file).and_then(|names| names.first()).cloned())
     }
 
-    /// Keeps the index true over a link or rename that is about to be made.
+    /// Updates the index for a link or rename that is about to be applied.
     pub(super) fn names_change(
         &mut self,
         places: &ReplicatedDirectories,
@@ -182,7 +188,7 @@ impl LinkIndex {
     }
 }
 
-/// The place whose attributes an operation changes, if it names one.
+/// Returns the path whose attributes an operation changes, if the operation refers to it by path.
 fn attribute_path(operation: FileOperation<'_>) -> Option<&Location> {
     operation.changes.iter().find_map(|change| match change.attribute_target()? {
         AttributeTarget::Path(place) => Some(place),
@@ -190,8 +196,9 @@ fn attribute_path(operation: FileOperation<'_>) -> Option<&Location> {
     })
 }
 
-/// What a secondary must add to its dirty items before it sends them: the same items under the
-/// other names of their files. The primary may have removed the one name that an item bears.
+/// Returns further dirty items that describe the same changes under the files' other hard links. A
+/// secondary must add these before it sends its dirty items, because the primary may have removed
+/// the name that an item uses.
 pub fn under_other_names(
     places: &ReplicatedDirectories,
     items: &[DirtyItem],

@@ -1,7 +1,8 @@
-//! Makes the new names of files with several hard links durable.
+//! When a file with several hard links gets a new name, makes that name durable.
 //!
-//! A change is marked by one name of its file. If a power cut kept the change and lost that name,
-//! the mark would cover nothing, and the file would differ under its other names.
+//! A change is recorded as dirty under only one name of its file. If the change survived a power
+//! cut but that name did not, the dirty item would refer to nothing. The file would then differ
+//! from the peer's under its other names, and no resync would notice.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -28,17 +29,18 @@ use crate::fs::{InodeKind, InodeStatus, OpenFor};
 
 #[derive(Debug, Default)]
 pub(super) struct NewNames {
-    /// Counts the hard links that were made.
+    /// The number of hard links that have been created.
     links_made: u64,
-    /// For each written file, that count when its names were last synced.
+    /// For each written file, the value of `links_made` when the file's names were last synced.
     synced_at: HashMap<FileId, u64>,
-    /// The replicated directories in which a sync has failed, each with the mark of its whole tree
-    /// once a change has got that.
+    /// The replicated directories in which a sync has failed. The value is the dirty region that
+    /// covers the whole directory. It is `None` until a change has used that region.
     unsynced: BTreeMap<u8, Option<DirtyRegionId>>,
 }
 
 impl NewNames {
-    /// Syncs a linked file before its first write after a new hard link.
+    /// Syncs a file that has several links before the file is written. This is needed only for the
+    /// file's first write after any hard link was created.
     pub(super) fn before(
         &mut self,
         places: &ReplicatedDirectories,
@@ -56,7 +58,7 @@ impl NewNames {
         }
     }
 
-    /// Takes note of a change that has been applied.
+    /// Records a change that has been applied.
     pub(super) fn after(
         &mut self,
         places: &ReplicatedDirectories,
@@ -74,12 +76,14 @@ impl NewNames {
         if !mutant::active(Mutant::FileFailedSyncIgnored)
             && self.unsynced.insert(root, None).is_none()
         {
-            tracing::warn!(%error, "a hard link cannot be synced: all files count as changed");
+            tracing::warn!(%error, "cannot sync a hard link: all files in the replicated \
+                directory are treated as changed");
         }
     }
 
-    /// The mark of a whole replicated directory, if no single name can be relied on there. That
-    /// ends when the mark is cleared, because the file system has been synced by then.
+    /// If a sync has failed in a replicated directory, its names are unreliable. In that case,
+    /// returns the dirty region that covers the whole directory. The names are reliable again when
+    /// that region is cleared, because the file system has been synced by then.
     pub(super) fn unsynced_tree(
         &mut self,
         dirty: &mut DirtySet,
@@ -99,8 +103,9 @@ impl NewNames {
     }
 }
 
-/// Syncs a name that a file with other names has got from an excluded place, alone or within a
-/// directory. A resync may copy a change by that name before the file is written again.
+/// Syncs the new name of a file that has several links and that arrives from an excluded path. The
+/// file may have been moved or linked, either by itself or as part of a directory. The sync cannot
+/// wait for the next write, because a resync may copy a change under that name first.
 fn sync_arrival(places: &ReplicatedDirectories, change: &ReplicatedChange) -> io::Result<()> {
     let (from, to) = match change {
         ReplicatedChange::Rename { from, to, .. } if crosses(places, change) => (from, to),

@@ -1,4 +1,5 @@
-//! What a front end, such as FUSE, tells the data path about the application's operations.
+//! Describes the application's file operations. A front end, such as FUSE, passes these
+//! descriptions to the data path.
 
 use std::ops::Range;
 
@@ -7,9 +8,9 @@ use havre_core::replication::record::{FileId, Location, ReplicatedChange};
 /// An operation that has not been applied yet.
 #[derive(Debug, Clone, Copy)]
 pub struct FileOperation<'a> {
-    /// Position of its replicated directory in the configuration.
+    /// The position of the operation's replicated directory in the configuration.
     pub root: u8,
-    /// Its changes, as far as they are known beforehand.
+    /// The operation's changes, as far as they are known before it is applied.
     pub changes: &'a [ReplicatedChange],
     /// The regular file whose bytes or attributes change.
     pub file: Option<&'a FileReference>,
@@ -17,36 +18,36 @@ pub struct FileOperation<'a> {
     pub range: Option<&'a Range<u64>>,
     /// A file that loses its last known name while the application may still use it.
     pub last_name_of: Option<FileId>,
-    /// The regular file whose name is removed, or given to another file by a rename.
+    /// The regular file whose name is removed, or is taken over by another file in a rename.
     pub unlinked: Option<&'a UnlinkedFile>,
 }
 
 /// The file whose bytes or attributes an operation changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileReference {
-    /// Names the file in changes.
+    /// The id by which changes refer to the file.
     pub id: FileId,
     pub inode: u64,
-    /// Where it is; `None` if it has no name, or none that is known.
+    /// The file's path, or `None` if the file has no known name.
     pub location: Option<Location>,
 }
 
 /// A regular file that loses a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnlinkedFile {
-    /// Its length in bytes.
+    /// The file's size in bytes.
     pub size: u64,
-    /// Whether it keeps other names.
+    /// Whether the file still has other names.
     pub stays: bool,
-    /// Another name of it, if one is known.
+    /// Another name of the file, if one is known.
     pub other: Option<Location>,
 }
 
-/// The files that the application uses in one replicated directory. A front end knows only those
-/// names of a file by which the application has reached it.
+/// The files that the application uses in one replicated directory. A front end knows only the
+/// names through which the application has reached a file.
 pub trait ApplicationFiles {
-    /// A known name of the file: a replicated one, if there is any.
+    /// Returns a known name of the file. If several are known, a replicated name is preferred.
     fn location(&self, id: FileId) -> Option<Location>;
-    /// How many names the file has, known or not.
+    /// Returns the file's link count. It includes the names that the front end does not know.
     fn links(&mut self, id: FileId) -> u32;
 }

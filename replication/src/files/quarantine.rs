@@ -1,13 +1,14 @@
-//! Quarantines the files that a resync would overwrite or delete and that Havre did not replicate.
+//! Saves files in a quarantine before a resync overwrites or deletes them. This applies only to
+//! files that Havre did not replicate.
 //!
-//! They keep their paths under `.havre/diverged/<generation>/` of their replicated directory, which
-//! is never replicated. Nothing in a quarantine folder is ever overwritten.
+//! A quarantined file keeps its relative path under `.havre/diverged/<generation>/` in its
+//! replicated directory. That folder is never replicated, and nothing in it is ever overwritten.
 //!
-//! | the resync would | the original is |
+//! | what the resync would do | what happens to the original file |
 //! |---|---|
-//! | delete or replace it | renamed into the quarantine |
-//! | change it in place | renamed too; a durable copy takes its place and is changed |
-//! | do either, and it has several hard links | copied durably: another name may stay in use |
+//! | delete or replace the file | It is moved into the quarantine. |
+//! | change the file in place | It is moved too, and the resync changes a durable copy. |
+//! | do either to a hard-linked file | It is copied durably, because other links may stay in use. |
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -27,56 +28,59 @@ use crate::fs::{FileIdentity, InodeKind, found};
 mod folder;
 mod replicated;
 
-/// Begins the names of the quarantine folders of [`displace`].
+/// The name prefix of the quarantine folders that [`displace`] creates.
 const DISPLACED: &str = "not-replicated";
-/// Bytes that may be written between two checks of the free space.
+/// The number of bytes that may be written between two checks of the free space.
 const ROOM_CHECK_BYTES: u64 = 4 << 20;
 
 /// The payload of the I/O error that stops a resync before the quarantine fills the disk.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("the quarantine leaves too little room")]
+#[error("the quarantine leaves too little free disk space")]
 pub struct RoomShortage {
     /// Position of the replicated directory in the configuration.
     pub root: u8,
     pub free_bytes: u64,
 }
 
-/// The quarantine of one attempt at a resync.
+/// The quarantine for one resync attempt.
 #[derive(Debug)]
 pub struct FileQuarantine {
     name: Vec<u8>,
     /// The replicated directories to which the quarantine applies.
     roots: BTreeSet<u8>,
     replicated: ReplicatedFiles,
-    /// Where each file with several hard links was copied to, so that it is copied only once.
+    /// Where each hard-linked file was copied to in the quarantine. This ensures that such a file
+    /// is copied only once.
     linked: HashMap<FileIdentity, Location>,
     files: u64,
     bytes: u64,
     written_since_check: u64,
 }
 
-/// The entries below a place, other than directories, that must be quarantined.
+/// The result of examining a directory tree: the entries that must be quarantined. Directories are
+/// not listed.
 #[derive(Default)]
 struct TreeSurvey {
     files: Vec<Location>,
     bytes: u64,
-    /// Something in the tree is excluded, replicated or hard-linked, so it cannot move as a whole.
+    /// Whether the tree contains an excluded, replicated or hard-linked entry. Such a tree cannot
+    /// be moved as a whole.
     is_mixed: bool,
 }
 
 impl FileQuarantine {
-    /// `name` is that of the quarantine folder.
+    /// Creates a quarantine that uses the folder `name`.
     pub fn new(name: &str, roots: BTreeSet<u8>, replicated: ReplicatedFiles) -> Self {
         let (name, linked) = (name.as_bytes().to_vec(), HashMap::new());
         Self { name, roots, replicated, linked, files: 0, bytes: 0, written_since_check: 0 }
     }
 
-    /// How many files this attempt has quarantined.
+    /// Returns the number of files that this attempt has quarantined.
     pub const fn count(&self) -> u64 {
         self.files
     }
 
-    /// Whether the entry holds data that Havre did not replicate.
+    /// Returns whether the entry holds unreplicated data, which the quarantine must save.
     pub(super) fn protects(
         &self,
         places: &mut ReplicatedDirectories,
@@ -86,7 +90,8 @@ impl FileQuarantine {
         Ok(identity.is_some_and(|identity| !self.replicated.contains(identity)))
     }
 
-    /// Notes that the entry came from the primary, or was found equal to the primary's.
+    /// Records that the entry came from the primary, or was found to be equal to the primary's
+    /// entry.
     pub(super) fn note_replicated(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -98,7 +103,8 @@ impl FileQuarantine {
         Ok(())
     }
 
-    /// `None` if there is no such entry, or if the quarantine does not apply to its directory.
+    /// Returns the entry's identity. Returns `None` if the entry does not exist, or if the
+    /// quarantine does not apply to its replicated directory.
     fn identity(
         &self,
         places: &mut ReplicatedDirectories,
@@ -110,8 +116,8 @@ impl FileQuarantine {
         found(places.parent(place).and_then(|(dir, name)| Ok(dir.status(name)?.identity)))
     }
 
-    /// Saves a file that is about to be changed in place. Returns whether it did, in which case
-    /// descriptors of the file must be opened again.
+    /// Quarantines a file that is about to be changed in place, unless Havre replicated the file.
+    /// Returns whether the file was quarantined. If so, the caller must reopen it.
     pub(super) fn before_change(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -124,7 +130,8 @@ impl FileQuarantine {
         if stat.links > 1 {
             self.copy(places, file)?;
         } else {
-            // The copy is durable first: the resync will not compare its equal parts again.
+            // Make the copy durable first. The resync has already found parts of the file to be
+            // equal, and will not compare those parts again.
             let draft = self.draft(places, file)?;
             if self.rename(places, file)? {
                 let (dir, name) = places.parent(file)?;
@@ -138,8 +145,8 @@ impl FileQuarantine {
         Ok(true)
     }
 
-    /// Saves an entry that is about to be deleted, with everything below it. The caller deletes
-    /// whatever is still there afterwards.
+    /// Quarantines an entry that is about to be deleted, with everything below it. Afterwards the
+    /// caller deletes whatever remains.
     pub(crate) fn before_removal(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -171,7 +178,7 @@ impl FileQuarantine {
         root: u8,
         bytes: u64,
     ) -> io::Result<()> {
-        // A small file takes a whole block.
+        // Even a small file occupies a whole block.
         self.written_since_check += bytes.max(4096);
         if self.written_since_check < ROOM_CHECK_BYTES || !self.roots.contains(&root) {
             return Ok(());
@@ -207,8 +214,8 @@ impl FileQuarantine {
         Ok(survey)
     }
 
-    /// Returns `false` if the entry cannot be renamed because it is in another subvolume or quota
-    /// project than the quarantine.
+    /// Moves an entry into the quarantine. Returns `false` if a rename is impossible, because the
+    /// entry and the quarantine are in different subvolumes or quota projects.
     fn rename(&self, places: &mut ReplicatedDirectories, entry: &Location) -> io::Result<bool> {
         let to = QuarantinePlace::free_for(places, &self.name, entry)?;
         let (dir, name) = places.parent(entry)?;
@@ -225,7 +232,7 @@ impl FileQuarantine {
         let identity = self.identity(places, file)?.ok_or(ErrorKind::NotFound)?;
         if let Some(first) = self.linked.get(&identity) {
             let to = QuarantinePlace::free_for(places, &self.name, file)?;
-            // If the first copy is gone or has too many links, the file is copied again.
+            // If the earlier copy is gone or has too many links, the file is copied again.
             if let Ok((dir, name)) = places.parent(first)
                 && dir.link(name, to.entry()).is_ok()
             {
@@ -234,7 +241,8 @@ impl FileQuarantine {
         }
         let draft = self.draft(places, file)?;
         let kept = self.keep_draft(places, &draft, file)?;
-        // Without a time of birth, another file could get this identity later.
+        // Remember the copy only if the file has a birth time. Without one, another file could get
+        // the same identity later.
         if identity.birth_ns != 0 {
             self.linked.insert(identity, kept);
         }
@@ -260,8 +268,9 @@ impl FileQuarantine {
     }
 }
 
-/// Quarantines a directory with excluded files whose name the primary uses for something else.
-/// Every resync does this, because excluded files exist on this node only.
+/// Quarantines a directory that is in the way: the primary uses its name for another kind of entry,
+/// but the directory holds excluded files. Even a resync without a quarantine does this, because
+/// excluded files exist only on this node.
 pub(super) fn displace(
     places: &mut ReplicatedDirectories,
     entry: &Location,
@@ -273,7 +282,7 @@ pub(super) fn displace(
     if moved { Ok(()) } else { Err(ErrorKind::CrossesDevices.into()) }
 }
 
-/// Free space on the file system of a replicated directory; `None` if it does not tell.
+/// Returns the free space on the file system of a replicated directory, or `None` if it is unknown.
 pub fn free_bytes(places: &ReplicatedDirectories, root: u8) -> Option<u64> {
     places.root(root).ok()?.free_bytes()
 }

@@ -1,4 +1,5 @@
-//! Removes whole trees on the secondary, leaving alone what is not replicated.
+//! Removes whole directory trees on the secondary, except for the entries that are excluded from
+//! replication.
 
 use std::io::{self, ErrorKind};
 
@@ -11,14 +12,15 @@ use crate::fs::{FileHandle, OpenFor};
 struct TreeLevel {
     name: Vec<u8>,
     entries: Vec<Vec<u8>>,
-    /// No excluded entry was met in it, so that it can be removed.
+    /// Whether the directory can be removed. This becomes false when an excluded entry is found in
+    /// it.
     empties: bool,
 }
 
-/// Removes the entry `name` of `dir` with everything below it, except what is not replicated.
+/// Removes the entry `name` in `dir` with everything below it, except for excluded entries.
 ///
-/// `location` is where the entry is. Says whether the entry is gone; an entry that is not there is
-/// gone. However deep the tree is, one directory is open at a time.
+/// `location` is the entry's path. Returns `true` if the entry is gone or did not exist. Only one
+/// directory is open at a time, however deep the tree is.
 pub fn remove(
     places: &ReplicatedDirectories,
     dir: &dyn FileHandle,
@@ -70,7 +72,7 @@ impl TreeLevel {
     }
 }
 
-/// Removes an entry unless it is a directory with something in it; says whether it is gone.
+/// Removes an entry unless it is a non-empty directory. Returns whether the entry is gone.
 fn unlink(dir: &dyn FileHandle, name: &[u8]) -> io::Result<bool> {
     let removed = dir.unlink(name).or_else(|error| match error.kind() {
         ErrorKind::IsADirectory => dir.remove_directory(name),

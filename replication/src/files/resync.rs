@@ -1,10 +1,12 @@
-//! Carries out a resync: compares items with the peer and copies what differs.
+//! Performs a resync of directories: compares items with the peer and copies the differences.
 //!
-//! The primary's half ([`ResyncSource`]) blocks while it reads and waits for answers, so a server
-//! runs it on a helper thread. The secondary's half ([`ResyncTarget`]) runs where changes are
-//! applied, in the order of the stream. What is compared when, and that a copy never overwrites
-//! something newer, is decided by `havre_core::replication::source`; steps and items are described
-//! in `havre_core::replication::item`.
+//! The primary's half ([`ResyncSource`]) blocks while it reads files and waits for replies, so a
+//! server runs it on a helper thread. The secondary's half ([`ResyncTarget`]) runs on the thread
+//! that applies changes, in stream order.
+//!
+//! `havre_core::replication::source` decides when each item is compared, and ensures that a copy
+//! never overwrites newer data. `havre_core::replication::item` describes the items and the steps
+//! of a resync.
 
 mod content;
 mod link;

@@ -1,8 +1,14 @@
-//! Chooses the dirty regions of an operation: the items that it may make differ from the peer.
+//! Chooses the items that an operation makes dirty. An item is *dirty* if it may differ from the
+//! peer's copy.
 //!
-//! As few as possible, because a new one costs a durable append: a file made while its directory's
-//! entries are dirty needs none of its own for its first region, nor do attributes under an item
-//! that covers them. An operation on a file without a name changes nothing that could differ.
+//! The selection uses as few items as possible, because each new dirty item costs a durable append
+//! to the write-intent log:
+//!
+//! - If a file is created in a directory whose list of entries is already dirty, the file's first
+//!   region needs no item of its own.
+//! - Attributes need no item of their own if another dirty item covers them.
+//! - If a file has no name, an operation on it needs no item, because it changes nothing that could
+//!   differ.
 
 use std::{collections::HashMap, iter::successors};
 
@@ -24,26 +30,30 @@ use super::{
 };
 use crate::fs::InodeKind;
 
-/// Files remembered as made under a marked directory; more are marked by themselves.
+/// The maximum number of files that are remembered as created in a dirty directory. Any further
+/// files get dirty items of their own.
 const MADE_MAX: usize = 65_536;
-/// Regions of one operation that are marked one by one.
+/// The maximum number of regions that one operation marks individually. A larger operation marks
+/// the whole file.
 const REGIONS_FEW: u64 = 3;
 
-/// Makes the item for a place of which more must be compared than the `Entries` of its directory.
+/// Builds a dirty item for an entry. It is used when the `Entries` item of the entry's directory
+/// does not cover the whole entry.
 type ItemConstructor = fn(Location) -> DirtyItem;
 
 /// Finds the items that operations change.
 #[derive(Debug, Default)]
 pub struct DirtySelection {
-    /// Files made while the entries of this directory were marked.
+    /// The files that were created in a directory whose entries were already dirty. The value is
+    /// that directory.
     made: HashMap<FileId, Location>,
 }
 
-/// What the marks of an operation depend on.
+/// The state that determines the dirty regions of an operation.
 pub struct SelectionContext<'a> {
     pub table: &'a mut DirtySet,
     pub places: &'a ReplicatedDirectories,
-    /// Of the mount from which the operation comes.
+    /// The files of the mount from which the operation comes.
     pub files: &'a mut dyn ApplicationFiles,
     pub links: &'a mut LinkIndex,
     pub root: u8,
@@ -52,20 +62,20 @@ pub struct SelectionContext<'a> {
 }
 
 impl DirtySelection {
-    /// The marks of an operation that has not been applied.
+    /// Returns the dirty regions of an operation that has not been applied yet.
     pub fn dirty_regions(
         &mut self,
-        scene: &mut SelectionContext<'_>,
+        context: &mut SelectionContext<'_>,
         operation: FileOperation<'_>,
     ) -> DirtyRegionSet {
         let mut items: Vec<DirtyItem> = Vec::new();
-        let reference = scene.add_hidden(operation, &mut items);
+        let reference = context.add_hidden(operation, &mut items);
         let operation = FileOperation { file: reference.as_ref().or(operation.file), ..operation };
         for change in operation.changes {
-            scene.links.names_change(scene.places, change);
-            self.add(scene, operation, change, &mut items);
+            context.links.names_change(context.places, change);
+            self.add(context, operation, change, &mut items);
         }
-        let places = &scene.places;
+        let places = &context.places;
         let is_directory = |item: &DirtyItem| match item {
             DirtyItem::Entries { .. } | DirtyItem::Tree { .. } => true,
             DirtyItem::Region { .. } | DirtyItem::File { .. } => false,
@@ -75,20 +85,20 @@ impl DirtySelection {
         items.sort();
         items.dedup();
         if items.len() > DIRTY_REGIONS_PER_CHANGE_MAX {
-            items = vec![scene.everything()];
+            items = vec![context.everything()];
         }
-        let ids: Vec<_> = items.into_iter().map(|item| scene.table.id(item)).collect();
+        let ids: Vec<_> = items.into_iter().map(|item| context.table.id(item)).collect();
         DirtyRegionSet::of(&ids)
     }
 
-    /// Forgets what is remembered of a file.
+    /// Forgets a file that was closed.
     pub fn closed(&mut self, id: FileId) {
         self.made.remove(&id);
     }
 
     fn add(
         &mut self,
-        scene: &mut SelectionContext<'_>,
+        context: &mut SelectionContext<'_>,
         operation: FileOperation<'_>,
         change: &ReplicatedChange,
         items: &mut Vec<DirtyItem>,
@@ -97,17 +107,17 @@ impl DirtySelection {
             ReplicatedChange::Write { .. }
             | ReplicatedChange::Truncate { .. }
             | ReplicatedChange::Allocate { .. }
-            | ReplicatedChange::CopyRange { .. } => self.add_range(scene, operation, items),
+            | ReplicatedChange::CopyRange { .. } => self.add_range(context, operation, items),
             ReplicatedChange::Create { location, id, .. } => {
                 items.extend(entries_of(location));
                 if let Some((directory, _)) = location.split()
                     && self.made.len() < MADE_MAX
                 {
-                    self.made.insert(global(scene.root, *id), directory);
+                    self.made.insert(global(context.root, *id), directory);
                 }
             }
             ReplicatedChange::LinkOpen { id, location } => {
-                items.extend(scene.somewhere(*id));
+                items.extend(context.somewhere(*id));
                 items.extend(entries_of(location));
                 items.push(DirtyItem::File { file: location.clone() });
             }
@@ -117,25 +127,25 @@ impl DirtySelection {
             | ReplicatedChange::RemoveDirectory { location } => items.extend(entries_of(location)),
             ReplicatedChange::Unlink { location } => {
                 items.extend(entries_of(location));
-                scene.add_unnamed(operation.unlinked, location, items);
+                context.add_unnamed(operation.unlinked, location, items);
             }
             ReplicatedChange::Rename { from, to, mode } => {
-                scene.add_renamed(operation, from, to, *mode, items);
+                context.add_renamed(operation, from, to, *mode, items);
             }
             ReplicatedChange::Link { from, to } => {
-                scene.add_linked(from, to, items);
+                context.add_linked(from, to, items);
                 if let Some(file) = operation.file {
-                    self.made.remove(&global(scene.root, file.id));
+                    self.made.remove(&global(context.root, file.id));
                 }
             }
             ReplicatedChange::SetMode { target, .. }
             | ReplicatedChange::SetOwner { target, .. }
             | ReplicatedChange::SetTimes { target, .. } => {
-                items.extend(scene.attributes(operation, target, true));
+                items.extend(context.attributes(operation, target, true));
             }
             ReplicatedChange::SetXattr { target, .. }
             | ReplicatedChange::RemoveXattr { target, .. } => {
-                items.extend(scene.attributes(operation, target, false));
+                items.extend(context.attributes(operation, target, false));
             }
             ReplicatedChange::Open { .. }
             | ReplicatedChange::Close { .. }
@@ -146,16 +156,16 @@ impl DirtySelection {
 
     fn add_range(
         &self,
-        scene: &mut SelectionContext<'_>,
+        context: &mut SelectionContext<'_>,
         operation: FileOperation<'_>,
         items: &mut Vec<DirtyItem>,
     ) {
         let Some(file) = operation.file else { return };
         let Some(place) = file.location.clone() else {
-            return items.extend(scene.somewhere(file.id));
+            return items.extend(context.somewhere(file.id));
         };
         let range = operation.range.cloned().unwrap_or(0..u64::MAX);
-        let region_bytes = scene.places.geometry().region_bytes;
+        let region_bytes = context.places.geometry().region_bytes;
         let first = range.start / region_bytes;
         let last = range.end.saturating_sub(1).max(range.start) / region_bytes;
         if last - first >= REGIONS_FEW || u32::try_from(last).is_err() {
@@ -164,13 +174,13 @@ impl DirtySelection {
         }
         for index in first..=last {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
-            let made_in = self.made.get(&global(scene.root, file.id)).filter(|_| index == 0);
+            let made_in = self.made.get(&global(context.root, file.id)).filter(|_| index == 0);
             let covered = made_in
                 .filter(|made_in| {
                     place.split().is_some_and(|(directory, _)| directory == **made_in)
                 })
                 .map(|directory| DirtyItem::Entries { directory: directory.clone() })
-                .filter(|entries| scene.table.is_dirty(entries));
+                .filter(|entries| context.table.is_dirty(entries));
             items.push(covered.unwrap_or(DirtyItem::Region { file: place.clone(), index }));
         }
     }
@@ -181,25 +191,28 @@ impl SelectionContext<'_> {
         DirtyItem::Tree { directory: Location { root: self.root, path: Vec::new() } }
     }
 
-    /// How many names a file has.
+    /// Returns the number of hard links of a file.
     fn names(&mut self, file: FileId) -> u32 {
         self.files.links(file)
     }
 
-    /// Marks a file whose names are unknown, if it has any.
+    /// Returns the dirty item for a file whose names are unknown. That item is the whole replicated
+    /// directory. Returns `None` if the file has no name.
     fn somewhere(&mut self, file: FileId) -> Option<DirtyItem> {
         (self.names(file) > 0).then(|| self.everything())
     }
 
-    /// Marks the attributes of a file that the application has reached by an excluded name under a
-    /// replicated one. Returns the file with that name, for its regions.
+    /// Handles a file that has both an excluded name and a replicated name, when the application
+    /// uses the excluded name. Marks the file's attributes as dirty under the replicated name.
+    /// Returns a reference with that name, so that the caller can mark the file's regions.
     fn add_hidden(
         &mut self,
         operation: FileOperation<'_>,
         items: &mut Vec<DirtyItem>,
     ) -> Option<FileReference> {
         let sets_attribute = operation.changes.iter().any(|it| it.attribute_target().is_some());
-        // The kernel sets the times of each file that loses a name, which is not worth a walk.
+        // The kernel sets the times of every file that loses a name. That change is not worth a
+        // directory walk.
         let is_nameless = operation.file.is_some_and(|file| file.location.is_none());
         if operation.range.is_none() && (is_nameless || !sets_attribute) {
             return None;
@@ -210,8 +223,8 @@ impl SelectionContext<'_> {
         operation.file.map(|file| FileReference { location: Some(name), ..file.clone() })
     }
 
-    /// Marks what may differ once an entry, or a part of the tree below it, is not replicated any
-    /// more. Its files may have other names that are.
+    /// Adds the items that may differ after an entry, or part of the tree below it, has become
+    /// excluded. The affected files may have other names that are still replicated.
     fn add_departed(&self, place: &Location, items: &mut Vec<DirtyItem>) {
         let status =
             self.places.status(place).ok().flatten().filter(|_| !self.places.excludes(place));
@@ -234,13 +247,16 @@ impl SelectionContext<'_> {
         }
     }
 
-    /// After a rename of a directory, its `Tree` covers files whose own marks bear the old names.
+    /// Returns whether a directory above `name` has a dirty `Tree` item. After a directory is
+    /// renamed, the dirty items of its files still use the old paths. The directory's `Tree` item
+    /// covers those files instead.
     fn is_in_dirty_tree(&self, name: &Location) -> bool {
         let above = |place: &Location| place.split().map(|(directory, _)| directory);
         let mut directories = successors(above(name), above);
         directories.any(|directory| self.table.knows(&DirtyItem::Tree { directory }))
     }
 
+    /// Adds the items that a rename makes dirty. They include both parent directories.
     fn add_renamed(
         &mut self,
         operation: FileOperation<'_>,
@@ -258,23 +274,24 @@ impl SelectionContext<'_> {
             self.add_departed(from, items);
             self.add_departed(to, items);
         }
-        // The old name too: whatever takes it next must be compared with what the peer still has
-        // there.
+        // Mark the old name too. The peer still has the old entry there, and any new entry with
+        // that name must be compared with it.
         let mut add = |whole: ItemConstructor| items.extend([from, to].map(|at| whole(at.clone())));
         let moved = whole(self.places, from, 1);
         moved.into_iter().for_each(&mut add);
         if mode == RenameMode::Exchange {
             whole(self.places, to, 1).into_iter().for_each(add);
         } else if self.alone && moved.is_some() {
-            // No hint for a connected peer: it performs the rename itself, and the hint would later
-            // move something newer. None for small files: copying them is cheap.
+            // Hints are recorded only while no peer is connected. A connected peer applies the
+            // rename itself, and replaying the hint later could move a newer entry. Small files get
+            // no hint, because they are cheap to copy.
             self.table.hint(ResyncStep::Renamed { from: from.clone(), to: to.clone() });
         }
     }
 
     fn add_linked(&mut self, from: &Location, to: &Location, items: &mut Vec<DirtyItem>) {
-        // Both names are compared, so that they stay names of one file. The old one is numbered
-        // first, or the content would be copied.
+        // Both names are compared, so that they remain links to one file. The old name's item gets
+        // its id first, because otherwise the resync would copy the content instead of linking it.
         if let Some(entries) = entries_of(from).filter(|_| !self.places.excludes(from)) {
             self.table.id(entries.clone());
             items.push(entries);
@@ -284,9 +301,9 @@ impl SelectionContext<'_> {
         self.table.hint(ResyncStep::Linked { from: from.clone(), to: to.clone() });
     }
 
-    /// Marks what may differ once a file has lost `name`. Whatever takes the name next must be
-    /// compared with what the peer still has there; and what is marked by this name gets a mark by
-    /// another one, if the file has any.
+    /// Adds the items that may differ after a file has lost `name`. The peer still has the old file
+    /// there, and any new entry with that name must be compared with it. If the file has other
+    /// names, the items that were dirty under `name` are also marked under one of those names.
     fn add_unnamed(
         &self,
         file: Option<&UnlinkedFile>,
@@ -301,7 +318,7 @@ impl SelectionContext<'_> {
         if file.stays && self.table.knows(&self.everything()) {
             return items.push(self.everything());
         }
-        // The peer's file of this name may grow through its other names.
+        // On the peer, the file with this name may grow through writes to its other names.
         if file.size > self.places.geometry().region_bytes || file.stays {
             items.push(DirtyItem::File { file: name.clone() });
         }
@@ -323,7 +340,8 @@ impl SelectionContext<'_> {
         }
     }
 
-    /// What covers the attributes of an entry: a mark that is there already, or one of its own.
+    /// Returns the item that covers an entry's attributes. This is an item that is already dirty if
+    /// possible, and otherwise a new `Attributes` item.
     fn attributes(
         &mut self,
         operation: FileOperation<'_>,
@@ -338,7 +356,8 @@ impl SelectionContext<'_> {
             }
             (AttributeTarget::Id(id), _) => return self.somewhere(*id),
         };
-        // Not for a file with several names: this one may be removed, and its marks with it.
+        // The directory's item cannot cover a file with several names. If this name is removed, the
+        // resync would no longer reach the file through that item.
         if let Some(entries) = entries_of(&place)
             && self.table.is_dirty(&entries)
             && !match file {
@@ -362,9 +381,10 @@ fn entries_of(place: &Location) -> Option<DirtyItem> {
     place.split().map(|(directory, _)| DirtyItem::Entries { directory })
 }
 
-/// How to mark `at` if the entries of its directory do not cover it all: a directory has a tree
-/// below it, a large file more regions than the first. A file with more than `names` names has
-/// marks of its own: see [`SelectionContext::attributes`].
+/// Returns the constructor of the dirty item for the entry `at`. Returns `None` if the `Entries`
+/// item of its directory covers the whole entry. An entry needs its own item if it is a directory,
+/// a file with more than one region, or a file with more than `names` links. For the last case, see
+/// [`SelectionContext::attributes`].
 fn whole(places: &ReplicatedDirectories, at: &Location, names: u32) -> Option<ItemConstructor> {
     let status = places.status(at).ok()??;
     match status.kind {

@@ -1,5 +1,6 @@
-//! The store of directories in the role of source: what each change makes dirty, what is shipped
-//! of it, and what a resync must copy. The front end applies the changes.
+//! Replicated directories in the source role, which is their role on the primary. This file
+//! determines what each change makes dirty, what is sent to the target (the secondary), and what a
+//! resync must copy. The front end, such as FUSE, applies the changes.
 
 use havre_core::replication::{
     intent::{DirtyRegionId, DirtyRegionSet},
@@ -13,7 +14,7 @@ use super::{
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
     encoder::ChangeEncoder,
-    history::{CopyOrder, DirtyChanges},
+    history::{CopyRequest, DirtyChanges},
     links::LinkIndex,
     new_names::NewNames,
     operation::{ApplicationFiles, FileOperation},
@@ -31,15 +32,17 @@ pub struct FileSource {
     new_names: NewNames,
 }
 
-/// An operation that the front end has applied, or has failed to.
+/// An operation that the front end has applied or has failed to apply.
 #[derive(Debug, Clone, Copy)]
 pub struct AppliedChange<'a> {
     pub ticket: RequestTicket,
     pub dirty_regions: DirtyRegionSet,
     pub operation: FileOperation<'a>,
-    /// What it has changed; `None` if it has failed, perhaps halfway.
+    /// The changes that the operation made. It is `None` if the operation failed, possibly after
+    /// changing some data.
     pub changes: Option<&'a [ReplicatedChange]>,
-    /// The time that it gave its file, if the target would not learn that otherwise.
+    /// The modification time that the operation gave to its file. It is set only if the target
+    /// would not learn that time otherwise.
     pub modified: Option<(FileId, FileTime)>,
 }
 
@@ -56,7 +59,7 @@ impl FileSource {
         }
     }
 
-    /// Describes an operation that is about to be submitted to the machine.
+    /// Builds the request with which an operation is submitted to the state machine.
     pub fn request(
         &mut self,
         machine: &ReplicationSource,
@@ -94,7 +97,8 @@ impl FileSource {
         SourceRequest { kind, bytes, dirty_regions, commutes }
     }
 
-    /// Call it right before an operation is applied, if the machine ships changes.
+    /// Prepares the encoding of an operation. If the state machine is sending changes to the
+    /// target, call this immediately before the operation is applied.
     pub fn before_shipped_change(
         &mut self,
         ticket: RequestTicket,
@@ -104,7 +108,7 @@ impl FileSource {
         self.encoder.before(ticket, operation, files, &mut self.links, &self.places);
     }
 
-    /// Call it before the machine is told.
+    /// Records an applied operation. Call this before the result is reported to the state machine.
     pub fn applied(&mut self, machine: &ReplicationSource, applied: AppliedChange<'_>) {
         let AppliedChange { ticket, dirty_regions, operation, changes, modified } = applied;
         for dirty_region in dirty_regions.as_slice() {
@@ -125,13 +129,13 @@ impl FileSource {
         self.encoder.cross(ticket, changes, &self.places);
     }
 
-    /// Another process has changed the copy, so what is known of its names may be wrong.
+    /// Drops the cached names and directories, because an out-of-band writer has changed the copy.
     pub fn changed_by_others(&mut self) {
         self.links = LinkIndex::default();
         self.places.forget_parents();
     }
 
-    /// The application has closed a file for the last time.
+    /// Forgets a file that the application has closed for the last time.
     pub fn closed(&mut self, id: FileId) {
         self.selection.closed(id);
         self.new_names.closed(id);
@@ -142,7 +146,8 @@ impl FileSource {
         self.dirty.item(dirty_region).map(|item| ItemKey(item.encode()))
     }
 
-    /// The target's copy may differ there in any way.
+    /// Converts the target's dirty items to local ids. The known details of their changes are
+    /// dropped, because the target's copy may differ there in any way.
     pub fn dirty_regions_of_target(
         &mut self,
         items: &[ItemKey],
@@ -155,7 +160,8 @@ impl FileSource {
         items.iter().map(dirty_region_of).collect()
     }
 
-    /// The items of a full resync: each replicated directory with everything in it.
+    /// Returns the items of a full resync, which cover each replicated directory with everything in
+    /// it.
     pub fn whole_copy(&mut self) -> Vec<DirtyRegionId> {
         let whole = self.places.tops().flat_map(|directory| {
             [DirtyItem::Attributes { at: directory.clone() }, DirtyItem::Tree { directory }]
@@ -165,8 +171,9 @@ impl FileSource {
         items
     }
 
-    /// What a resync must do for a dirty region; `None`: it stands for nothing any more.
-    pub fn copy_order(&mut self, dirty_region: DirtyRegionId) -> Option<CopyOrder> {
+    /// Returns what a resync must copy for a dirty region. Returns `None` if the id no longer
+    /// refers to an item.
+    pub fn copy_request(&mut self, dirty_region: DirtyRegionId) -> Option<CopyRequest> {
         Some(self.history.take(dirty_region, self.dirty.item(dirty_region)?.clone()))
     }
 }

@@ -1,5 +1,5 @@
-//! The store of directories in the role of target: carries out the elements of the stream, and
-//! knows what must be flushed.
+//! Replicated directories in the target role, which is their role on the secondary. This file
+//! applies the elements of the replication stream, and tracks what must be flushed.
 
 use std::io;
 
@@ -20,16 +20,17 @@ pub struct FileTarget {
     pub dirty: DirtySet,
     pub applier: ChangeApplier,
     pub resync: ResyncTarget,
-    /// Dirty regions of the source that must be durable here before the next element is applied.
+    /// Dirty regions that the source has sent. They must be durable on this node before the next
+    /// element is applied.
     unsaved: Vec<DirtyRegionId>,
     unflushed: UnflushedChanges,
 }
 
-/// Why an element was not carried out.
+/// The reason why an element could not be applied.
 #[derive(Debug)]
 pub struct ElementFailure {
     pub text: String,
-    /// What the file system said, if it is the cause.
+    /// The error from the file system, if that was the cause.
     pub cause: Option<io::Error>,
 }
 
@@ -48,7 +49,7 @@ impl From<String> for ElementFailure {
 /// An open file that must be flushed.
 pub struct UnflushedFile {
     pub file: Handle,
-    /// Not its attributes.
+    /// Whether only the file's data has changed, and not its attributes.
     pub only_data: bool,
 }
 
@@ -65,7 +66,8 @@ impl FileTarget {
             .collect()
     }
 
-    /// [`save_dirty_regions`](Self::save_dirty_regions) must follow before the next element.
+    /// Records dirty regions of the source. The caller must call
+    /// [`save_dirty_regions`](Self::save_dirty_regions) before it applies the next element.
     pub fn mark(&mut self, items: &[ItemKey]) {
         let dirty_regions = self.dirty_regions_of(items);
         self.unsaved.extend(dirty_regions);
@@ -73,36 +75,44 @@ impl FileTarget {
 
     pub fn unmark(&mut self, items: &[ItemKey]) {
         let dirty_regions = self.dirty_regions_of(items);
-        self.dirty.clear_told(&dirty_regions);
+        self.dirty.clear_from_primary(&dirty_regions);
     }
 
     pub fn save_dirty_regions(&mut self) -> Result<(), StoreFailure> {
         let dirty_regions = std::mem::take(&mut self.unsaved);
-        let saved =
-            if dirty_regions.is_empty() { Ok(()) } else { self.dirty.persist_told(&dirty_regions) };
-        saved.map_err(|error| StoreFailure(format!("the mark log cannot be written: {error}")))
+        let saved = if dirty_regions.is_empty() {
+            Ok(())
+        } else {
+            self.dirty.persist_from_primary(&dirty_regions)
+        };
+        saved.map_err(|error| {
+            StoreFailure(format!("the write-intent log cannot be written: {error}"))
+        })
     }
 
-    /// Makes the other names of dirty files dirty too. If they were not found, everything is.
+    /// Marks the other names of dirty files as dirty too. If the search for those names failed,
+    /// everything is marked as dirty.
     pub fn mark_other_names(&mut self, found: io::Result<Vec<DirtyItem>>) {
         let dirty_regions = match found {
             Ok(items) => items.into_iter().map(|item| self.dirty.id(item)).collect(),
             Err(_) => vec![DirtyRegionId::EVERYTHING],
         };
         if let Err(error) = self.dirty.persist(&dirty_regions) {
-            // The source makes them durable before it changes anything here.
+            // This failure is harmless, because the source stores these dirty regions durably
+            // before it changes anything on this node.
             tracing::warn!(%error, "the write-intent log cannot be written");
         }
     }
 
-    /// The dirty regions as the source is told of them, and whether everything is dirty.
+    /// Returns the keys of the dirty regions to send to the source, and whether everything is
+    /// dirty.
     pub fn dirty_keys(&self) -> (Vec<ItemKey>, bool) {
         let dirty_regions = self.dirty.dirty_regions();
         let items = dirty_regions.iter().filter_map(|dirty_region| self.dirty.item(*dirty_region));
         (items.map(|item| ItemKey(item.encode())).collect(), self.dirty.is_everything())
     }
 
-    /// Applies a change or a step of a resync. Returns the answer to a step that asks.
+    /// Applies a change or a step of a resync. If the step is a request, returns the reply.
     pub fn carry_out(
         &mut self,
         element: &StreamElement,
@@ -140,8 +150,8 @@ impl FileTarget {
         Ok(self.applier.mark_leftovers(&mut self.dirty)?)
     }
 
-    /// The few files whose flush makes everything durable that was carried out. `None`: whole file
-    /// systems must be synced.
+    /// Returns the few files that must be flushed to make all applied elements durable. Returns
+    /// `None` if the whole file systems must be synced.
     pub fn take_unflushed(&mut self) -> Option<Vec<UnflushedFile>> {
         let unflushed = std::mem::take(&mut self.unflushed);
         let mut files = Vec::with_capacity(unflushed.files.len());

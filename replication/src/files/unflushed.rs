@@ -1,15 +1,18 @@
-//! What a target has to flush: a few open files one by one, or everything.
+//! Tracks what the target (the secondary) must flush: either a few open files, or the whole file
+//! systems.
 
 use havre_core::replication::record::{AttributeTarget, FileId, ReplicatedChange};
 
-/// Files flushed one by one; with more, or with changed names, whole file systems are synced.
+/// The maximum number of files that are flushed individually. If more files have changed, or if any
+/// name has changed, the whole file systems are synced.
 const FLUSHED_FEW: usize = 4;
 
-/// What changed since the last sync.
+/// The changes since the last sync.
 #[derive(Debug, Default)]
 pub(super) struct UnflushedChanges {
     pub(super) files: Vec<ChangedFile>,
-    /// More than those files: names, or files that cannot be flushed by themselves.
+    /// Whether flushing `files` is not enough, because names have changed or some files cannot be
+    /// flushed individually.
     pub(super) everything: bool,
 }
 
@@ -17,12 +20,12 @@ pub(super) struct UnflushedChanges {
 #[derive(Debug)]
 pub(super) struct ChangedFile {
     pub(super) id: FileId,
-    /// Not its attributes.
+    /// Whether only the file's data has changed, and not its attributes.
     pub(super) only_data: bool,
 }
 
 impl UnflushedChanges {
-    /// Takes note of a change that was carried out.
+    /// Records a change that was applied.
     pub(super) fn note(&mut self, change: &ReplicatedChange) {
         match change {
             ReplicatedChange::Write { id, .. } => self.note_file(*id, true),
@@ -35,11 +38,12 @@ impl UnflushedChanges {
             | ReplicatedChange::RemoveXattr { target: AttributeTarget::Id(id), .. } => {
                 self.note_file(*id, false)
             }
-            // A time alone is worth no sync of everything: it follows with the next one.
+            // A changed timestamp alone does not justify a full sync. It becomes durable with the
+            // next sync.
             ReplicatedChange::Open { .. }
             | ReplicatedChange::Sync { .. }
             | ReplicatedChange::SetTimes { .. } => {}
-            // A file closed before its flush cannot be flushed by itself any more.
+            // A file that is closed before it is flushed can no longer be flushed individually.
             ReplicatedChange::Close { id } => {
                 self.everything |= self.files.iter().any(|f| f.id == *id)
             }

@@ -26,11 +26,11 @@ use crate::{
     },
 };
 
-/// Entries of one listing.
+/// The maximum number of entries in one listing.
 const LISTED_MAX: u64 = 256;
-/// Blocks of one read.
+/// The maximum number of blocks in one read.
 const READ_BLOCKS: u64 = 16;
-/// Large directories whose names are kept between their listings.
+/// The maximum number of large directories whose names are cached between listings.
 const KEPT_MAX: usize = 4;
 
 type SortedEntries = Arc<Vec<(Vec<u8>, InodeKind)>>;
@@ -38,7 +38,8 @@ type SortedEntries = Arc<Vec<(Vec<u8>, InodeKind)>>;
 #[derive(Debug)]
 pub struct DirectoryReader {
     places: ReplicatedDirectories,
-    /// Without them, each listing would read its whole directory again.
+    /// The cached names of large directories. Without this cache, each partial listing would read
+    /// the whole directory again.
     kept: Mutex<Vec<(Location, SortedEntries)>>,
 }
 
@@ -48,7 +49,8 @@ impl DirectoryReader {
     }
 
     fn entry(&self, place: &Location) -> io::Result<ItemDescription> {
-        // A clone has no open parents, which may have been renamed.
+        // Use a clone, which starts with an empty cache of parent directories. A cached directory
+        // might have been renamed.
         let (dir, name) = self.places.clone().entry(place)?;
         let status = dir.status(name)?;
         let is_directory = status.kind == InodeKind::Directory;
@@ -130,7 +132,8 @@ impl DirectoryReader {
             Some((_, names)) => names,
             None => Arc::new(dir.entries()?),
         };
-        // The simulator's small blocks give short listings, so that it meets their ends.
+        // The simulator's small block size makes listings short, so that its tests reach this
+        // limit.
         let most = self.places.geometry().block_bytes.min(LISTED_MAX) as usize;
         let mut entries = Vec::new();
         for (name, kind) in &names[names.partition_point(|(name, _)| **name <= *after)..] {
@@ -197,7 +200,7 @@ impl CopyReader for DirectoryReader {
         match found(described) {
             Ok(described) => described.unwrap_or(ItemDescription::Absent),
             Err(error) => {
-                tracing::warn!(place = %item.place(), %error, "verification cannot read it");
+                tracing::warn!(place = %item.place(), %error, "verification cannot read an entry");
                 ItemDescription::Unreadable
             }
         }

@@ -1,7 +1,9 @@
-//! Prepares the secondary's directories for the resync that repairs the differences which a
-//! verification has found: it marks them, and moves the secondary's versions into the quarantine.
+//! Prepares the secondary's directories for a repair. A verification has found differences, and a
+//! resync is about to repair them. The preparation marks the differing entries as dirty, and moves
+//! the secondary's versions into the quarantine.
 //!
-//! The copy lacks those files afterwards, so its record must already call it inconsistent.
+//! Afterwards the copy lacks those files, so the module's record must already say that the copy is
+//! inconsistent.
 
 use std::io;
 
@@ -18,10 +20,13 @@ use crate::{
     },
 };
 
-/// `folder` names the quarantine folder. Returns the differences that were not moved, each with the
-/// reason: the resync's own quarantine meets them, and asks if there is no room.
+/// Marks the differences as dirty and moves the differing entries into the quarantine folder
+/// `folder`.
 ///
-/// Fails, before anything is changed, if the marks cannot be made durable.
+/// Returns the differences that were not moved, each with the reason. The resync's own quarantine
+/// handles those entries later, and asks the administrator if disk space is short.
+///
+/// If the dirty regions cannot be made durable, this fails before it changes anything.
 pub fn prepare_repair<'a>(
     places: &mut ReplicatedDirectories,
     dirty: &mut DirtySet,
@@ -53,21 +58,25 @@ pub fn prepare_repair<'a>(
     Ok(differences.iter().filter(moves).filter_map(failed).collect())
 }
 
-/// Counts the room that the primary's versions need beside the quarantined ones.
+/// Adds up the extra disk space that a repair needs. The primary's versions must fit while the old
+/// versions stay in the quarantine.
 #[derive(Default)]
 struct RoomForBoth {
     needed_bytes: u64,
 }
 
 impl RoomForBoth {
-    /// Returns whether this copy has anything at that place.
+    /// Reserves space for the primary's version of an entry. Returns whether the entry exists in
+    /// this node's copy.
     fn take(&mut self, places: &ReplicatedDirectories, it: &CopyDifference) -> io::Result<bool> {
         let Some(status) = places.status(&it.place)? else { return Ok(false) };
         if it.kind != DifferenceKind::OnlyOnSecondary {
             let needed = self.needed_bytes + status.allocated;
             let free = free_bytes(places, it.place.root);
             if free.is_some_and(|free| is_room_short(needed, needed, free)) {
-                return Err(io::Error::other("there is no room for both versions"));
+                return Err(io::Error::other(
+                    "there is not enough room for both versions on the disk",
+                ));
             }
             self.needed_bytes = needed;
         }

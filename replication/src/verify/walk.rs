@@ -1,7 +1,8 @@
-//! Walks through both copies depth first: decides what is asked next, and judges the answers.
+//! Walks through both copies, depth first, during a verification run. The walk chooses the next
+//! request and compares the replies of the two nodes.
 //!
-//! The questions that are due form a stack, whose size is bounded by one listing for each level of
-//! the tree. A run that is interrupted goes on from that stack.
+//! The requests that have not been sent yet form a stack, which holds at most one listing for each
+//! level of the tree. An interrupted run resumes from that stack.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -20,31 +21,34 @@ use super::{
 };
 use crate::files::geometry::FileGeometry;
 
-/// A run ends early when it has found this many differences, or their paths are this long
-/// together: all of them travel in one element of the stream.
+/// A run ends early when it has found this many differences, or when their paths together reach
+/// `DIFFERENCE_BYTES_MAX`. The limits exist because all differences must fit in one element of the
+/// stream.
 pub const DIFFERENCES_MAX: usize = 1_000;
 const DIFFERENCE_BYTES_MAX: usize = 128 << 10;
-/// Files with several hard links that are remembered, counted once for each node.
+/// The maximum number of hard-linked files that are remembered. A file counts once for each node.
 const LINKED_MAX: usize = 100_000;
 
-/// What is stored of the present or the last run.
+/// The stored state of the current run or the last run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyProgress {
     due: Vec<VerifyQuestion>,
     found: Vec<CopyDifference>,
-    /// What earlier runs found. A differing file may have been renamed since, so only the end of a
-    /// whole run disproves these: see [`CopyVerifier::names_moved`].
+    /// The differences that earlier runs found. A differing file may have been renamed in the
+    /// meantime, so these differences are dropped only at the end of a complete run. See
+    /// [`CopyVerifier::names_moved`].
     earlier: Vec<CopyDifference>,
     pub bytes: u64,
     pub entries: u64,
-    /// Names whose hard links were not compared, because too many files have several.
+    /// The number of names whose hard links were not compared, because too many files have several
+    /// links.
     pub unchecked_links: u64,
-    /// The run ended at the limit of differences.
+    /// Whether the run ended because it reached the limit on differences.
     pub is_cut_short: bool,
 }
 
 impl VerifyProgress {
-    /// Every difference that is known.
+    /// Returns all known differences.
     pub fn differences(&self) -> Vec<CopyDifference> {
         let earlier = self.earlier.iter().filter(|known| !self.found.contains(known));
         let mut all = Vec::new();
@@ -64,7 +68,7 @@ impl VerifyProgress {
         places.filter(|place| !place.path.is_empty()).collect()
     }
 
-    /// The results without the place at which the run is.
+    /// Returns the results without the run's current position in the tree.
     #[must_use]
     pub fn without_walk(&self) -> Self {
         Self { due: Vec::new(), found: self.differences(), earlier: Vec::new(), ..*self }
@@ -84,9 +88,10 @@ pub struct CopyVerifier {
     progress: VerifyProgress,
     open: BTreeMap<u64, OpenQuestion>,
     last_number: u64,
-    /// For the inode of a linked file on one node: a name of it, and its inode on the other node.
+    /// The hard-linked files that have been seen. The key is a file's inode on one node. The value
+    /// is one of the file's names, and its inode on the other node.
     linked: HashMap<(CopySide, u8, u64), (Location, u64)>,
-    /// The places of earlier differences that this run has not compared.
+    /// The paths of earlier differences that this run has not compared yet.
     unobserved: BTreeSet<Location>,
     has_moved_names: bool,
 }
@@ -95,11 +100,11 @@ impl CopyVerifier {
     pub fn new(progress: VerifyProgress, geometry: FileGeometry) -> Self {
         let (open, linked, unobserved) =
             (BTreeMap::new(), HashMap::new(), progress.earlier_files());
-        // Nothing is known of the time before.
+        // Assume that names have moved, because nothing is known about the time before this call.
         Self { geometry, progress, open, last_number: 0, linked, unobserved, has_moved_names: true }
     }
 
-    /// Begins a run, in place of one that is under way.
+    /// Starts a run, which replaces any run in progress.
     pub fn start(&mut self, due: Vec<VerifyQuestion>) {
         self.stop();
         let earlier = self.progress.differences();
@@ -107,25 +112,25 @@ impl CopyVerifier {
         (self.unobserved, self.has_moved_names) = (self.progress.earlier_files(), false);
     }
 
-    /// The application has renamed or linked something, so this run may miss a file. It then
-    /// disproves only the earlier differences whose places it has compared.
+    /// Records that the application has renamed or linked an entry. This run may therefore miss a
+    /// file. The run then drops an earlier difference only if it has compared that path.
     pub const fn names_moved(&mut self) {
         self.has_moved_names = true;
     }
 
-    /// A repair has preceded this run, so files that differed may be gone for good.
+    /// Records that a repair preceded this run, so files that used to differ may no longer exist.
     pub fn after_repair(&mut self) {
         self.unobserved.clear();
     }
 
-    /// Ends the run early. What is known to differ stays known.
+    /// Ends the run early, and keeps the differences that were found.
     pub fn stop(&mut self) {
         self.open.clear();
         self.linked = HashMap::new();
         self.progress = self.progress.without_walk();
     }
 
-    /// The open questions will not be answered, so they are asked again.
+    /// Requeues the pending requests, because their replies will not arrive.
     pub fn interrupt(&mut self) {
         let open = std::mem::take(&mut self.open).into_values().rev();
         self.progress.due.extend(open.map(|open| open.question));
@@ -143,7 +148,7 @@ impl CopyVerifier {
         self.open.get(&number).map(|open| &open.question)
     }
 
-    /// The results so far. [`saved`](Self::saved) is what a later run can go on from.
+    /// Returns the results so far. To resume a run later, use [`saved`](Self::saved) instead.
     pub const fn progress(&self) -> &VerifyProgress {
         &self.progress
     }
@@ -154,7 +159,7 @@ impl CopyVerifier {
         saved
     }
 
-    /// The next question for both nodes, with its number.
+    /// Returns the next request for both nodes, with its number.
     pub fn ask(&mut self) -> Option<(u64, VerifyQuestion)> {
         let mut question = self.progress.due.pop()?;
         if let VerifiedItem::Content { file, range } = &mut question.item {
@@ -171,7 +176,7 @@ impl CopyVerifier {
         Some((self.last_number, question))
     }
 
-    /// Takes one node's answer. One to a question that is no longer open is ignored.
+    /// Handles one node's reply. A reply to a request that is no longer pending is ignored.
     pub fn described(&mut self, number: u64, side: CopySide, description: ItemDescription) {
         let Some(mut open) = self.open.remove(&number) else { return };
         match side {
@@ -230,7 +235,8 @@ impl CopyVerifier {
                 }
             }
             (Entry { .. }, _) => DifferenceKind::OnlyOnPrimary,
-            // The secondary keeps a removed directory in which it has excluded files.
+            // A directory that holds only excluded files does not count as a difference, because
+            // the secondary cannot remove it.
             (_, Entry { holds_only_excluded: false, .. }) => DifferenceKind::OnlyOnSecondary,
             _ => return,
         };
@@ -242,7 +248,7 @@ impl CopyVerifier {
             ItemDescription::Listing { entries, ends } => (entries, ends),
             _ => (Vec::new(), true),
         });
-        // Names beyond the shorter listing come with the next question.
+        // Names after the end of the shorter listing are compared by the next request.
         let cut = sides.iter().filter(|(_, ends)| !ends).filter_map(|(entries, _)| entries.last());
         let last = cut.map(|entry| entry.name.clone()).min();
         let mut names: BTreeMap<&[u8], [Option<&DescribedEntry>; 2]> = BTreeMap::new();
@@ -269,7 +275,7 @@ impl CopyVerifier {
         }
     }
 
-    /// Goes on with what lies in an entry that has the same shape on both nodes.
+    /// Queues the requests for the content of an entry that has the same shape on both nodes.
     fn enter(&mut self, place: &Location, own: &DescribedEntry, other: &DescribedEntry) {
         self.progress.entries += 1;
         self.unobserved.remove(place);
@@ -295,7 +301,7 @@ impl CopyVerifier {
         }
     }
 
-    /// Names of one file on this node must lead to one file on the other.
+    /// Checks that names which share a file on one node also share a file on the other node.
     fn note_link(&mut self, file: (CopySide, u8, u64), place: &Location, counterpart: u64) {
         if self.linked.len() >= LINKED_MAX && !self.linked.contains_key(&file) {
             self.progress.unchecked_links += u64::from(file.0 == CopySide::Primary);
@@ -350,8 +356,8 @@ impl CopyVerifier {
         }
     }
 
-    /// Drops the blocks of a file that are due and lie within `span`, and its exact questions
-    /// inside a difference that is known.
+    /// Removes queued requests for a file. It drops the blocks that lie within `span`. It also
+    /// drops an exact request if a known difference already covers it.
     fn skip(&mut self, skipped: &Location, span: Range<u64>) {
         let end = span.end - span.end % self.geometry.block_bytes;
         let mut due = std::mem::take(&mut self.progress.due);
@@ -371,7 +377,8 @@ impl CopyVerifier {
         self.progress.due = due;
     }
 
-    /// A file is repaired as a whole, a disk by regions, so one differing block is enough for each.
+    /// Returns whether a known difference covers this block. A file is repaired as a whole and a
+    /// disk is repaired by region, so one differing block per file or region is enough.
     fn is_known(&self, file: &Location, offset: u64) -> bool {
         let region =
             |offset: u64| file.path.is_empty().then(|| offset / self.geometry.region_bytes);

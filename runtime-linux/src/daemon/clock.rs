@@ -1,6 +1,8 @@
-//! The node's clock: `CLOCK_BOOTTIME`, which goes on while the machine is suspended, so that a node
-//! that slept notices how old its news is. The clock of a virtual machine may stand still while the
-//! host pauses it: such a node learns from its peer that time has passed.
+//! The node's clock, `CLOCK_BOOTTIME`.
+//!
+//! This clock keeps counting while the machine is suspended, so a node that resumes knows how stale
+//! its information is. In a virtual machine, however, the clock may stop while the host pauses the
+//! machine. The node then learns from its peer that time has passed.
 //!
 //! Source: clock_gettime(2).
 
@@ -25,29 +27,29 @@ pub fn now() -> Instant {
     Instant::from_nanos(seconds * 1_000_000_000 + nanos)
 }
 
-/// Wakes a task at a moment of this clock. Other timers stand still while the machine sleeps.
+/// Wakes a task at a given time of this clock. Other timers stop while the machine is suspended.
 #[derive(Debug)]
 pub struct BootTimer {
     timer: AsyncFd<OwnedFd>,
-    /// The moment that the kernel was told last; `None` if it has passed.
+    /// The time at which the timer will fire, or `None` if it has already fired.
     set: Cell<Option<Instant>>,
 }
 
 impl BootTimer {
-    /// Must be called inside a tokio runtime.
+    /// Creates a timer. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// The kernel refuses a descriptor.
+    /// Fails if the kernel cannot create the timer's descriptor.
     pub fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = awaitable(timerfd_create(TimerfdClockId::Boottime, flags)?)?;
         Ok(Self { timer, set: Cell::new(None) })
     }
 
-    /// Returns at `moment`. Only one task at a time may wait.
+    /// Waits until `moment`. Only one task may wait at a time.
     ///
     /// # Errors
-    /// The kernel refuses the moment.
+    /// Fails if the kernel rejects the time.
     pub async fn at(&self, moment: Instant) -> io::Result<()> {
         if self.set.get() != Some(moment) {
             // All zeros would disarm the timer.
@@ -66,7 +68,7 @@ impl BootTimer {
             let rung = rustix::io::read(&self.timer, &mut [0; 8]);
             ready.clear_ready();
             match rung {
-                // Tokio still remembered that the timer had rung for an earlier moment.
+                // Tokio's readiness was stale, left from an earlier expiry of the timer.
                 Err(Errno::AGAIN) => {}
                 Err(error) => return Err(error.into()),
                 Ok(_) => {
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_rings_for_the_moment_that_was_asked_for_last() {
+    fn the_timer_fires_at_the_most_recently_requested_time() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(async {
             let alarm = BootTimer::new().expect("a timer");

@@ -1,4 +1,5 @@
-//! Linux under one agent: its timer, scripts, virtual addresses and packet filters.
+//! The Linux services that the agent (a node's event loop) uses: its timer, scripts, virtual IP
+//! addresses and packet filters.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -36,7 +37,7 @@ use crate::{
     storage::descriptor_store,
 };
 
-/// What the modules of a node share.
+/// The services that all modules of a node share.
 pub struct LinuxSystem {
     filters: Arc<PacketFilters>,
     keeping: Arc<AddressKeeping>,
@@ -54,8 +55,9 @@ impl ServerSystem for LinuxSystem {
     fn start(context: &DaemonContext) -> anyhow::Result<Self> {
         let home = NodeAddresses::of(context.peers.clone(), context.membership.node());
         let inbox = context.inbox.clone();
-        let tell = FilterEventSink::new(move |module, event| inbox.filter_event(module, event));
-        let filters = PacketFilters::start(&context.state_dir, tell)?;
+        let event_sink =
+            FilterEventSink::new(move |module, event| inbox.filter_event(module, event));
+        let filters = PacketFilters::start(&context.state_dir, event_sink)?;
         Ok(Self {
             filters: Arc::new(filters.at_home(home.clone())),
             keeping: AddressKeeping::start(home)?,
@@ -69,7 +71,8 @@ impl ServerSystem for LinuxSystem {
     }
 
     fn make_files(state_dir: &Path, module: &InstalledModule) {
-        // Each step is repeated on the agent's thread, where a failure is reported.
+        // Errors are ignored here, because the agent's thread repeats each step and reports any
+        // error.
         if let Some(place) = ScriptPlace::of(state_dir, module) {
             let _ = script::make_files(&place);
         }
@@ -125,7 +128,7 @@ impl ServerSystem for LinuxSystem {
     }
 }
 
-/// Keeps this node from announcing addresses that another node of the farm announces.
+/// Stops this node from announcing the farm's virtual IPs if another node is the leader.
 fn keep_silent(addresses: &VirtualAddresses, table: &FilterTable) {
     if table.leader != Some(table.local) {
         let all = table.interfaces.iter().flat_map(|interface| &interface.addresses);

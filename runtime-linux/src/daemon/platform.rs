@@ -1,4 +1,5 @@
-//! The daemon's Linux half: clock, signals, service manager, guard, and the modules' data paths.
+//! The Linux part of the daemon: clock, signals, service manager, watchdog, and the modules' data
+//! paths.
 
 use std::{
     path::{Path, PathBuf},
@@ -35,7 +36,7 @@ use crate::{
     storage::volume::opening::{OpenVolume, VolumeOpener},
 };
 
-/// Linux, as the daemon sees it.
+/// The daemon's [`Platform`] on Linux.
 #[derive(Debug)]
 pub struct LinuxPlatform {
     service: Arc<ServiceManager>,
@@ -44,10 +45,10 @@ pub struct LinuxPlatform {
 }
 
 impl LinuxPlatform {
-    /// Finds the service manager, if there is one.
+    /// Connects to the service manager, if there is one.
     ///
     /// # Errors
-    /// `NOTIFY_SOCKET` is no address.
+    /// Fails if `NOTIFY_SOCKET` is not a valid address.
     pub fn new() -> Result<Self> {
         open_files::keep();
         let service = ServiceManager::from_environment().context("NOTIFY_SOCKET")?;
@@ -55,9 +56,9 @@ impl LinuxPlatform {
         Ok(Self { service: Arc::new(service), signals, stopping })
     }
 
-    fn tell(&self, result: std::io::Result<()>) {
+    fn log_failure(&self, result: std::io::Result<()>) {
         if let Err(error) = result {
-            warn!(%error, "the service manager does not listen");
+            warn!(%error, "cannot notify the service manager");
         }
     }
 }
@@ -71,9 +72,9 @@ impl Platform for LinuxPlatform {
 
     async fn os(&self, context: DaemonContext) -> Result<Rc<Self::Os>> {
         priority::serve_file_systems();
-        info!(priority = ?priority::raise_thread(), "the event loop's scheduling");
+        info!(priority = ?priority::raise_thread(), "scheduling priority of the event loop");
         info!(limit = open_files::raise(), "open files");
-        let program = std::env::current_exe().context("the path of this program")?;
+        let program = std::env::current_exe().context("cannot find the path of this program")?;
         let watchdog = Command::new(&program);
         let volumes = VolumeOpener::new(&context, program);
         let open: DataPathOpener<_> =
@@ -90,15 +91,15 @@ impl Platform for LinuxPlatform {
     }
 
     fn ready(&self) {
-        self.tell(self.service.ready());
+        self.log_failure(self.service.ready());
     }
 
     fn alive(&self) {
         if self.service.watchdog_period().is_some() {
-            self.tell(self.service.alive());
+            self.log_failure(self.service.alive());
         }
         if self.stopping.load(Ordering::Relaxed) {
-            self.tell(self.service.still_stopping());
+            self.log_failure(self.service.still_stopping());
         }
     }
 
@@ -119,7 +120,7 @@ impl Platform for LinuxPlatform {
             _ = interrupt.recv() => {}
         }
         self.stopping.store(true, Ordering::Relaxed);
-        self.tell(self.service.stopping());
+        self.log_failure(self.service.stopping());
     }
 
     async fn is_replaced(&self) -> bool {
@@ -138,8 +139,8 @@ impl Platform for LinuxPlatform {
 
     fn machine_start(&self) -> Option<String> {
         let machine = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        // A container may be started again while its host runs on: its first process then has a new
-        // start time.
+        // A container can restart without its host rebooting, so also include the start time of PID
+        // 1.
         let first = std::fs::read_to_string("/proc/1/stat").unwrap_or_default();
         let fields = first.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
         let begun = fields.split_whitespace().nth(19).unwrap_or_default();
@@ -147,12 +148,13 @@ impl Platform for LinuxPlatform {
     }
 }
 
-/// Whether replicated applications outlive a restart of the daemon on this machine.
+/// Returns whether this kernel lets replicated applications survive a restart of the daemon.
 pub fn kernel_gives_mounts() -> bool {
     std::fs::read_to_string("/proc/sys/kernel/osrelease").is_ok_and(|text| gives_mounts(&text))
 }
 
-/// Whether a kernel of this release can give the mounts of a daemon to the next: 6.9 and newer.
+/// Returns whether this kernel release can hand a daemon's mounts over to the next daemon. That
+/// needs Linux 6.9 or newer.
 fn gives_mounts(release: &str) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse().unwrap_or(0));
     let version: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
@@ -170,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mounts_are_given_on_by_linux_6_9_and_newer() {
+    fn mounts_can_be_handed_over_on_linux_6_9_and_newer() {
         for (release, gives) in
             [("6.1.0-40-amd64", false), ("6.8.12", false), ("6.9-rc1", true), ("7.0.1", true)]
         {

@@ -1,4 +1,4 @@
-//! What the console's set-up asks of Linux: addresses, room, and systemd's services.
+//! Provides what the console's set-up needs from Linux: addresses, free space and systemd services.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +19,8 @@ use crate::{
     process::service::{answer, systemctl},
 };
 
-/// For a program; below the time for which one node waits for another's answer.
+/// The timeout for running a program. It is shorter than a node's timeout for a reply from another
+/// node.
 const LIMIT: Duration = Duration::from_secs(12);
 
 pub(crate) struct LinuxMachine;
@@ -53,14 +54,14 @@ impl SetupMachine for LinuxMachine {
     }
 
     fn version(&self, program: &str, option: &str) -> io::Result<String> {
-        // nginx tells its version on the standard error output.
-        let said = answer("sh", &["-c", "exec \"$0\" \"$1\" 2>&1", program, option], LIMIT);
-        Ok(said.map_err(io::Error::other)?.lines().next().unwrap_or_default().to_owned())
+        // nginx prints its version on standard error.
+        let output = answer("sh", &["-c", "exec \"$0\" \"$1\" 2>&1", program, option], LIMIT);
+        Ok(output.map_err(io::Error::other)?.lines().next().unwrap_or_default().to_owned())
     }
 
     fn service(&self, name: &str) -> io::Result<Option<ServiceFacts>> {
         if !Path::new("/run/systemd/system").is_dir() {
-            // The modules' scripts then use `service`.
+            // Without systemd, the modules' scripts use `service`.
             return Ok(Path::new("/etc/init.d").join(name).is_file().then(ServiceFacts::default));
         }
         let unit = Unit::named(name)?;
@@ -87,7 +88,7 @@ fn command(verb: &str, unit: &str) -> io::Result<()> {
     systemctl(&[verb, "--", unit], LIMIT).map(drop).map_err(io::Error::other)
 }
 
-/// What `systemctl show` says of a unit.
+/// The output of `systemctl show` for a unit.
 struct Unit(String);
 
 impl Unit {
@@ -100,7 +101,8 @@ impl Unit {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap_or("")
     }
 
-    /// Those that start at boot, of itself and the sockets and timers that start it.
+    /// Checks this unit, and the sockets and timers that trigger it. Returns those that start at
+    /// boot.
     fn enabled(&self) -> io::Result<Vec<String>> {
         let triggers = self.property("TriggeredBy").split_whitespace().map(Self::named);
         let triggers: Vec<Self> = triggers.collect::<io::Result<_>>()?;
@@ -110,7 +112,8 @@ impl Unit {
     }
 }
 
-/// Where a process, given by its folder of `/proc`, takes TCP connections (proc_pid_net(5)).
+/// Returns the TCP addresses on which a process listens (proc_pid_net(5)). `process` is its
+/// directory in `/proc`.
 fn listening(process: &Path) -> Vec<SocketAddr> {
     const LISTEN: &str = "0A";
     let open = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
@@ -125,7 +128,8 @@ fn listening(process: &Path) -> Vec<SocketAddr> {
     tables.iter().flatten().flat_map(|table| table.lines()).filter_map(own).collect()
 }
 
-/// The kernel prints an address as words of 32 bits in its own byte order.
+/// Parses an address from `/proc/net/tcp`, where it is printed as 32-bit words in native byte
+/// order.
 fn socket_address(text: &str) -> Option<SocketAddr> {
     let (words, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
@@ -142,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_seen_where_it_listens() {
+    fn the_listening_address_of_a_process_is_found() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
         assert!(listening(Path::new("/proc/self")).contains(&address));

@@ -1,5 +1,5 @@
-//! The numbers and layouts of the FUSE protocol that Havre uses, read and written without
-//! `unsafe`: requests through [`RequestReader`], replies through [`ReplyEncoder`].
+//! The constants and layouts of the FUSE protocol that Havre uses. [`RequestReader`] reads requests
+//! and [`ReplyEncoder`] writes replies, both without `unsafe`.
 //!
 //! Source: Linux `include/uapi/linux/fuse.h`, protocol 7.45 (kernel 6.18).
 
@@ -11,15 +11,15 @@ pub(super) const MAJOR: u32 = 7;
 pub(super) const MINOR: u32 = 45;
 /// The mounted directory's node.
 pub(super) const ROOT: u64 = 1;
-/// Bit in a request's number: the kernel sends it again to a restarted daemon.
+/// A bit in a request ID, set when the kernel resends the request to a restarted daemon.
 pub(super) const UNIQUE_RESEND: u64 = 1 << 63;
-/// Bit in a request's number: it is about the interruption of that request.
+/// A bit in a request ID. It is set if the message says that the request was interrupted.
 pub(super) const UNIQUE_INTERRUPT: u64 = 1;
 /// Length of a request's header.
 pub(super) const IN_HEADER_BYTES: usize = 40;
 /// Length of a reply's header.
 pub(super) const OUT_HEADER_BYTES: usize = 16;
-/// Length of the fixed part of a write request after its header.
+/// Length of the fixed part that follows the header in a write request.
 pub(super) const WRITE_IN_BYTES: usize = 40;
 
 /// Request kinds.
@@ -92,7 +92,7 @@ pub(super) mod init {
     pub(crate) const HAS_RESEND: u64 = 1 << 39;
 }
 
-/// Bits of a SETATTR request that say which fields count.
+/// The bits of a SETATTR request that say which fields are valid.
 pub(super) mod fattr {
     pub(crate) const MODE: u32 = 1 << 0;
     pub(crate) const UID: u32 = 1 << 1;
@@ -108,25 +108,26 @@ pub(super) mod fattr {
     pub(crate) const KILL_SUIDGID: u32 = 1 << 11;
 }
 
-/// WRITE: from the kernel's cache. The kernel then looks at the reply's error, not at its count.
+/// WRITE: the data comes from the page cache. The kernel then checks only the reply's error, and
+/// ignores its byte count.
 pub(super) const WRITE_CACHE: u32 = 1 << 0;
-/// READ and WRITE: the lock owner is given, which the kernel does only for requests past its cache.
+/// READ and WRITE: the request names a lock owner. The kernel sets this only for direct I/O.
 pub(super) const DIRECT_LOCKOWNER: u32 = 1 << 1;
 /// WRITE: clear set-id bits.
 pub(super) const WRITE_KILL_SUIDGID: u32 = 1 << 2;
 /// FSYNC: data only.
 pub(super) const FSYNC_FDATASYNC: u32 = 1 << 0;
-/// SETXATTR: clear the set-group-id bit with an access control list.
+/// SETXATTR: clear the set-group-id bit when setting an access control list.
 pub(super) const SETXATTR_ACL_KILL_SGID: u32 = 1 << 0;
-/// Reply to an open: reads and writes go past the page cache.
+/// Reply to an open: reads and writes bypass the page cache.
 pub(super) const FOPEN_DIRECT_IO: u32 = 1 << 0;
-/// Reply to an open: such writes into one file need not wait for each other.
+/// Reply to an open: direct writes to one file may run in parallel.
 pub(super) const FOPEN_PARALLEL_DIRECT_WRITES: u32 = 1 << 6;
-/// Reply to an open: keep what the page cache has.
+/// Reply to an open: keep the file's cached pages.
 pub(super) const FOPEN_KEEP_CACHE: u32 = 1 << 1;
-/// Notification: what is known of a node is out of date.
+/// Notification: the cached data or attributes of a node are out of date.
 pub(super) const NOTIFY_INVAL_INODE: i32 = 2;
-/// Makes the kernel forget a name.
+/// Notification: a cached name is out of date.
 pub(super) const NOTIFY_INVAL_ENTRY: i32 = 3;
 /// Notification: send every unanswered request again.
 pub(super) const NOTIFY_RESEND: i32 = 7;
@@ -140,7 +141,7 @@ pub(super) struct RequestHeader {
     pub(super) node: u64,
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// The thread that asks; 0: none in particular.
+    /// The ID of the requesting thread, or 0 if no particular thread made the request.
     pub(super) pid: u32,
 }
 
@@ -154,7 +155,8 @@ impl RequestHeader {
         Ok(Self { len, opcode, unique, node, uid, gid, pid })
     }
 
-    /// Whether a daemon that died may have carried the request out already.
+    /// Returns whether the request was resent, in which case a crashed daemon may already have
+    /// executed it.
     pub(super) const fn resent(&self) -> bool {
         self.unique & UNIQUE_RESEND != 0
     }
@@ -187,7 +189,7 @@ impl<'a> RequestReader<'a> {
         Ok(u64::from_ne_bytes(*bytes))
     }
 
-    /// Takes a name that ends with a NUL.
+    /// Reads a NUL-terminated name.
     pub(super) fn name(&mut self) -> Result<&'a [u8], Errno> {
         let end = self.bytes.iter().position(|byte| *byte == 0).ok_or(Errno::INVAL)?;
         let name = self.take(end)?;

@@ -1,18 +1,18 @@
-//! What a changing request asks for, in terms of nodes and names.
+//! Describes what a FUSE request wants to change, in terms of nodes (FUSE inodes) and names.
 
 use havre_core::replication::record::{FileId, FileTime};
 
-/// Owner and mode of an entry that is to be made.
+/// The owner and mode of an entry that is to be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CreationAccess {
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// Kind and permission bits, before `umask` is applied.
+    /// The file type and permission bits, before `umask` is applied.
     pub(super) mode: u32,
     pub(super) umask: u32,
 }
 
-/// New attributes; `None` leaves as is.
+/// New attributes. A field that is `None` stays unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct AttributeChange {
     pub(super) size: Option<u64>,
@@ -21,10 +21,9 @@ pub(super) struct AttributeChange {
     pub(super) mode: Option<u32>,
     pub(super) accessed: Option<FileTime>,
     pub(super) modified: Option<FileTime>,
-    /// Time of the last change of any kind, as the kernel has it. It cannot be set on the file
-    /// beneath.
+    /// The kernel's change time (`ctime`). It cannot be set on the backing file.
     pub(super) changed: Option<FileTime>,
-    /// Clear set-id bits when the size changes.
+    /// Whether to clear the set-id bits when the size changes.
     pub(super) kill: bool,
 }
 
@@ -42,17 +41,17 @@ pub(super) struct FileRange {
     pub(super) len: u64,
 }
 
-/// A modification time that the two copies do not have in common yet.
+/// A deferred modification time. The file does not have this time on both nodes yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NotedTime {
-    /// The kernel has reported it; the file beneath does not have it yet.
+    /// The kernel has reported this time, but it is not yet set on the backing file.
     Told(FileTime),
-    /// A write set it on the file beneath; the peer's copy was written at another moment.
+    /// A write set the time on the backing file. The peer's copy was written at a different time.
     Beneath,
 }
 
-/// A changing request. `TellTime` changes nothing here: it gives the peer's copy the modification
-/// time of this one.
+/// The change that a request asks for. `TellTime` changes nothing locally. It only sends the local
+/// file's modification time to the peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FileAction {
     Write { node: u64, offset: u64, kill: bool, cached: bool, direct: bool, data_only: bool },
@@ -73,7 +72,7 @@ pub(super) enum FileAction {
 }
 
 impl FileAction {
-    /// Whether paths of other nodes change with it.
+    /// Returns whether the action changes the paths of other nodes.
     pub(super) const fn moves_names(&self) -> bool {
         matches!(self, Self::Rename { .. })
     }

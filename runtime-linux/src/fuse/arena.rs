@@ -1,12 +1,21 @@
-//! The node table outside the daemon: a memory file that a holder keeps while a daemon restarts.
+//! Stores the table of nodes (FUSE inodes) and their names in a memory file. The descriptor store
+//! keeps that file while the daemon restarts.
 //!
-//! A slot has 64 bytes or a multiple. Its tag makes it valid only when it is whole, and a
-//! killed process stops between two writes, so what a later daemon reads is never torn. What may be
-//! missing is the last change; the kernel sends the request that made it again.
+//! A slot consists of one or more 64-byte units. A kill cannot interrupt the write of a single
+//! unit, and the unit that holds the slot's tag is written last. A later daemon therefore never
+//! reads a torn slot. The last change may be missing, but the kernel resends the request that
+//! caused it.
 //!
-//! Slot: tag u8 (0 free, 1 node, 2 name), units u8, length of name u16, kind u32, then three
-//! numbers: of a node its number, its lookup count, its file id; of a name the parent's number,
-//! the child's number, and zero; then the name's bytes, in whose place a node has its generation.
+//! | field | in a node slot | in a name slot |
+//! |---|---|---|
+//! | tag, u8 (0 if the slot is free) | 1 | 2 |
+//! | u8 | number of units | number of units |
+//! | u16 | length of the last field | length of the last field |
+//! | u32 | file type | 0 |
+//! | u64 | node number | parent's node number |
+//! | u64 | lookup count | child's node number |
+//! | u64 | file ID | 0 |
+//! | bytes | generation | name |
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +35,7 @@ const FILE_AT: u64 = 24;
 /// Position of a slot, in units.
 pub(super) type ArenaSlot = u32;
 
-/// A node as the table has it.
+/// A node as stored in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NodeRow {
     pub(super) slot: ArenaSlot,
@@ -34,11 +43,11 @@ pub(super) struct NodeRow {
     pub(super) kind: u32,
     pub(super) lookups: u64,
     pub(super) file: u64,
-    /// 0 if it was written by a release that gave the kernel no generations.
+    /// The inode generation, or 0 if the row was written by a release without generations.
     pub(super) generation: u32,
 }
 
-/// A name as the table has it.
+/// A name as stored in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NameRow {
     pub(super) slot: ArenaSlot,
@@ -47,11 +56,11 @@ pub(super) struct NameRow {
     pub(super) name: Vec<u8>,
 }
 
-/// The table's memory.
+/// The table, in its memory file.
 #[derive(Debug)]
 pub(super) struct InodeTable {
     memory: OwnedFd,
-    /// First slot never used.
+    /// The first slot that has never been used.
     end: ArenaSlot,
     /// Free slots by their length in units.
     free: BTreeMap<u8, Vec<ArenaSlot>>,
@@ -111,7 +120,7 @@ impl InodeTable {
         Ok((arena, nodes, names))
     }
 
-    /// The memory, to hand to a holder.
+    /// Returns the memory file, for the descriptor store.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.memory.as_fd()
     }
@@ -146,7 +155,7 @@ impl InodeTable {
         self.write(&generation.to_ne_bytes(), Self::position(slot) + FIXED_BYTES as u64)
     }
 
-    /// Frees a slot; `name` is the name it holds, empty for a node.
+    /// Frees a slot. `name` is the name that the slot holds, or empty for a node.
     pub(super) fn remove(&mut self, slot: ArenaSlot, name: &[u8]) -> Result<(), Errno> {
         self.write(&[TAG_FREE], Self::position(slot))?;
         self.free.entry(units_for(name)).or_default().push(slot);
@@ -180,11 +189,12 @@ impl InodeTable {
         }
         let len = FIXED_BYTES + name.len();
         bytes.get_mut(FIXED_BYTES..len).ok_or(Errno::NAMETOOLONG)?.copy_from_slice(name);
-        // The whole slot, so that the file always ends at a slot's end.
+        // Write the whole slot, so that the file always ends at a slot boundary.
         let whole = usize::from(units) * UNIT_BYTES;
         let mut padded = [0u8; 320];
         padded[..len].copy_from_slice(&bytes[..len]);
-        // A killed process may stop a write between two pages; one unit never lies across two.
+        // A kill can interrupt a write at a page boundary, but a single unit never spans two pages.
+        // The first unit holds the tag, so write that unit last.
         if units > 1 {
             self.write(&padded[..whole], Self::position(slot))?;
         }
@@ -203,7 +213,7 @@ impl InodeTable {
     }
 }
 
-/// Length of the slot that holds `name`, in units. Names have at most 255 bytes: 5 units.
+/// Returns the length in units of a slot that holds `name`. The longest name, 255 bytes, needs 5.
 fn units_for(name: &[u8]) -> u8 {
     u8::try_from((FIXED_BYTES + name.len()).div_ceil(UNIT_BYTES)).unwrap_or(u8::MAX)
 }

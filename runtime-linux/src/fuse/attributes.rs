@@ -1,22 +1,23 @@
-//! How a file's attributes look in replies.
+//! Encodes file attributes in FUSE replies.
 
 use rustix::fs::Statx;
 
 use super::abi::ReplyEncoder;
 use crate::storage::volume::fs::device_number;
 
-/// How long the kernel may keep names and attributes: for ever, since only Havre changes them.
+/// How long the kernel may cache names and attributes. This is effectively for ever, because only
+/// Havre changes them.
 const KEEP_SECONDS: u64 = 10 * 365 * 86_400;
-/// The bits of a mode that lend a program the rights of its owner or group.
+/// The set-user-id and set-group-id bits.
 const SET_ID_BITS: u16 = 0o6000;
 const KIND_MASK: u16 = 0o170_000;
 const REGULAR: u16 = 0o100_000;
 
-/// Seconds that the kernel may keep attributes. It does not notice that a write has cleared set-id
-/// bits, so it must ask before each start of a program that has them.
+/// Returns how many seconds the kernel may cache these attributes. The attributes of a set-id file
+/// are never cached, because the kernel does not notice when a write clears the set-id bits.
 const fn keep_seconds(about: &Statx) -> u64 {
-    let lends = about.stx_mode & KIND_MASK == REGULAR && about.stx_mode & SET_ID_BITS != 0;
-    if lends { 0 } else { KEEP_SECONDS }
+    let is_set_id = about.stx_mode & KIND_MASK == REGULAR && about.stx_mode & SET_ID_BITS != 0;
+    if is_set_id { 0 } else { KEEP_SECONDS }
 }
 
 fn put_attributes(out: &mut Vec<u8>, about: &Statx) {
@@ -38,7 +39,7 @@ fn put_attributes(out: &mut Vec<u8>, about: &Statx) {
     out.put32(0);
 }
 
-/// Appends the answer to a lookup.
+/// Appends the reply to a lookup.
 pub(super) fn put_entry(out: &mut Vec<u8>, node: u64, generation: u32, about: &Statx) {
     out.put64(node);
     out.put64(generation.into());
@@ -48,7 +49,7 @@ pub(super) fn put_entry(out: &mut Vec<u8>, node: u64, generation: u32, about: &S
     put_attributes(out, about);
 }
 
-/// Appends the answer to a lookup that found nothing: the kernel remembers that too.
+/// Appends the reply to a lookup that found nothing. The kernel caches this result too.
 pub(super) fn put_absent(out: &mut Vec<u8>) {
     let start = out.len();
     out.put64(0);
@@ -57,17 +58,17 @@ pub(super) fn put_absent(out: &mut Vec<u8>) {
     out.resize(start + ENTRY_BYTES, 0);
 }
 
-/// Length of what [`put_entry`] appends.
+/// The number of bytes that [`put_entry`] appends.
 pub(super) const ENTRY_BYTES: usize = 128;
 
-/// Appends the answer to a question about attributes.
+/// Appends the reply to GETATTR or SETATTR.
 pub(super) fn put_answer(out: &mut Vec<u8>, about: &Statx) {
     out.put64(keep_seconds(about));
     out.put64(0);
     put_attributes(out, about);
 }
 
-/// Appends the answer to STATX.
+/// Appends the reply to STATX.
 pub(super) fn put_statx(out: &mut Vec<u8>, about: &Statx) {
     out.put64(keep_seconds(about));
     out.resize(out.len() + 24, 0);

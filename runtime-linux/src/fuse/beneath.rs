@@ -1,12 +1,14 @@
-//! Opens the directory beneath a mount so that an on-access scanner cannot deadlock the session.
+//! Opens the backing directory of a mount in such a way that an on-access virus scanner cannot
+//! deadlock the session.
 //!
-//! A scanner holds the session's `open` of a file until it has looked at the file, and some
-//! scanners open it again by the path that the kernel reports. If that path led through our mount,
-//! the scanner would wait for the session, and the session for the scanner.
+//! A scanner blocks the session's `open` of a file until it has scanned the file. Some scanners
+//! reopen the file by the path that the kernel reports. If that path led through Havre's mount, the
+//! scanner and the session would wait for each other.
 //!
-//! The directory is therefore opened on a detached mount of its own. Scanners that watch mounts see
-//! nothing of it. Those that watch the directory or its file system get paths that begin at the
-//! replicated directory, such as `/table` for `/data/table`, which do not lead through our mount.
+//! The directory is therefore opened through a detached clone of its mount. Scanners that watch
+//! mounts do not see this clone. Scanners that watch the directory or its file system get paths
+//! relative to the replicated directory, such as `/table` for `/data/table`. Those paths do not
+//! lead through Havre's mount.
 //!
 //! Sources: fanotify(7), open_tree(2).
 
@@ -21,7 +23,8 @@ use super::mounts_below;
 use crate::storage::volume::fs::open_root;
 
 pub(super) fn open(directory: &Path) -> Result<OwnedFd, Errno> {
-    // A detached mount lacks the mounts inside it, and would serve what they hide instead of EXDEV.
+    // A detached clone does not contain nested mounts. Through a clone, an access would reach the
+    // files hidden under such a mount, instead of failing with EXDEV.
     if mounts_below(directory).is_ok_and(|inside| !inside.is_empty()) {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOATIME;
         return rustix::fs::open(directory, flags, Mode::empty());

@@ -1,16 +1,18 @@
-//! Receive buffers: limits how many are in use, and lends them to the data path, which sends their
-//! payload to the peer.
+//! Manages the buffers that receive FUSE requests, and limits how many are in use. The data path
+//! can borrow a buffer to send its payload to the peer.
 
 use std::ops::Range;
 
 use super::{AppliedOperation, BUFFER_BYTES, ServedFiles, serve::BACKGROUND_MAX};
 
-/// Receive buffers in use at most; beyond it no further request is read.
+/// The maximum number of buffers in use. At this limit, no further request is read.
 pub(super) const BUFFERS_MAX: usize = 36;
-/// The same while writes wait for a slow link. The kernel hands its requests over in order, so a
-/// small commit is seen only when all writes before it have been read.
+/// A higher limit, which applies while writes wait for a slow link. The kernel delivers requests in
+/// order. The session must therefore read all earlier writes before it can see a later request,
+/// such as a database's small commit.
 const BACKLOG_BUFFERS_MAX: usize = BACKGROUND_MAX as usize + BUFFERS_MAX;
-/// Buffers in use above which none is lent, so that requests can still be received.
+/// Buffers are lent only while at most this many are in use. The remaining buffers are reserved for
+/// receiving requests.
 const LENT_MAX: usize = 28;
 
 /// The buffers of one mount.
@@ -31,7 +33,8 @@ impl ReceiveBuffers {
         self.pool.pop().unwrap_or_else(|| vec![0; BUFFER_BYTES])
     }
 
-    /// Takes one back. A buffer of another length did not come from here, and is dropped.
+    /// Returns a buffer to the pool. A buffer of a different length is not from this pool, and is
+    /// dropped.
     pub(super) fn recycle(&mut self, buffer: Vec<u8>) {
         if buffer.len() == BUFFER_BYTES {
             self.out = self.out.saturating_sub(1);
@@ -41,8 +44,8 @@ impl ReceiveBuffers {
 }
 
 impl ServedFiles {
-    /// Takes the buffer with the payload of a write out of it, unless too few would be left;
-    /// [`give_back`](Self::give_back) returns it.
+    /// Takes the buffer that holds a write's payload out of the operation. Returns `None` if too
+    /// few buffers would be left. Return the buffer with [`give_back`](Self::give_back).
     pub fn lend(&mut self, applied: &mut AppliedOperation) -> Option<(Vec<u8>, Range<usize>)> {
         let operation = &mut applied.operation;
         if self.buffers.out > LENT_MAX || operation.buffer.len() != BUFFER_BYTES {
@@ -52,7 +55,8 @@ impl ServedFiles {
         Some((std::mem::take(&mut operation.buffer), payload))
     }
 
-    /// Takes a lent buffer back. `None` means that it is lost; another may then take its place.
+    /// Takes back a lent buffer. `None` means that the buffer is lost, so a new one may be
+    /// allocated.
     pub fn give_back(&mut self, buffer: Option<Vec<u8>>) {
         match buffer {
             Some(buffer) => self.recycle(buffer),
@@ -60,7 +64,7 @@ impl ServedFiles {
         }
     }
 
-    /// Says whether writes wait for a slow link, so that more of them are to be read.
+    /// Sets whether writes are waiting for a slow link. If they are, more requests are read ahead.
     pub const fn take_backlog(&mut self, takes: bool) {
         self.buffers.takes_backlog = takes;
     }

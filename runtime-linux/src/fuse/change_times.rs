@@ -1,12 +1,15 @@
-//! Keeps the change times that applications were shown beyond the life of a mount.
+//! Preserves the change times (`ctime`) that applications have seen, across remounts.
 //!
-//! With the write-back cache the kernel stamps a file itself. The file beneath gets a later change
-//! time, which no call can set, and backup programs would take it for a change once the kernel has
-//! forgotten its own. So a table holds the kernel's time for as long as the file beneath keeps its.
+//! With the write-back cache, the kernel sets a file's change time itself. The backing file gets a
+//! later change time, which no system call can correct. When the kernel forgets its own value,
+//! backup programs would see the later time and treat the file as modified. A table therefore
+//! stores the kernel's time. The stored time stays valid as long as the backing file keeps its
+//! change time.
 //!
-//! The table is a sparse file of slots, chosen by inode number. A slot has two little-endian words
-//! of nanoseconds: the change time beneath XOR the inode number, and the kernel's time. It is only
-//! a cache and is never synced: a file whose slot is lost or taken shows the time beneath.
+//! The table is a sparse file of slots, indexed by inode number. A slot has two little-endian
+//! words. The first is the backing file's change time XOR the inode number. The second is the
+//! kernel's time. Both times are in nanoseconds. The table is only a cache and is never synced. If
+//! a file's slot is lost or reused, the file shows the backing file's time.
 
 use std::{
     collections::HashMap,
@@ -23,9 +26,11 @@ use std::{
 
 /// The table has 4 Mi slots, which are 64 MiB.
 const SLOT_BITS: u32 = 22;
-/// Slots that wait to be written. More are dropped, which happens if the state disk hangs.
+/// The maximum number of slots that wait to be written. If the state disk hangs, this limit is
+/// reached and further slots are dropped.
 const UNWRITTEN_MAX: usize = 1 << 17;
-/// A file that is synced all the time costs one write in this period.
+/// Slots are written at this interval. A file that is synced constantly therefore costs only one
+/// write per interval.
 const WRITE_PERIOD: Duration = Duration::from_secs(1);
 
 type Slot = [[u8; 8]; 2];
@@ -33,12 +38,12 @@ type Slot = [[u8; 8]; 2];
 #[derive(Debug)]
 struct SharedSlots {
     file: File,
-    /// By their offsets.
+    /// The slots that wait to be written, by file offset.
     unwritten: Mutex<HashMap<u64, Slot>>,
 }
 
-/// One mount's use of the table of its module. A thread writes, so that a frozen state disk holds
-/// up no application.
+/// A handle to the module's table. Each mount has one. A separate thread does the writing, so that
+/// a frozen state disk cannot block an application.
 #[derive(Debug)]
 pub(super) struct ChangeTimeTable {
     root: u8,
@@ -47,7 +52,7 @@ pub(super) struct ChangeTimeTable {
 }
 
 impl ChangeTimeTable {
-    /// Opens or creates the table, for directory number `root`.
+    /// Opens or creates the table, for the replicated directory with index `root`.
     pub(super) fn open(path: &Path, root: u8) -> io::Result<Self> {
         let file = File::options()
             .read(true)
@@ -63,30 +68,32 @@ impl ChangeTimeTable {
         Ok(Self { root, slots, wake })
     }
 
-    /// Notes that the kernel shows `told` for the inode whose change time is `beneath`.
-    pub(super) fn remember(&self, inode: u64, beneath: i64, told: i64) {
+    /// Records that the kernel shows the change time `shown` for `inode`, whose backing file has
+    /// the change time `backing_ctime`.
+    pub(super) fn remember(&self, inode: u64, backing_ctime: i64, shown: i64) {
         let mut unwritten = self.slots.unwritten();
         if unwritten.is_empty() {
             let _ = self.wake.try_send(());
         }
         if unwritten.len() < UNWRITTEN_MAX {
-            unwritten.insert(self.offset(inode), [key(inode, beneath), told.to_le_bytes()]);
+            unwritten.insert(self.offset(inode), [key(inode, backing_ctime), shown.to_le_bytes()]);
         }
     }
 
-    /// What the kernel showed, unless the inode has changed since.
-    pub(super) fn recall(&self, inode: u64, beneath: i64) -> Option<i64> {
+    /// Returns the change time that the kernel showed, unless the backing file has changed since.
+    pub(super) fn recall(&self, inode: u64, backing_ctime: i64) -> Option<i64> {
         let offset = self.offset(inode);
         let unwritten = self.slots.unwritten().get(&offset).copied();
-        let [found, told] = unwritten.or_else(|| {
+        let [found, shown] = unwritten.or_else(|| {
             let mut slot = Slot::default();
             self.slots.file.read_exact_at(slot.as_flattened_mut(), offset).ok().map(|()| slot)
         })?;
-        (found == key(inode, beneath)).then_some(i64::from_le_bytes(told))
+        (found == key(inode, backing_ctime)).then_some(i64::from_le_bytes(shown))
     }
 
-    /// Neighbouring inodes share a page. The rest of the number and the directory shift the slot by
-    /// Fibonacci hashing.
+    /// Returns the file offset of an inode's slot. Neighbouring inodes share a page. The slot's
+    /// position is shifted by a Fibonacci hash of two values: the high bits of the inode number,
+    /// and the directory's index.
     fn offset(&self, inode: u64) -> u64 {
         let far = (inode >> SLOT_BITS << u8::BITS) | u64::from(self.root);
         let shift = far.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOT_BITS);
@@ -94,8 +101,8 @@ impl ChangeTimeTable {
     }
 }
 
-const fn key(inode: u64, beneath: i64) -> [u8; 8] {
-    (beneath.cast_unsigned() ^ inode).to_le_bytes()
+const fn key(inode: u64, backing_ctime: i64) -> [u8; 8] {
+    (backing_ctime.cast_unsigned() ^ inode).to_le_bytes()
 }
 
 impl SharedSlots {
@@ -106,13 +113,16 @@ impl SharedSlots {
     fn write_until_closed(&self, woken: &Receiver<()>) {
         let mut batch = HashMap::new();
         while woken.recv().is_ok() {
-            // The end of the mount cuts this wait short.
+            // Closing the mount ends this wait early.
             let _ = woken.recv_timeout(WRITE_PERIOD);
             std::mem::swap(&mut batch, &mut self.unwritten());
             let write =
                 |(offset, slot): (u64, Slot)| self.file.write_all_at(slot.as_flattened(), offset);
             if let Err(error) = batch.drain().try_for_each(write) {
-                tracing::debug!(%error, "some change times will move at the next start");
+                tracing::debug!(
+                    %error,
+                    "cannot save change times: some will differ after the next start"
+                );
             }
         }
     }

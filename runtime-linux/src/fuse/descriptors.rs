@@ -1,9 +1,9 @@
-//! How many files a mount keeps open, and which of them it closes first.
+//! Limits how many files a mount keeps open, and decides which to close first.
 //!
-//! All mounts of a process share its limit of open files. A quarter is for files that may be
-//! closed, one for files with bytes that no barrier has covered, and one for files without a name;
-//! the rest is for connections and scripts. Further files without a name get a hidden name instead
-//! of a descriptor: [`unnamed`](crate::storage::volume::unnamed).
+//! All mounts of a process share its open-file limit. One quarter is for files that may be closed
+//! at any time, one quarter for files with unsynced data, and one quarter for unlinked files. The
+//! rest is for connections and scripts. If the unlinked files exceed their quarter, the extra ones
+//! get a hidden name instead of a descriptor. See [`unnamed`](crate::storage::volume::unnamed).
 
 use std::{
     collections::VecDeque,
@@ -19,36 +19,40 @@ use rustix::{
 use super::tree::{DIRECTORY, REGULAR};
 use crate::process::open_files;
 
-/// Mounts served by this process.
+/// The number of mounts that this process serves.
 static MOUNTS: AtomicUsize = AtomicUsize::new(0);
-/// Descriptors that a mount may always keep, however many mounts there are.
+/// The number of descriptors that a mount may always keep, however many mounts there are.
 const SHARE_MIN: usize = 64;
-/// Files kept open at most because no barrier has covered their bytes.
+/// The maximum number of files that are kept open because they have unsynced data.
 const UNSYNCED_MAX: usize = 16_384;
 
-/// Place in the queue. It tells a queued file from a later one with the same node number.
+/// A position in the queue. It distinguishes a queued file from a later file with the same node
+/// number.
 pub(super) type QueuePlace = u64;
 
-/// Open descriptors in the order in which they were last checked, and how many there may be.
+/// A queue of the open descriptors, ordered by when each was last checked. It also holds the limit
+/// on their number.
 #[derive(Debug)]
 pub(super) struct DescriptorQueue {
     queue: VecDeque<(u64, QueuePlace)>,
-    /// Files whose bytes no barrier has covered.
+    /// The files that have unsynced data.
     unsynced: VecDeque<(u64, QueuePlace)>,
     next: QueuePlace,
     wanted: usize,
     limit: usize,
 }
 
-/// What becomes of a descriptor when it is checked.
+/// What happens to a descriptor when it is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DescriptorFate {
-    /// It is closed, or the queue must not close it.
+    /// The descriptor leaves the queue. Either it is now closed, or the queue is not allowed to
+    /// close it.
     Gone,
-    /// It was used lately, and goes to the back of the queue.
+    /// The descriptor was used recently, and goes to the back of the queue.
     Stays,
-    /// No barrier has covered the file's bytes. Only a descriptor that stays open reports that the
-    /// disk failed to write them, so it is closed only if there are too many of these.
+    /// The file has unsynced data. A write-back error is reliably reported only through a
+    /// descriptor that stayed open. This descriptor is therefore closed only if too many files have
+    /// unsynced data.
     Unsynced,
 }
 
@@ -61,22 +65,24 @@ impl DescriptorQueue {
         Self { queue: VecDeque::new(), unsynced: VecDeque::new(), next: 1, wanted, limit }
     }
 
-    /// This mount's share of one of `parts` equal parts of the limit.
+    /// Divides the open-file limit into `parts` equal parts, and returns this mount's share of one
+    /// part.
     fn share(&self, parts: usize) -> usize {
         (self.limit / parts / MOUNTS.load(Ordering::Relaxed).max(1)).max(SHARE_MIN)
     }
 
-    /// How many may be kept now.
+    /// Returns how many descriptors may be kept open now.
     fn most(&self) -> usize {
         self.wanted.min(self.share(4))
     }
 
-    /// How many files without a name may be held open now.
+    /// Returns how many unlinked files may be kept open now.
     pub(super) fn most_pinned(&self) -> usize {
         self.share(4)
     }
 
-    /// Puts a node at the back. The caller keeps the returned place, never 0, with the node.
+    /// Appends a node to the queue. Returns its position, which is never 0. The caller stores the
+    /// position with the node.
     pub(super) fn queue(&mut self, node: u64) -> QueuePlace {
         let turn = self.next;
         self.next += 1;
@@ -84,8 +90,9 @@ impl DescriptorQueue {
         turn
     }
 
-    /// Asks `look` about the oldest descriptors until few enough are left, about each at most
-    /// twice. Its last argument says that the descriptor must be closed.
+    /// Calls `look` for the oldest descriptors until the queue is short enough. Each descriptor is
+    /// visited at most twice. If the last argument of `look` is `true`, the descriptor must be
+    /// closed.
     pub(super) fn make_room(
         &mut self,
         mut look: impl FnMut(u64, QueuePlace, bool) -> DescriptorFate,
@@ -114,14 +121,14 @@ impl Drop for DescriptorQueue {
     }
 }
 
-/// Opens an entry in the way that suits its kind.
+/// Opens an entry with the flags that suit its file type.
 pub(super) fn open_entry(directory: &OwnedFd, name: &[u8], kind: u32) -> Result<OwnedFd, Errno> {
     let common = OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let open = |flags| rustix::fs::openat(directory, name, flags | common, Mode::empty());
     match kind {
         DIRECTORY => open(OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOATIME),
         REGULAR => match open(OFlags::RDWR | OFlags::NOATIME | OFlags::NONBLOCK) {
-            // Immutable, on a read-only file system, or a running program's text.
+            // The file is immutable, on a read-only file system, or being executed.
             Err(Errno::ROFS | Errno::PERM | Errno::ACCESS | Errno::TXTBSY) => {
                 open(OFlags::RDONLY | OFlags::NONBLOCK)
             }
@@ -161,7 +168,8 @@ mod tests {
         assert_eq!(few.most(), 4096);
     }
 
-    /// The queue may hold several places for one node number: of this file, and of an earlier one.
+    /// The queue may contain the same node number twice: once for this file, and once for an
+    /// earlier file.
     #[test]
     fn a_file_without_a_name_stays_open_however_full_the_queue_is() {
         let dir = tempfile::tempdir().expect("tempdir");

@@ -1,6 +1,7 @@
-//! `/dev/fuse` and the mount: open, mount over a directory, read requests, write replies.
+//! Opens `/dev/fuse`, mounts it over a directory, reads requests and writes replies.
 //!
-//! The descriptor survives its daemon when a holder keeps a duplicate; see [`super::FuseSession`].
+//! The connection survives the daemon if the descriptor store keeps a duplicate of the descriptor.
+//! See [`super::FuseSession`].
 
 use std::{
     ffi::CString,
@@ -28,11 +29,12 @@ use super::{
     loop_device, selinux,
 };
 
-/// Type of our mounts, as the kernel lists them.
+/// The file-system type of Havre's mounts, as the mount table shows it.
 const KIND: &str = "fuseblk.havre";
-/// Their type where no loop device can be had, and in release 0.2.0 and older.
+/// The file-system type that is used if no loop device is available. Releases up to 0.2.0 always
+/// used this type.
 const PLAIN_KIND: &str = "fuse.havre";
-/// Symbolic links that are followed, as many as the kernel follows.
+/// The maximum number of symbolic links to follow. The kernel has the same limit.
 const LINKS_MAX: u32 = 40;
 /// Where the kernel shows its FUSE connections.
 const CONTROL: &str = "/sys/fs/fuse/connections";
@@ -41,18 +43,18 @@ const CONTROL: &str = "/sys/fs/fuse/connections";
 #[derive(Debug)]
 pub(super) struct FuseDevice {
     fd: OwnedFd,
-    /// Declared last, so that it is closed last.
+    /// Keeps the mount namespace alive. Declared last, so that it is closed last.
     namespace: OwnedFd,
 }
 
-/// What one attempt to read a request gave.
+/// The result of one attempt to read a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Received {
     /// A request of this many bytes is in the buffer.
     Request(usize),
-    /// There is none now.
+    /// No request is waiting.
     Nothing,
-    /// The file system was unmounted or the connection aborted.
+    /// The file system was unmounted, or the connection was aborted.
     Gone,
 }
 
@@ -68,18 +70,18 @@ impl FuseDevice {
         Ok(Self { fd, namespace: pin_namespace()? })
     }
 
-    /// What a process must keep open to use the connection.
+    /// Returns the descriptors that a process must keep open to use the connection.
     pub(super) fn descriptors(&self) -> [BorrowedFd<'_>; 2] {
         [self.fd.as_fd(), self.namespace.as_fd()]
     }
 
-    /// The descriptor, to wait for requests and to hand to a holder.
+    /// Returns the descriptor, for polling and for the descriptor store.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
 
-    /// Mounts this connection over `directory`, with the restrictions and the SELinux label of what
-    /// is beneath. Returns warnings for the administrator.
+    /// Mounts this connection over `directory`, with the same restrictions and SELinux label as the
+    /// backing directory. Returns warnings for the administrator.
     pub(super) fn mount(
         &self,
         directory: &Path,
@@ -133,7 +135,8 @@ impl FuseDevice {
             match rustix::io::readv(&self.fd, &mut [IoSliceMut::new(buffer)]) {
                 Ok(len) => return Ok(Received::Request(len)),
                 Err(Errno::AGAIN) => return Ok(Received::Nothing),
-                // ENOENT: the request was aborted before it could be read; EINTR: a signal.
+                // ENOENT means that the request was aborted before it could be read. EINTR means
+                // that a signal arrived.
                 Err(Errno::INTR | Errno::NOENT) => {}
                 Err(Errno::NODEV | Errno::CONNABORTED) => return Ok(Received::Gone),
                 Err(error) => return Err(error),
@@ -143,7 +146,7 @@ impl FuseDevice {
 
     /// Sends the reply to request `unique`.
     ///
-    /// `ENOENT` means that nobody waits for it any more.
+    /// `ENOENT` means that the request is no longer waiting for a reply.
     pub(super) fn reply(
         &self,
         unique: u64,
@@ -154,27 +157,30 @@ impl FuseDevice {
         self.send(code, unique, body)
     }
 
-    /// Tells the kernel not to report signals to a process that waits for a request: the process
-    /// waits on in any case. `unique` is any request that has not been answered.
+    /// Tells the kernel to stop sending interrupt requests, because a process that gets a signal
+    /// has to wait for its reply anyway. `unique` is the ID of any request that still awaits its
+    /// reply.
     pub(super) fn refuse_interrupts(&self, unique: u64) {
-        // It fails if nobody waits for that request any more; the next request will do.
+        // This fails if that request is no longer waiting. A later request is then used instead.
         let _ = self.reply(unique | UNIQUE_INTERRUPT, Some(Errno::NOSYS), &[]);
     }
 
-    /// Makes the kernel forget the attributes of a node: it asks for them before the next write.
+    /// Invalidates a node's cached attributes, so that the kernel requests them before the next
+    /// write.
     pub(super) fn expire_attributes(&self, node: u64) -> Result<(), Errno> {
-        // A negative offset keeps the contents.
+        // A negative offset keeps the cached content.
         self.expire(node, u64::MAX, 0)
     }
 
-    /// Makes the kernel drop these bytes of a file from its cache. Waits for requests about them,
-    /// so another thread must serve them.
+    /// Invalidates a range of a file in the page cache. This call waits for pending requests on
+    /// that range, so another thread must serve them.
     pub(super) fn expire_content(&self, node: u64, offset: u64, len: u64) -> Result<(), Errno> {
         self.expire(node, offset, len)
     }
 
-    /// Makes the kernel look a name up again. If it `stays`, the kernel keeps the entry meanwhile.
-    /// Waits for requests about the directory, so another thread must serve them.
+    /// Makes the kernel repeat its lookup of a name. If `stays` is set, the kernel keeps the entry
+    /// until that lookup. This call waits for pending requests on the directory, so another thread
+    /// must serve them.
     pub(super) fn expire_name(&self, parent: u64, name: &[u8], stays: bool) -> Result<(), Errno> {
         let mut body = Vec::with_capacity(17 + name.len());
         body.put64(parent);
@@ -193,7 +199,7 @@ impl FuseDevice {
         self.send(NOTIFY_INVAL_INODE, 0, &body)
     }
 
-    /// Asks the kernel to send every request again that has not been answered.
+    /// Asks the kernel to resend every request that has not been replied to.
     pub(super) fn request_resend(&self) -> Result<(), Errno> {
         self.send(NOTIFY_RESEND, 0, &[])
     }
@@ -214,26 +220,27 @@ impl FuseDevice {
     }
 }
 
-/// Warnings about limits that the administrator has set for requests: the kernel ends the mount if
-/// one takes longer. A barrier may have to wait longer, for the other node or for the next daemon.
+/// Returns a warning for each FUSE request timeout that the administrator has set. The kernel
+/// aborts the mount if a request exceeds such a timeout, but an `fsync` may have to wait longer for
+/// the other node or for a restarting daemon.
 pub(super) fn request_timeouts() -> Vec<String> {
     let names = ["fs.fuse.default_request_timeout", "fs.fuse.max_request_timeout"];
-    let said = names.iter().filter_map(|name| {
+    let found = names.iter().filter_map(|name| {
         let value = fs::read_to_string(format!("/proc/sys/{}", name.replace('.', "/"))).ok()?;
         let value = value.trim();
         (value != "0").then(|| {
             format!(
-                "{name} is {value}: the kernel takes the replicated directory away from the \
-                 application if one request waits that many seconds; set it to 0 with sysctl and \
-                 start the module again"
+                "{name} is {value}: if a request waits that many seconds, the kernel aborts the \
+                 mount and the application loses the replicated directory; set this parameter \
+                 to 0 with sysctl and start the module again"
             )
         })
     });
-    said.collect()
+    found.collect()
 }
 
-/// A warning if this machine could pass `syncfs` on, but not to the mount that an earlier daemon
-/// has made over `directory`.
+/// Returns a warning if the mount over `directory` cannot receive `syncfs` requests, although this
+/// machine supports them. That can happen with a mount that an earlier daemon created.
 pub(super) fn lacks_syncfs(directory: &Path) -> Option<String> {
     let mounted = mounted_at(directory).ok()??;
     (mounted.kind == PLAIN_KIND && syncfs_is_barrier()).then(|| {
@@ -243,28 +250,31 @@ pub(super) fn lacks_syncfs(directory: &Path) -> Option<String> {
     })
 }
 
-/// Whether a mount of this type serves a replicated directory.
+/// Returns whether a mount of this type serves a replicated directory.
 pub fn is_replicated(kind: &str) -> bool {
     [KIND, PLAIN_KIND].contains(&kind)
 }
 
-/// Keeps this thread's mount namespace alive. Each process that has a connection open must do so.
+/// Keeps this thread's mount namespace alive. Every process that has a FUSE connection open must do
+/// this.
 ///
-/// The end of a namespace unmounts, and that waits for an answer unless the connection has ended. A
-/// process that exits leaves its namespace before its descriptors are closed, so the last process
-/// of a container would wait for itself.
+/// Destroying a namespace unmounts its mounts. Unmounting a FUSE mount waits for a reply, unless
+/// the connection has been closed. An exiting process leaves its namespace before its descriptors
+/// are closed. Without this pin, the last process of a container would therefore wait for its own
+/// reply.
 ///
 /// # Errors
-/// If `/proc` is not mounted, or no descriptor is free.
+/// Fails if `/proc` is not mounted, or no descriptor is free.
 pub(crate) fn pin_namespace() -> Result<OwnedFd, Errno> {
     rustix::fs::open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// Takes the mount over `directory` away. If it serves a replicated directory, its connection ends
-/// too, because the kernel would otherwise wait for an answer of a daemon that no longer serves.
+/// Unmounts the top mount at `directory`. If it is one of Havre's mounts, also aborts its
+/// connection. Without the abort, the kernel would wait for a reply from a daemon that no longer
+/// serves the mount.
 ///
 /// # Errors
-/// What the kernel says; `EINVAL` if nothing is mounted there.
+/// Returns the kernel's error, which is `EINVAL` if nothing is mounted there.
 pub fn unmount(directory: &Path) -> Result<(), Errno> {
     let mut flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
     let top = mounted_at(directory).ok().flatten();
@@ -272,8 +282,9 @@ pub fn unmount(directory: &Path) -> Result<(), Errno> {
     rustix::mount::unmount(resolved(directory), flags)
 }
 
-/// The path without symbolic links, as the kernel lists it. The mount itself is not touched: nobody
-/// may be serving it, or the caller may be.
+/// Resolves the symbolic links in a path, so that it matches the mount table. Does not access the
+/// mount itself. Such an access could block if no process serves the mount, or if the calling
+/// thread is the one that serves it.
 pub(crate) fn resolved(directory: &Path) -> PathBuf {
     let mut path = directory.to_owned();
     for _ in 0..LINKS_MAX {
@@ -287,18 +298,18 @@ pub(crate) fn resolved(directory: &Path) -> PathBuf {
     }
 }
 
-/// Whether something is mounted at `directory`, and what kind of file system.
+/// Returns the top file system that is mounted at `directory`, if there is one.
 ///
 /// # Errors
-/// If the list of mounts cannot be read.
+/// Fails if the mount table cannot be read.
 pub fn mounted_at(directory: &Path) -> std::io::Result<Option<MountedFileSystem>> {
     Ok(mounts_at(directory)?.pop())
 }
 
-/// Everything that is mounted at `directory`, the topmost last.
+/// Returns every file system that is mounted at `directory`, with the top one last.
 ///
 /// # Errors
-/// If the list of mounts cannot be read.
+/// Fails if the mount table cannot be read.
 pub fn mounts_at(directory: &Path) -> std::io::Result<Vec<MountedFileSystem>> {
     let wanted = escape(&resolved(directory));
     let table = fs::read_to_string("/proc/self/mountinfo")?;
@@ -306,10 +317,10 @@ pub fn mounts_at(directory: &Path) -> std::io::Result<Vec<MountedFileSystem>> {
     Ok(lines.filter_map(MountedFileSystem::parse).collect())
 }
 
-/// Where something is mounted below `directory`, as `/proc/self/mountinfo` writes the paths.
+/// Returns the mount points below `directory`, escaped as in `/proc/self/mountinfo`.
 ///
 /// # Errors
-/// If the list of mounts cannot be read.
+/// Fails if the mount table cannot be read.
 pub fn mounts_below(directory: &Path) -> std::io::Result<Vec<String>> {
     let above = format!("{}/", escape(&resolved(directory)));
     let table = fs::read_to_string("/proc/self/mountinfo")?;
@@ -317,7 +328,8 @@ pub fn mounts_below(directory: &Path) -> std::io::Result<Vec<String>> {
     Ok(places.filter(|place| place.starts_with(&above)).map(str::to_owned).collect())
 }
 
-/// The source shown for mounts of the daemon `owner`; 0 is no particular one.
+/// Returns the name that appears as the source in the mount table, for the daemon with ID `owner`.
+/// The ID 0 stands for no particular daemon.
 pub fn source(owner: u64) -> String {
     if owner == 0 { "havre".to_owned() } else { format!("havre-{owner:016x}") }
 }
@@ -325,11 +337,11 @@ pub fn source(owner: u64) -> String {
 /// A mounted file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountedFileSystem {
-    /// Type as in the kernel's list: see [`is_replicated`].
+    /// The type, as the mount table shows it. See [`is_replicated`].
     pub kind: String,
-    /// The source, as given by whoever mounted it.
+    /// The source name that was given to `mount`.
     pub source: String,
-    /// Number of its FUSE connection.
+    /// The number of the mount's FUSE connection.
     pub connection: u32,
 }
 
@@ -337,16 +349,16 @@ impl MountedFileSystem {
     /// Reads a line of `/proc/PID/mountinfo`.
     pub fn parse(line: &str) -> Option<Self> {
         let (major, minor) = line.split(' ').nth(2)?.split_once(':')?;
-        // The kernel's own form of a device number.
+        // The connection number is the device number in the kernel's internal encoding.
         let connection = major.parse::<u32>().ok()? << 20 | minor.parse::<u32>().ok()?;
         let mut fields = line.split_once(" - ")?.1.split(' ').map(str::to_owned);
         Some(Self { kind: fields.next()?, source: fields.next()?, connection })
     }
 
-    /// Fails every request that waits for a daemon, at once and for good.
+    /// Aborts the connection, so that all pending and future requests fail immediately.
     ///
     /// # Errors
-    /// If there is no such connection or its control file cannot be written.
+    /// Fails if the connection does not exist or its control file cannot be written.
     pub fn abort(&self) -> std::io::Result<()> {
         let control = Path::new(CONTROL);
         let path = control.join(self.connection.to_string()).join("abort");
@@ -354,13 +366,13 @@ impl MountedFileSystem {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             other => return other,
         }
-        // Systems without systemd do not mount the control files by themselves.
+        // Systems without systemd do not mount the control file system automatically.
         rustix::mount::mount("fusectl", control, "fusectl", MountFlags::empty(), None)?;
         fs::write(path, "1")
     }
 }
 
-/// A path as `/proc/self/mountinfo` shows it.
+/// Escapes a path as `/proc/self/mountinfo` does.
 fn escape(path: &Path) -> String {
     let mut shown = Vec::new();
     for byte in path.as_os_str().as_bytes() {

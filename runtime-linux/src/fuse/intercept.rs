@@ -1,22 +1,24 @@
-//! The boundary between the file system and whoever replicates it.
+//! The interface between the FUSE file system and the interceptor. The interceptor is the code that
+//! replicates the file system's changes.
 //!
-//! Each request of an application that changes something becomes one [`Operation`]. It is given
-//! to [`Interceptor::submit`], which may keep it as long as it likes:
+//! Each application request that changes something becomes one [`Operation`]. The operation is
+//! passed to [`Interceptor::submit`], and the interceptor may hold it for any length of time:
 //!
 //! ```text
 //! submit(operation) -> make the intent durable -> ServedFiles::apply -> ship -> ServedFiles::reply
-//!                                          (or Operation::raw, io_uring, ServedFiles::applied)
+//!                                        (or ServedFiles::raw, io_uring, ServedFiles::applied)
 //! ```
 //!
-//! The types enforce the order: `apply` turns an [`Operation`] into an [`AppliedOperation`], and
-//! only an `AppliedOperation` can be replied to. Several operations may be pending; apply those
-//! that concern the same file or directory in the sequence in which they were submitted. Everything
-//! happens on the thread that calls [`FuseSession::turn`](super::FuseSession::turn).
+//! The types enforce this sequence: `apply` turns an [`Operation`] into an [`AppliedOperation`],
+//! and `reply` accepts only an `AppliedOperation`. Several operations may be pending. Operations on
+//! the same file or directory must be applied in the order of submission. Everything happens on the
+//! thread that calls [`FuseSession::turn`](super::FuseSession::turn).
 //!
-//! `Open` and `Close` are left to the interceptor, because they belong to one connection of the
-//! data stream. Changes name files by [`FileId`]; before the first change that names an id on a
-//! connection, ask [`ServedFiles::location`] and send `Open`; send `Close` when
-//! [`Interceptor::closed`] is called. `Create` and `Temporary` bind their id themselves.
+//! Changes identify files by [`FileId`]. An `Open` change binds an ID to a file on the peer, and a
+//! `Close` change ends the binding. A binding is valid for only one connection to the peer, so the
+//! interceptor must generate these changes itself. Before an ID is first used on a connection, call
+//! [`ServedFiles::location`] and send `Open`. Send `Close` when [`Interceptor::closed`] is called.
+//! `Create` and `Temporary` bind their own IDs.
 
 use std::{ops::Range, os::fd::OwnedFd, sync::Arc};
 
@@ -27,16 +29,16 @@ use rustix::io::Errno;
 
 use super::{ServedFiles, action::FileAction, perform::ActionOutcome};
 
-/// Decides when changes are made and when applications are told.
+/// Decides when changes are applied and when applications get their replies.
 pub trait Interceptor {
-    /// Takes one operation; sooner or later it must be applied and replied to.
+    /// Takes one operation, which the interceptor must eventually apply and reply to.
     fn submit(&mut self, files: &mut ServedFiles, operation: Operation);
 
-    /// The kernel has forgotten the file: no change will name `id` again.
+    /// Reports that the kernel has forgotten the file. No later change will use `id`.
     fn closed(&mut self, id: FileId);
 }
 
-/// One request that changes something, not yet carried out.
+/// A request that changes something and has not been applied yet.
 #[derive(Debug)]
 #[must_use = "an application waits for it"]
 pub struct Operation {
@@ -51,7 +53,7 @@ pub struct Operation {
     pub(super) ticket: u64,
     /// How many operations had been applied when this one was prepared.
     pub(super) prepared_at: u64,
-    /// Number of the request; `None`: nobody waits.
+    /// The ID of the FUSE request, or `None` if no application is waiting for this operation.
     pub(super) unique: Option<u64>,
     pub(super) resent: bool,
 }
@@ -78,7 +80,8 @@ impl ApplicationFiles for ServedFiles {
 }
 
 impl Operation {
-    /// What the data path needs to know of an operation in directory number `root`.
+    /// Returns the data path's view of this operation. `root` is the index of the replicated
+    /// directory.
     pub fn in_directory(&self, root: u8) -> FileOperation<'_> {
         FileOperation {
             root,
@@ -90,39 +93,41 @@ impl Operation {
         }
     }
 
-    /// The changes, in order, as far as they are known before the operation is applied: enough to
-    /// mark what may differ from the peer.
+    /// Returns the operation's changes, in order. Some details become known only when the operation
+    /// is applied, but this list is enough to mark the affected regions as dirty.
     pub fn changes(&self) -> &[ReplicatedChange] {
         &self.changes
     }
 
-    /// The bytes of a write.
+    /// Returns the data of a write.
     pub fn payload(&self) -> &[u8] {
         &self.buffer[self.payload.clone()]
     }
 
-    /// The regular file whose bytes or attributes change.
+    /// Returns the regular file whose content or attributes change.
     pub const fn file(&self) -> Option<&FileReference> {
         self.file.as_ref()
     }
 
-    /// The bytes of that file that may change.
+    /// Returns the range of the file that may change.
     pub const fn range(&self) -> Option<&Range<u64>> {
         self.range.as_ref()
     }
 
-    /// A file that loses its last known name by this operation while an application may still
-    /// use it: bind its id on the connection before the change is sent.
+    /// If this operation removes a file's last known name, returns that file. An application may
+    /// still use the file, so bind its ID on the connection before sending the change.
     pub const fn last_name_of(&self) -> Option<FileId> {
         self.last_name_of
     }
 
-    /// Whether an application waits here until everything before it is durable.
+    /// Returns whether this is a barrier: the application waits until all earlier changes are
+    /// durable.
     pub fn is_barrier(&self) -> bool {
         self.changes.iter().any(ReplicatedChange::is_barrier)
     }
 
-    /// Whether a barrier leaves out attributes that are not needed to read the data back.
+    /// Returns whether this barrier works like `fdatasync`, which syncs only the data and the
+    /// attributes needed to read it.
     pub const fn syncs_data_only(&self) -> bool {
         matches!(
             self.action,
@@ -130,13 +135,13 @@ impl Operation {
         )
     }
 
-    /// Position among all operations of this mount, counting up.
+    /// Returns the sequence number of this operation within its mount.
     pub const fn ticket(&self) -> u64 {
         self.ticket
     }
 
-    /// Moves a small payload out of the big receive buffer, which goes back to the pool. Call it
-    /// before keeping an operation for later.
+    /// Copies a small payload out of the large receive buffer, and returns that buffer to the pool.
+    /// Call this before holding an operation for later.
     pub fn settle(&mut self, files: &mut ServedFiles) {
         const SMALL: usize = 64 << 10;
         if self.payload.len() > SMALL || self.buffer.capacity() <= SMALL {
@@ -157,12 +162,12 @@ pub struct AppliedOperation {
 }
 
 impl AppliedOperation {
-    /// The changes that were made, in order; empty if the operation failed.
+    /// Returns the changes that were made, in order. Empty if the operation failed.
     pub fn changes(&self) -> &[ReplicatedChange] {
         &self.operation.changes
     }
 
-    /// The bytes of the write, cut to what was written.
+    /// Returns the data of a write, truncated to the bytes that were written.
     pub fn payload(&self) -> &[u8] {
         self.operation.payload()
     }
@@ -171,8 +176,8 @@ impl AppliedOperation {
         &self.operation
     }
 
-    /// Why it failed, if it did. A write that stopped halfway has changed something and counts as
-    /// done.
+    /// Returns the error if the operation failed. A partial write counts as successful, because it
+    /// has changed the file.
     pub fn error(&self) -> Option<Errno> {
         self.outcome.as_ref().err().copied()
     }
@@ -183,7 +188,7 @@ impl AppliedOperation {
     }
 }
 
-/// Applies and replies at once: the mount without replication.
+/// An interceptor without replication, which applies each operation and replies immediately.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PassThrough;
 
@@ -191,7 +196,7 @@ impl Interceptor for PassThrough {
     fn submit(&mut self, files: &mut ServedFiles, operation: Operation) {
         let mut applied = files.apply(operation);
         let operation = applied.operation();
-        // A write that is a barrier too.
+        // A write that is also a barrier still needs its sync.
         if operation.is_barrier()
             && operation.range.is_some()
             && let Some(file) = operation.file().and_then(|file| files.descriptor(file.id))

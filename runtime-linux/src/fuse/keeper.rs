@@ -1,20 +1,21 @@
-//! What a mount asks of the holder, which keeps descriptors alive while a daemon restarts.
+//! The interface between a mount and the descriptor store. The store is a process that keeps
+//! descriptors open while the daemon restarts.
 
 use std::os::fd::BorrowedFd;
 
-/// Keeps duplicates of the descriptors of files that have no name any more.
+/// Keeps duplicates of the descriptors of unlinked files.
 pub trait DescriptorKeeper: Send {
-    /// A file is about to lose its last known name.
+    /// Keeps the descriptor of a file that is about to lose its last known name.
     fn keep(&mut self, node: u64, descriptor: BorrowedFd<'_>);
 
-    /// The file is not needed any more, or has a name again.
+    /// Releases a file that is no longer needed or has a name again.
     fn release(&mut self, node: u64);
 
-    /// Called about a second after a change: passes on what has gathered since.
+    /// Flushes the queued calls to the store. This is called about a second after a change.
     fn settle(&mut self);
 }
 
-/// Keeps nothing: open files without a name do not survive a crash of the daemon.
+/// Keeps nothing, so open unlinked files do not survive a crash of the daemon.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoKeeper;
 

@@ -1,15 +1,16 @@
-//! Collects, before a mount ends, the bytes that applications have written and that the kernel
-//! still keeps in its cache.
+//! Makes the kernel write back its cached data before a mount is removed. A separate process, the
+//! collector, does this work.
 //!
-//! Calling `syncfs` on the mount starts the writing but waits for it only on Linux 6.16 to 6.18:
-//! older kernels copy the bytes and count the copy as written, newer ones leave FUSE out. Closing a
-//! file waits on every kernel, whoever wrote to the file. So each file that the kernel knows is
-//! opened by its number and closed, which costs microseconds if nothing of it is cached.
+//! `syncfs` on the mount starts write-back, but it waits for completion only on Linux 6.16 to 6.18.
+//! Older kernels copy the pages and count the copy as written, and newer kernels skip FUSE. In
+//! contrast, `close` waits for write-back on every kernel, no matter which process wrote to the
+//! file. The collector therefore opens and closes every file that the kernel knows. It opens the
+//! files by node number. This takes microseconds for a file with no cached data.
 //!
-//! A process that goes on writing must not be told that its bytes were written when nobody will
-//! take them. The kernel asks for a file's attributes before a write if it has none. So the
-//! attributes are made to expire file by file, and from then on a request for them is answered with
-//! an error.
+//! A process that keeps writing must get an error, because its data would no longer be stored. If
+//! the kernel has no cached attributes for a file, it requests them before a write. The collector
+//! therefore invalidates the attributes of each file. From then on, requests for attributes fail,
+//! and so do the writes.
 //!
 //! Sources: Linux `fs/fuse/file.c` (`fuse_flush`, `fuse_cache_write_iter`), `fs/fuse/inode.c`
 //! (`fuse_fh_to_dentry`), `fs/fs-writeback.c` (`sync_inodes_sb`); docs/internals/kernels.md.
@@ -38,42 +39,44 @@ use super::{
     tree::REGULAR,
 };
 
-/// Files that are open at once.
+/// The number of files that the collector has open at a time.
 const BATCH_FILES: usize = 128;
-/// Passes over all files at most: a process that writes past the kernel's cache may never stop.
+/// The maximum number of passes over all files. The limit is needed because a process that uses
+/// direct I/O may never stop writing.
 const PASSES_MAX: u32 = 8;
-/// Between two passes: a write may have been let in just before, and not be done.
+/// The pause between two passes. It gives a newly accepted write time to finish.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// What the serving thread and the collecting process tell each other.
+/// The state that the serving thread and the collector process share.
 #[derive(Debug, Default)]
 pub(super) struct CollectionProgress {
-    /// Id of the collecting process, as requests name it; 0 before it has begun.
+    /// The collector's PID as it appears in requests, or 0 before the collector has started.
     collector: AtomicU32,
-    /// Writes that came after writing had ended.
+    /// The number of write requests since the shutdown began.
     writes: AtomicU32,
 }
 
-/// The regular files of a mount that the kernel knows, and so may have cached.
+/// The regular files that the kernel knows in a mount. The kernel may have cached data for them.
 #[derive(Debug)]
 pub(super) struct KnownFiles {
     directory: CString,
-    /// Number and generation of each file.
+    /// The node number and generation of each file.
     pub(super) numbers: Vec<(u64, u32)>,
 }
 
-/// Makes the kernel hand over what it has cached of the files of one mount.
+/// Makes the kernel write back its cached data for the files of one mount.
 #[derive(Debug)]
 pub struct CacheCollector {
-    /// Weak: the connection must end with its session, even if the collector waits for it.
+    /// A weak reference, because the connection must close when its session ends, even if the
+    /// collector is blocked on the connection.
     device: Weak<FuseDevice>,
     files: KnownFiles,
     ending: Arc<CollectionProgress>,
 }
 
 impl FuseSession {
-    /// Begins the end of a session: no application may write any more. Go on serving while
-    /// [`CacheCollector::collect`] runs in another thread.
+    /// Begins the shutdown of a session. From now on, applications may no longer write. Keep
+    /// serving requests while [`CacheCollector::collect`] runs on another thread.
     pub fn end_writing(&mut self) -> CacheCollector {
         let ending = Arc::<CollectionProgress>::default();
         self.files.ending = Some(Arc::clone(&ending));
@@ -93,13 +96,14 @@ impl FuseSession {
 }
 
 impl CacheCollector {
-    /// Returns when everything was handed over and answered.
+    /// Writes back all cached data, and returns when every write has received its reply.
     ///
     /// # Errors
-    /// If some of it could not be written, or the mount is gone.
+    /// Fails if some data could not be written, or if the mount is gone.
     pub fn collect(&self) -> Result<(), Errno> {
-        // The collecting process must not have the device, or the connection would outlive a killed
-        // daemon. So this thread makes the attributes expire for it.
+        // The collector process must not hold `/dev/fuse`, because the connection would then
+        // outlive a killed daemon. This thread therefore invalidates attributes on the collector's
+        // behalf.
         let (ask, asked) = sync_channel::<&[(u64, u32)]>(1);
         let (answer, answers) = sync_channel(1);
         std::thread::scope(|threads| {
@@ -134,7 +138,7 @@ impl CacheCollector {
         let own = rustix::thread::gettid().as_raw_nonzero().get();
         self.ending.collector.store(own.unsigned_abs(), Ordering::Release);
         let mount = self.files.open_mount()?;
-        // After a failure the other files are still handed over.
+        // After a failure, still write back the remaining files.
         let mut failed = Ok(());
         for _ in 0..PASSES_MAX {
             let before = self.ending.writes.load(Ordering::Acquire);
@@ -145,10 +149,10 @@ impl CacheCollector {
                     let opened = KnownFiles::open(mount.as_fd(), *file, flags);
                     failed = failed.and(opened.map(|file| *place = file));
                 }
-                // Opening may have refreshed the attributes, so they expire afterwards.
+                // Opening may have refreshed the attributes, so invalidate them afterwards.
                 failed = failed.and(expire(batch));
                 for file in open.into_iter().flatten() {
-                    // Seeking to the end waits for a write that is under way.
+                    // Seeking to the end waits for any write that is in progress.
                     let _ = rustix::fs::seek(&file, SeekFrom::End(0));
                 }
             }
@@ -157,13 +161,14 @@ impl CacheCollector {
             }
             std::thread::sleep(PAUSE);
         }
-        // Reports each write that failed since the directory was opened.
+        // `syncfs` reports any write that has failed since the directory was opened.
         rustix::fs::syncfs(&mount).and(failed)
     }
 }
 
 impl ServedFiles {
-    /// Whether a request comes after writing has ended, and would let the kernel take more.
+    /// Returns whether a request must fail. During the shutdown, a request fails if it could let
+    /// the kernel accept more writes.
     pub(super) fn is_too_late(&self, header: &RequestHeader, request: &[u8]) -> bool {
         const TIMES: u32 = fattr::MTIME | fattr::CTIME | fattr::FH | fattr::LOCKOWNER;
         let Some(ending) = &self.ending else { return false };
@@ -175,7 +180,7 @@ impl ServedFiles {
                 ending.writes.fetch_add(1, Ordering::Release);
                 false
             }
-            // The kernel reports the times of what was written.
+            // Allow a request that only reports the times of a written file.
             op::SETATTR => {
                 let mut reader =
                     RequestReader::new(request.get(IN_HEADER_BYTES..).unwrap_or_default());
@@ -187,7 +192,7 @@ impl ServedFiles {
 }
 
 impl KnownFiles {
-    /// Opens the top of the mount; `ENODEV` if somebody has unmounted it.
+    /// Opens the root of the mount. Returns `ENODEV` if it has been unmounted.
     pub(super) fn open_mount(&self) -> Result<OwnedFd, Errno> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let mount = rustix::fs::open(&*self.directory, flags, Mode::empty())?;
@@ -195,7 +200,7 @@ impl KnownFiles {
         is_mounted.then_some(mount).ok_or(Errno::NODEV)
     }
 
-    /// Opens a file by its number and generation; `None` if it no longer exists.
+    /// Opens a file by its node number and generation. Returns `None` if the file no longer exists.
     pub(super) fn open(
         mount: BorrowedFd<'_>,
         (number, generation): (u64, u32),
@@ -220,11 +225,11 @@ impl KnownFiles {
             generation,
         };
         let (mount, flags) = (mount.as_raw_fd(), (flags | OFlags::CLOEXEC).bits().cast_signed());
-        // SAFETY: the handle has the layout that the kernel reads, with as many bytes as it says,
-        // and outlives the call.
+        // SAFETY: the handle has the layout that the kernel reads, is as long as its `bytes` field
+        // says, and outlives the call.
         let file = unsafe { libc::open_by_handle_at(mount, (&raw mut handle).cast(), flags) };
         if file >= 0 {
-            // SAFETY: the kernel has just made the descriptor, and nobody else has it.
+            // SAFETY: the kernel has just created the descriptor, so nothing else owns it.
             return Ok(Some(unsafe { OwnedFd::from_raw_fd(file) }));
         }
         match Errno::from_io_error(&std::io::Error::last_os_error()) {

@@ -1,7 +1,7 @@
-//! The empty loop device that a mount of type `fuseblk` needs.
+//! Provides the empty loop device that a mount of type `fuseblk` needs.
 //!
-//! No data pass through the device. It only gives the mount its type and a device number that stays
-//! the same at each start (docs/adr/0021-fuseblk.md).
+//! No data passes through the device. It only gives the mount its type, and a device number that is
+//! the same after every start (docs/adr/0021-fuseblk.md).
 
 use std::{
     ffi::CStr,
@@ -19,10 +19,11 @@ use rustix::{
     thread::UnshareFlags,
 };
 
-/// The numbers of our loop devices lie above those that `losetup --find` hands out first.
+/// The first number for Havre's loop devices. It is high because `losetup --find` allocates the low
+/// numbers first.
 const NUMBER_FIRST: u32 = 1024;
 const NUMBERS: u32 = 4096;
-/// Devices that are tried at most, because others may be using them.
+/// The maximum number of devices to try, since some may be in use.
 const TRIES_MAX: u32 = 64;
 
 // From Linux `include/uapi/linux/loop.h`.
@@ -39,11 +40,11 @@ struct LoopConfig {
     after: [u8; 240],
 }
 
-/// Calls `mount` where the relative path `source` names a free loop device. The kernel frees the
-/// device again when the mount ends.
+/// Sets up a free loop device and calls `mount`. During the call, the relative path `source` leads
+/// to that device. The kernel frees the device when the mount is removed.
 ///
 /// # Errors
-/// If this system has no loop devices for us, or what `mount` returns.
+/// Fails if no loop device is available, or returns the error of `mount`.
 pub(super) fn mount_on<T: Send>(
     source: &str,
     directory: &Path,
@@ -55,10 +56,11 @@ pub(super) fn mount_on<T: Send>(
     let mut tries = (0..TRIES_MAX)
         .map(|more| attach(place.as_fd(), source, NUMBER_FIRST + (first + more) % NUMBERS));
     let _device = tries.find(|tried| !matches!(tried, Err(Errno::BUSY))).ok_or(Errno::BUSY)??;
-    // The list of mounts shows `source` as it is given, and daemons know their mounts by it.
+    // Use a relative path, because the mount table shows `source` verbatim. Daemons recognise their
+    // mounts by this name.
     std::thread::scope(|threads| {
         let thread = std::thread::Builder::new().spawn_scoped(threads, || {
-            // SAFETY: only the working directory becomes private, and no descriptor.
+            // SAFETY: only the working directory is unshared, not the descriptor table.
             unsafe { rustix::thread::unshare_unsafe(UnshareFlags::FS) }?;
             rustix::process::fchdir(&place)?;
             mount()
@@ -67,14 +69,15 @@ pub(super) fn mount_on<T: Send>(
     })
 }
 
-/// An empty file system that is mounted nowhere, for device files.
+/// Creates an empty, detached tmpfs to hold device files.
 fn scratch_directory() -> Result<OwnedFd, Errno> {
     let context = rustix::mount::fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     rustix::mount::fsconfig_create(&context)?;
     rustix::mount::fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())
 }
 
-/// Sets up loop device `number` under `name`; `EBUSY` if it is in use.
+/// Sets up loop device `number`, with a device file called `name`. Returns `EBUSY` if the device is
+/// in use.
 fn attach(place: BorrowedFd<'_>, name: &str, number: u32) -> Result<OwnedFd, Errno> {
     /// `losetup --list` shows this name.
     const BACKING_NAME: &CStr = c"havre";
@@ -87,7 +90,7 @@ fn attach(place: BorrowedFd<'_>, name: &str, number: u32) -> Result<OwnedFd, Err
         Ok(()) | Err(Errno::EXIST) => {}
         Err(error) => return Err(error),
     }
-    // A container's `/dev` does not show new devices, so the device file is made here.
+    // A container's `/dev` does not show new devices, so create the device file here.
     let device = device_number(number).ok_or(Errno::NODEV)?;
     let _ = rustix::fs::unlinkat(place, name, rustix::fs::AtFlags::empty());
     rustix::fs::mknodat(place, name, FileType::BlockDevice, Mode::RUSR | Mode::WUSR, device)?;
@@ -104,7 +107,8 @@ fn attach(place: BorrowedFd<'_>, name: &str, number: u32) -> Result<OwnedFd, Err
     Ok(device)
 }
 
-/// The minor number differs from `number` if the driver's option `max_part` is set.
+/// Reads the device number of loop device `number`. The minor number differs from `number` if the
+/// driver's `max_part` option is set.
 fn device_number(number: u32) -> Option<rustix::fs::Dev> {
     let text = std::fs::read_to_string(format!("/sys/block/loop{number}/dev")).ok()?;
     let (major, minor) = text.trim().split_once(':')?;

@@ -1,7 +1,8 @@
-//! Carries out the requests that remove and move names: unlink, rmdir, rename, exchange, link.
+//! Executes the requests that remove, move and link names: unlink, rmdir, rename, exchange and
+//! link.
 //!
-//! The node table is kept such that a daemon that dies at any point leaves it usable: see
-//! [`super::tree`]. Requests that are sent again: see [`super::perform`].
+//! The table of nodes (FUSE inodes) is updated so that it stays usable if the daemon dies at any
+//! point. See [`super::tree`]. For requests that the kernel resends, see [`super::perform`].
 
 use std::os::fd::AsFd as _;
 
@@ -19,24 +20,25 @@ use super::{
     tree::{KIND_MASK, REGULAR},
 };
 
-/// Kind: character device.
+/// The file-type bits of a character device.
 const CHARACTER_DEVICE: u32 = 0o020_000;
 
-/// Whether this is what a union file system has in place of something that was removed.
+/// Returns whether the entry is a whiteout. A union file system leaves a whiteout in place of a
+/// deleted entry.
 fn is_whiteout(about: &Statx) -> bool {
     u32::from(about.stx_mode) & KIND_MASK == CHARACTER_DEVICE
         && (about.stx_rdev_major, about.stx_rdev_minor) == (0, 0)
 }
 
 impl ServedFiles {
-    /// Keeps a file for processes that may still use it: its last known name, `entry`, is about to
-    /// be removed, or it never had one.
+    /// Keeps an unnamed file alive for processes that may still use it. `entry` is the file's last
+    /// known name, which is about to be removed. Pass `None` if the file already has no name.
     pub(super) fn keep(&mut self, node: u64, entry: Option<&DirectoryEntry>) -> Result<(), Errno> {
         if !self.tree.may_pin() && self.tree.kind(node) == Ok(REGULAR) {
             let entry = entry.map(|entry| (entry.parent, &*entry.name));
             match self.tree.stow(node, entry) {
                 Ok(()) => return Ok(()),
-                Err(error) => tracing::warn!(%error, "a file without a name stays open"),
+                Err(error) => tracing::warn!(%error, "cannot give an unlinked file a hidden name"),
             }
         }
         let handle = self.tree.pin(node)?;
@@ -44,7 +46,7 @@ impl ServedFiles {
         Ok(())
     }
 
-    /// How many names a file has, not counting the hidden one that Havre may have given it.
+    /// Returns a file's link count, not counting the hidden name that Havre may have given it.
     pub fn names_of(&mut self, id: FileId) -> u32 {
         let Some(node) = self.tree.by_file(id) else { return 0 };
         let Ok(about) = self.tree.stat_untimed(node) else { return 0 };
@@ -103,7 +105,7 @@ impl ServedFiles {
             Ok(about) => flags.contains(RenameFlags::WHITEOUT) && is_whiteout(about),
         };
         let source = match found {
-            // The rename was carried out before the restart: only the table may lack it.
+            // The rename was executed before the restart, but the table may not record it yet.
             _ if resent && gone => {
                 let moved = self.tree.stat_child(to.parent, &to.name)?;
                 let moved = self.tree.number_of(moved.stx_ino);
@@ -120,14 +122,14 @@ impl ServedFiles {
         };
         let call = || rustix::fs::renameat_with(&*from_fd, &*from.name, &*to_fd, &*to.name, flags);
         if replaced == Some(source) {
-            // Two names of one file: the kernel does nothing, both names stay.
+            // Both names are links to one file, so the kernel does nothing and keeps both.
             return call().map(|()| ActionOutcome::Done);
         }
         let orphan = replaced.filter(|n| self.tree.is_last_name(*n, to.parent, &to.name));
         if let Some(number) = orphan {
             self.keep(number, Some(to))?;
         }
-        // Both names are known while the kernel moves the entry, in case this process dies now.
+        // Keep both names in the table during the rename, in case this process dies halfway.
         if self.tree.kind(source).is_ok() {
             self.tree.add_name(source, to.parent, &to.name)?;
         }
@@ -145,17 +147,18 @@ impl ServedFiles {
         Ok(ActionOutcome::Done)
     }
 
-    /// Corrects what the peer is told of the whiteout that a rename has left at `from`. Between two
-    /// names of one file it leaves none.
-    pub(super) fn tell_whiteout(&mut self, operation: &mut Operation, from: &DirectoryEntry) {
+    /// Corrects the replicated changes to match the whiteout that a rename has left at `from`. If
+    /// both names were links to the same file, the rename leaves no whiteout.
+    pub(super) fn correct_whiteout(&mut self, operation: &mut Operation, from: &DirectoryEntry) {
         match self.tree.stat_child(from.parent, &from.name) {
             Ok(about) if is_whiteout(&about) => correct_access(&mut operation.changes[1..], &about),
             _ => operation.changes.truncate(1),
         }
     }
 
-    /// Swaps two entries. Doing it twice would undo it, so the table first notes which node was
-    /// where: a repeated request finds the note under its number.
+    /// Exchanges two entries. Repeating an exchange would undo it, so the table first records the
+    /// original node under the request's ID. A resent request uses that record to detect whether
+    /// the exchange has already happened.
     pub(super) fn exchange(
         &mut self,
         from: &DirectoryEntry,
@@ -193,7 +196,7 @@ impl ServedFiles {
         result.map(|()| ActionOutcome::Done)
     }
 
-    /// Notes in the table that a node is called `to` and no longer `from`.
+    /// Records in the table that a node was renamed from `from` to `to`.
     fn renamed(
         &mut self,
         number: u64,

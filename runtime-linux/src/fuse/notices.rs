@@ -1,13 +1,14 @@
-//! Notices to the kernel: what it is told without having asked.
+//! Sends FUSE notifications, which invalidate the kernel's caches.
 //!
-//! A thread of their own sends them, because the kernel may make the sender wait for a request that
-//! has yet to be answered. The thread starts with the first notice and ends with the session.
+//! A separate thread sends them, because the kernel may block the sender until a pending request
+//! has received its reply. The thread starts with the first notification and exits with the
+//! session.
 //!
-//! An application may write past the kernel's cache while another one reads through it. The kernel
-//! drops what its cache has when such a write begins, but when an asynchronous one (libaio,
-//! io_uring) ends, it keeps what was read meanwhile, which are the older bytes. They are dropped
-//! here before the writer gets its reply. This happens only if somebody has read the file through
-//! the cache lately.
+//! For example, notifications keep the page cache coherent when one application writes with direct
+//! I/O while another reads through the cache. The kernel drops the cached pages when a direct write
+//! begins. During an asynchronous write (libaio, io_uring), a reader may load the old data into the
+//! cache again, and the kernel keeps these stale pages. They are invalidated here before the writer
+//! gets its reply. This is done only if the file was recently read through the cache.
 //!
 //! Sources: Linux `fs/fuse/file.c` (`fuse_direct_IO`), `fs/fuse/inode.c`
 //! (`fuse_reverse_inval_inode`), `mm/filemap.c` (`generic_file_direct_write`).
@@ -25,7 +26,7 @@ use super::{
     tree::SharedDescriptor,
 };
 
-/// Bytes on the disk below which a file without a name is not worth a notice.
+/// An unlinked file is freed early only if it occupies at least this many bytes.
 const FREED_BYTES_MIN: u64 = 1 << 20;
 
 /// A node and a range of its bytes.
@@ -34,21 +35,23 @@ pub(super) type InodeRange = (u64, Range<u64>);
 /// One task for the thread.
 #[derive(Debug)]
 pub(super) enum Notice {
-    /// Drops outdated bytes from the kernel's cache, then answers the write that replaced them.
+    /// Drops stale bytes from the page cache, then replies to the write that replaced them.
     AnswerWrite { unique: u64, written: u32, stale: InodeRange },
-    /// Drops bytes from the kernel's cache that could not be written: no copy has them.
+    /// A write of these bytes has failed, so neither server has them. Drops them from the page
+    /// cache.
     Refused { stale: InodeRange },
-    /// Another process has changed this node beneath the mount.
+    /// Another process has changed this node in the backing directory.
     Outdated { node: u64 },
     /// Another process has changed what this name leads to.
     OutdatedName { parent: u64, name: Box<[u8]>, stays: bool },
-    /// The file takes more or less space on the disk than the kernel was told.
+    /// The file's allocated size differs from what the kernel has cached.
     Grown { node: u64 },
-    /// Frees the space of a file that nobody will use again; the holder may still have it open.
+    /// Frees the space of a file that is no longer used. The descriptor store may still have it
+    /// open.
     Free { file: SharedDescriptor },
 }
 
-/// Hands notices to the thread, which is started when there is one to send.
+/// Passes notices to the thread, and starts the thread when the first notice is sent.
 #[derive(Debug)]
 pub(super) struct NoticeSender {
     device: Arc<FuseDevice>,
@@ -65,31 +68,32 @@ impl NoticeSender {
             let (sender, notices) = channel();
             let device = Arc::clone(&self.device);
             let name = "havre-notices".to_owned();
-            let thread =
-                std::thread::Builder::new().name(name).spawn(move || tell(&device, &notices));
+            let thread = std::thread::Builder::new()
+                .name(name)
+                .spawn(move || send_notices(&device, &notices));
             if let Err(error) = thread {
-                tracing::error!(%error, "no thread for notices to the kernel");
+                tracing::error!(%error, "cannot start the thread for FUSE notifications");
             }
             sender
         });
         if let Err(error) = thread.send(notice) {
-            // Without a thread, an answer is worth more than a cache that is up to date.
+            // Without the thread, reply anyway. A stale cache is better than a blocked writer.
             answer(&self.device, &error.0);
             self.thread = None;
         }
     }
 }
 
-fn tell(device: &FuseDevice, notices: &Receiver<Notice>) {
+fn send_notices(device: &FuseDevice, notices: &Receiver<Notice>) {
     for notice in notices {
-        let told = match &notice {
+        let result = match &notice {
             Notice::AnswerWrite { stale: (node, bytes), .. }
             | Notice::Refused { stale: (node, bytes) } => {
                 own_process::run(&device.descriptors(), || {
                     device.expire_content(*node, bytes.start, bytes.end - bytes.start)
                 })
             }
-            // A length of 0 stands for all bytes.
+            // A length of 0 means the whole file.
             Notice::Outdated { node } => {
                 own_process::run(&device.descriptors(), || device.expire_content(*node, 0, 0))
             }
@@ -102,8 +106,8 @@ fn tell(device: &FuseDevice, notices: &Receiver<Notice>) {
             Notice::Free { file } => rustix::fs::ftruncate(&**file, 0),
         };
         // The kernel may have forgotten the node by now.
-        if let Err(error) = told {
-            tracing::trace!(%error, ?notice, "a notice was not taken");
+        if let Err(error) = result {
+            tracing::trace!(%error, ?notice, "the kernel rejected a notification");
         }
         answer(device, &notice);
     }
@@ -114,13 +118,13 @@ fn answer(device: &FuseDevice, notice: &Notice) {
         let mut body = Vec::with_capacity(8);
         body.put32(*written);
         body.put32(0);
-        // Nobody waits any more: the mount is going away.
+        // An error means that the request is no longer waiting, because the mount is being removed.
         let _ = device.reply(*unique, None, &body);
     }
 }
 
 impl ServedFiles {
-    /// The bytes that the kernel's cache may still have though a write past it has replaced them.
+    /// If the page cache may hold stale data after a direct write, returns the written range.
     pub(super) fn stale_content(&self, action: &FileAction, written: u64) -> Option<InodeRange> {
         match action {
             FileAction::Write { node, offset, direct: true, .. }
@@ -132,8 +136,8 @@ impl ServedFiles {
         }
     }
 
-    /// Frees the space of a file that has no name and no user, without waiting until the holder has
-    /// closed it too.
+    /// Frees the space of an unlinked file that is no longer used. Does not wait for the descriptor
+    /// store to close the file.
     pub(super) fn free(&mut self, file: SharedDescriptor) {
         let about = rustix::fs::fstat(&*file);
         let frees = |about: rustix::fs::Stat| {

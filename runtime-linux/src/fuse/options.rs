@@ -1,34 +1,37 @@
-//! How a directory is served.
+//! The options of a FUSE mount.
 
 use havre_core::config::module::{DirectWrites, WriteMode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MountOptions {
-    /// Position of the directory in the module's configuration: the `root` of every location.
+    /// The index of the directory in the module's configuration. Every location in this mount has
+    /// this index as its `root`.
     pub root: u8,
-    /// Whether writes may be kept back until a barrier.
+    /// Whether writes may be cached until the next barrier, such as `fsync`.
     pub write: WriteMode,
     pub direct: DirectWrites,
-    /// Open descriptors kept at most. Default 4096.
+    /// The maximum number of descriptors to keep open. Default 4096.
     pub descriptors_max: usize,
-    /// Whether `copy_file_range` becomes [one change] rather than reads and writes. Default off:
-    /// the peer's copy of the source may not be up to date yet.
+    /// Whether `copy_file_range` is replicated as [one change] rather than as reads and writes. Off
+    /// by default, because the file to copy from may not be up to date on the peer yet.
     ///
     /// [one change]: havre_core::replication::record::ReplicatedChange::CopyRange
     pub copy_range: bool,
-    /// Which daemon mounts: part of the mount's source. Default 0: no particular one.
+    /// The ID of the mounting daemon. It becomes part of the source name in the mount table. The
+    /// default, 0, stands for no particular daemon.
     pub owner: u64,
 }
 
 impl MountOptions {
-    /// The defaults for directory number `root`.
+    /// Returns the default options for the directory with index `root`.
     pub const fn new(root: u8, write: WriteMode) -> Self {
         let direct = DirectWrites::Serial;
         Self { root, write, direct, descriptors_max: 4096, copy_range: false, owner: 0 }
     }
 
-    /// Whether the kernel collects writes in its cache, and then keeps files' sizes and times
-    /// itself. It would move no time for a parallel direct write.
+    /// Returns whether the kernel's write-back cache is used. With this cache, the kernel maintains
+    /// file sizes and times itself. The cache is off if parallel direct writes are enabled, because
+    /// the kernel would not update the times for those writes.
     pub(super) fn caches_writes(self) -> bool {
         self.write == WriteMode::Back && self.direct == DirectWrites::Serial
     }

@@ -1,4 +1,5 @@
-//! Which operations have been submitted and not applied, and what must not overtake them.
+//! Tracks operations that have been submitted but not applied, and holds back the requests that
+//! must not overtake them.
 
 use std::ops::Range;
 
@@ -12,7 +13,7 @@ use super::intercept::Operation;
 #[derive(Debug)]
 struct UnappliedEntry {
     ticket: u64,
-    /// File and bytes that will change.
+    /// The file and byte range that will change.
     data: Option<(u64, Range<u64>)>,
     moves_names: bool,
 }
@@ -43,12 +44,12 @@ impl UnappliedOperations {
         self.entries.is_empty()
     }
 
-    /// Whether one of them changes the paths of other files.
+    /// Returns whether any of the operations changes the paths of other files.
     pub(super) fn moves_names(&self) -> bool {
         self.entries.iter().any(|entry| entry.moves_names)
     }
 
-    /// Whether one of them changes bytes of a file within `range`.
+    /// Returns whether any of the operations changes bytes of the file within `range`.
     pub(super) fn touches(&self, inode: u64, range: Range<u64>) -> bool {
         self.entries.iter().filter_map(|entry| entry.data.as_ref()).any(|(file, changed)| {
             *file == inode && changed.start < range.end && range.start < changed.end
@@ -57,7 +58,7 @@ impl UnappliedOperations {
 }
 
 impl FuseSession {
-    /// Whether a request must not overtake operations that have not been applied.
+    /// Returns whether a request must wait for operations that have not been applied.
     pub(super) fn must_wait(&self, header: &RequestHeader, request: &[u8]) -> bool {
         if self.files.unapplied.is_empty() {
             return false;

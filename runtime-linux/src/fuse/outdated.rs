@@ -1,8 +1,8 @@
-//! Brings the node table and the kernel's cache up to date after another process has changed the
-//! directory beneath the mount.
+//! Updates the table of nodes (FUSE inodes) and invalidates the kernel's caches after another
+//! process has changed the backing directory.
 //!
-//! Otherwise the application would read old content and write it back, and its changes would be
-//! replicated under names that the files no longer have.
+//! Without this update, the application would read stale content and write it back. The
+//! application's changes would also be replicated under names that the files no longer have.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +16,9 @@ use super::{
 };
 
 impl FuseSession {
-    /// Another process may have written, made, removed or renamed what is at these paths.
+    /// Refreshes these paths, which another process may have written, created, removed or renamed.
     pub fn outdate(&mut self, paths: &[&[u8]]) {
-        // New names come first, so that a renamed file is never without one.
+        // Learn the new names first, so that a renamed file always has a name.
         let learned = paths.iter().try_for_each(|path| self.files.learn_again(path));
         let names = paths.iter().filter_map(|path| path.rsplit(|byte| *byte == b'/').next());
         if let Err(error) = learned.and_then(|()| self.files.drop_lost_names(&names.collect())) {
@@ -36,8 +36,9 @@ impl ServedFiles {
             let node = self.tree.learn(parent, name, &about)?;
             met.push(node);
             if names.peek().is_none() {
-                // Only a file that the kernel has dropped gets its new length. A directory stays,
-                // because it may be the working directory of a process.
+                // The kernel learns a file's new length only after it has dropped the file's entry.
+                // For a directory, keep the entry, because a process may use it as its working
+                // directory.
                 let stays = self.tree.kind(node) == Ok(DIRECTORY);
                 self.notices.send(Notice::OutdatedName { parent, name: name.into(), stays });
             }
@@ -49,7 +50,8 @@ impl ServedFiles {
         met.into_iter().rev().try_for_each(|node| self.tree.forget(node, 1))
     }
 
-    /// Drops those of the known names among `names` that no longer lead to their nodes.
+    /// Checks each known entry whose name is in `names`. Removes the entry if it no longer leads to
+    /// its node.
     fn drop_lost_names(&mut self, names: &BTreeSet<&[u8]>) -> Result<(), Errno> {
         for (node, parent, name) in self.tree.named(names) {
             let there = self.tree.stat_child(parent, &name).map(|about| about.stx_ino);
@@ -57,7 +59,7 @@ impl ServedFiles {
                 continue;
             }
             if self.tree.is_last_name(node, parent, &name) && self.tree.kind(node) == Ok(REGULAR) {
-                // Without an open descriptor the file is gone, and its users get `ESTALE`.
+                // If no descriptor is open, the file is gone, and its users get `ESTALE`.
                 let _ = self.keep(node, None);
             }
             self.tree.remove_name(node, parent, &name)?;

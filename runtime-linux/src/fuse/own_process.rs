@@ -1,12 +1,12 @@
-//! Runs a system call that waits for the daemon's own mount, in a process of its own.
+//! Uses a separate process for system calls that wait for the daemon's own mount.
 //!
-//! Such a wait cannot be interrupted. If a thread of the daemon were in one when the daemon is
-//! killed, nobody would answer, so the daemon could never exit. It would keep its locks and ports,
-//! and no new daemon could start. A separate process keeps none of these, and it ends when the next
-//! daemon resumes or aborts the mount.
+//! Such a wait cannot be interrupted. Suppose that a thread of the daemon were waiting when the
+//! daemon is killed. No reply would ever come, so the daemon could never exit. It would keep its
+//! locks and ports, and no new daemon could start. A separate process holds none of these
+//! resources, and it exits when the next daemon resumes or aborts the mount.
 //!
-//! The process shares the daemon's memory while the calling thread is suspended, as in
-//! posix_spawn(3). So it starts quickly, and the job can be a closure.
+//! As in posix_spawn(3), the process shares the daemon's memory while the calling thread is
+//! suspended. The process therefore starts quickly, and its job can be a closure.
 
 use std::{
     ffi::{c_int, c_uint, c_void},
@@ -16,16 +16,16 @@ use std::{
 
 use rustix::{io::Errno, process::Signal};
 
-/// Size of the process's stack, which is a part of the calling thread's.
+/// The size of the process's stack. This memory is taken from the calling thread's stack.
 const STACK_BYTES: usize = 256 << 10;
 /// The first descriptor after standard error.
 const FIRST_OWN: c_uint = 3;
 
-/// Runs `job` and waits for it. The job may use the descriptors in `kept` and those that it opens
-/// itself, but no others, so it must not log.
+/// Runs `job` in a separate process and waits for it. The job may use only the descriptors in
+/// `kept`, and any that it opens itself. For this reason, the job must not log.
 ///
 /// # Errors
-/// What the job returns, or `EIO` if the process was killed.
+/// Returns the job's error, or `EIO` if the process was killed.
 pub(super) fn run(
     kept: &[BorrowedFd<'_>],
     mut job: impl FnMut() -> Result<(), Errno>,
@@ -42,14 +42,14 @@ pub(super) fn run(
     kept.sort_unstable();
     let mut result = Err(Errno::IO);
     let mut body: &mut dyn FnMut() = &mut || {
-        // It fails only for a signal that does not exist.
+        // This call fails only for an invalid signal.
         let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
         block_signals();
         close_all_but(&kept);
         result = job();
     };
     let mut stack = MaybeUninit::<Stack>::uninit();
-    // No signal announces the end, so no other thread reaps the process.
+    // Set no exit signal, so that no other thread can reap the process by accident.
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::CLONE_FILES;
     // SAFETY: this thread is suspended until the process has ended, so the process is the only user
     // of `stack`, of `body` and of the thread's local variables. The stack grows downwards.
@@ -57,7 +57,8 @@ pub(super) fn run(
         libc::clone(enter, stack.as_mut_ptr().add(1).cast(), flags, (&raw mut body).cast())
     };
     if process < 0 {
-        // A limit on processes must not keep data from being written.
+        // No process could be created. Run the job on this thread, because a process limit must not
+        // prevent write-back.
         return job();
     }
     // SAFETY: no memory is involved.
@@ -67,7 +68,7 @@ pub(super) fn run(
     result
 }
 
-/// The daemon's signal handlers write to descriptors that this process does not have.
+/// Blocks all signals, because the daemon's handlers write to descriptors that this process lacks.
 fn block_signals() {
     let mut all = MaybeUninit::uninit();
     // SAFETY: the first call initialises the set that the second one reads.
@@ -77,13 +78,15 @@ fn block_signals() {
     }
 }
 
-/// Gives this process a descriptor table of its own with nothing but `kept`, which is sorted.
+/// Gives this process a private descriptor table. Closes every descriptor above standard error,
+/// except those in `kept`. The list `kept` must be sorted.
 fn close_all_but(kept: &[c_uint]) {
     let close = |first: c_uint, last: c_uint| {
         // SAFETY: the flag makes the table private first, so the daemon's descriptors stay open.
         unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
     };
-    // From the top, because the kernel does not copy the descriptors that the first call closes.
+    // Close the highest range first. The first call copies the descriptor table, and the kernel
+    // leaves that range out of the copy.
     let mut last = c_uint::MAX;
     for fd in kept.iter().rev().filter(|fd| **fd >= FIRST_OWN) {
         close(fd + 1, last);

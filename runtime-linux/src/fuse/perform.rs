@@ -1,9 +1,10 @@
-//! Carries changing requests out on the underlying directory.
+//! Executes the requests that change something in the backing directory.
 //!
-//! A request that the kernel sends again to a restarted daemon may have been carried out already.
-//! The kernel sends MKNOD, MKDIR, SYMLINK and LINK only for names that are free, and UNLINK, RMDIR
-//! and RENAME only for names that are taken, and it holds the directories' locks until the reply;
-//! Havre is the only writer. So a resent request that finds its result in place has succeeded.
+//! When the kernel resends a request to a restarted daemon, the request may already have been
+//! executed. The kernel sends MKNOD, MKDIR, SYMLINK and LINK only for names that do not exist, and
+//! UNLINK, RMDIR and RENAME only for names that exist. Nothing else can have changed those names,
+//! because the kernel holds the directory locks until the reply, and Havre is the only writer. So
+//! if a resent request finds its result already in place, the request has succeeded.
 
 use std::os::fd::OwnedFd;
 
@@ -36,22 +37,22 @@ const PERMISSION_BITS: u32 = 0o7777;
 /// The reply to a request that succeeded.
 #[derive(Debug)]
 pub(super) enum ActionOutcome {
-    /// Nothing but success.
+    /// Success without any data.
     Done,
-    /// A node and its attributes, which the kernel will remember.
+    /// A node and its attributes, which the kernel will cache.
     Entry(u64, Statx),
-    /// The same, and a descriptor was opened with it.
+    /// Like `Entry`, but the request also opened the file.
     Opened(u64, Statx),
     /// New attributes of a node.
     Attributes(u64, Statx),
-    /// A number of bytes; whether the reply has 64 bits for it, not 32.
+    /// A byte count, and whether the reply encodes it in 64 bits rather than 32.
     Count(u64, bool),
-    /// Only a part was done: the application gets this error.
+    /// The request was only partly executed, and the application gets this error.
     Partly(Errno),
 }
 
 impl ServedFiles {
-    /// Carries `operation` out and corrects its changes to what really happened.
+    /// Executes `operation`, and corrects its changes to match what actually happened.
     pub(super) fn perform(&mut self, operation: &mut Operation) -> Result<ActionOutcome, Errno> {
         if operation.prepared_at != self.applied_count {
             self.refresh(operation);
@@ -98,7 +99,7 @@ impl ServedFiles {
             FileAction::Rename { from, to, flags } => {
                 let outcome = self.rename(&from, &to, flags, resent)?;
                 if flags & RenameFlags::WHITEOUT.bits() != 0 {
-                    self.tell_whiteout(operation, &from);
+                    self.correct_whiteout(operation, &from);
                 }
                 Ok(outcome)
             }
@@ -129,8 +130,8 @@ impl ServedFiles {
         Ok(ActionOutcome::Done)
     }
 
-    /// Records the id by which changes name a new file. The peer is told its time, because a file
-    /// that stays empty gets no other.
+    /// Records the ID that later changes use for a new file. Also sends the file's modification
+    /// time to the peer. If the file stays empty, no later change would send that time.
     fn name_file(
         &mut self,
         operation: &mut Operation,
@@ -171,8 +172,8 @@ impl ServedFiles {
         Ok(ActionOutcome::Done)
     }
 
-    /// Names the file anew in the changes of an operation that was kept while others were applied:
-    /// the name that was chosen may be gone.
+    /// Updates the file's path in an operation's changes. Other operations were applied while this
+    /// one was held, so the path that was chosen earlier may no longer exist.
     pub(super) fn refresh(&mut self, operation: &mut Operation) {
         let node = match &operation.action {
             FileAction::SetAttributes { node, .. }
@@ -224,7 +225,8 @@ impl ServedFiles {
         self.written(operation, written, result)
     }
 
-    /// Notes that `written` bytes of a write's payload were written, and why not all of them.
+    /// Completes a write. `written` is the number of bytes that were written. If that is less than
+    /// the whole payload, `result` holds the error.
     pub(super) fn written(
         &mut self,
         operation: &mut Operation,
@@ -240,7 +242,7 @@ impl ServedFiles {
         }
         self.tree.written(node, written);
         if written > 0 && !cached {
-            // The application's own write, which has taken them away for good.
+            // The application's own write has permanently removed the file's capabilities.
             self.tree.has_no_capability(node);
         } else if written > 0
             && let Some((name, value)) = self.tree.restore_capability(node)?
@@ -251,9 +253,10 @@ impl ServedFiles {
         if kill {
             self.kill_set_id(operation, node)?;
         }
-        // The kernel counts every page of a write from its cache as clean unless it gets an error:
-        // a later sync would succeed although some bytes were never written. Of a short direct
-        // write it makes EIO, on which QEMU fails the guest's disk instead of pausing it.
+        // Turn a short write into an error. For a cached write, the kernel would otherwise mark all
+        // pages clean, and a later sync would succeed despite the lost bytes. For a direct write,
+        // the kernel would return EIO. QEMU reacts to EIO by failing the guest's disk instead of
+        // pausing the guest.
         match result {
             Err(error) if cached || direct => Ok(ActionOutcome::Partly(error)),
             _ => Ok(ActionOutcome::Count(written as u64, false)),
@@ -298,7 +301,7 @@ impl ServedFiles {
         let handle = match self.tree.handle(node) {
             Ok(handle) => handle,
             Err(error) => {
-                // Nothing was done: the peer is told nothing.
+                // Nothing was changed, so nothing is sent to the peer.
                 operation.changes.clear();
                 return Err(error);
             }
@@ -328,7 +331,7 @@ impl ServedFiles {
             result = rustix::fs::utimensat(&handle, "", &times, AtFlags::EMPTY_PATH);
             done += usize::from(result.is_ok());
         }
-        // What was done before a failure is done: the peer must learn of it.
+        // Steps that succeeded before a failure must still be sent to the peer.
         operation.changes.truncate(done);
         result?;
         if new.kill && new.size.is_some() {
@@ -343,7 +346,8 @@ impl ServedFiles {
         Ok(ActionOutcome::Attributes(node, about))
     }
 
-    /// Gives a new entry its owner and mode, and corrects the change to what they are.
+    /// Sets the owner and mode of a new entry. Then updates the replicated change with the values
+    /// that the entry actually has.
     fn made(
         &mut self,
         operation: &mut Operation,
@@ -359,8 +363,8 @@ impl ServedFiles {
         if self.differs(entry.parent, &about, fresh)? {
             let handle = open_entry(directory, &entry.name, kind)?;
             if let Err(error) = self.adopt(entry.parent, &handle, &about, fresh) {
-                // For instance the quota of its owner is used up. Nobody has been told of the entry
-                // yet.
+                // The owner may be over quota, for example. The entry has not been reported yet, so
+                // it can be removed.
                 let flags = if kind == DIRECTORY { AtFlags::REMOVEDIR } else { AtFlags::empty() };
                 rustix::fs::unlinkat(&**directory, &*entry.name, flags)?;
                 return Err(error);
@@ -384,14 +388,15 @@ impl ServedFiles {
             || self.mode_for(parent, about, fresh)?.is_some_and(|m| m != u32::from(about.stx_mode)))
     }
 
-    /// The group that something new gets: the directory's, if that has the set-group-id bit.
+    /// Returns the group for a new entry. If the directory has the set-group-id bit, the entry gets
+    /// the directory's group.
     fn group_for(&mut self, parent: u64, fresh: &CreationAccess) -> Result<u32, Errno> {
         let directory = self.tree.handle(parent)?;
         let about = rustix::fs::fstat(&*directory)?;
         Ok(if about.st_mode & 0o2000 != 0 { about.st_gid } else { fresh.gid })
     }
 
-    /// The mode that something new gets; `None`: as the file system made it.
+    /// Returns the mode for a new entry, or `None` to keep the mode that the file system gave it.
     fn mode_for(
         &mut self,
         parent: u64,
@@ -421,7 +426,7 @@ impl ServedFiles {
             let (uid, gid) = (Uid::from_raw(fresh.uid), Gid::from_raw(gid));
             rustix::fs::chownat(handle, "", Some(uid), Some(gid), AtFlags::EMPTY_PATH)?;
         }
-        // A change of owner clears set-id bits, so the mode comes last.
+        // Changing the owner clears set-id bits, so set the mode last.
         let wanted = self.mode_for(parent, about, fresh)?.unwrap_or(u32::from(about.stx_mode));
         let is_link = fresh.mode & KIND_MASK == SYMLINK;
         if !is_link && (wanted != u32::from(about.stx_mode) || wanted & SET_ID_BITS != 0) {
@@ -473,7 +478,8 @@ impl ServedFiles {
             allocate()
         };
         if done.is_err() && self.tree.stat_untimed(stretch.node)?.stx_size != size {
-            // ext4 leaves the file longer by what it found room for, which nobody has been told.
+            // After a failure, ext4 may leave the file partly extended. Undo that, because neither
+            // the kernel's FUSE cache nor the peer knows the new size.
             rustix::fs::ftruncate(&*handle, size)?;
         }
         done?;
@@ -524,7 +530,7 @@ impl ServedFiles {
         Ok(())
     }
 
-    /// Calls `act` with a path that leads to the node whatever its kind.
+    /// Calls `act` with a path that leads to the node, whatever its file type.
     pub(super) fn on_path<T>(
         &mut self,
         node: u64,
@@ -539,7 +545,8 @@ const fn modified(about: &Statx) -> FileTime {
     FileTime { seconds: about.stx_mtime.tv_sec, nanoseconds: about.stx_mtime.tv_nsec }
 }
 
-/// Takes the error `done` for success if the request is a repeated one: it was carried out before.
+/// Treats the error `done` as success if the request was resent, because the error then shows that
+/// the request was already executed.
 pub(super) fn accept(result: Result<(), Errno>, done: Errno, resent: bool) -> Result<(), Errno> {
     match result {
         Err(error) if resent && error == done => Ok(()),
@@ -557,7 +564,7 @@ fn make_node(
     rustix::fs::mknodat(directory, name, kind, mode(fresh.mode), device(rdev))
 }
 
-/// Corrects owner and mode in the first change to those that its entry has.
+/// Replaces the owner and mode in the first change with the entry's actual values.
 pub(super) fn correct_access(changes: &mut [ReplicatedChange], about: &Statx) {
     let real = AccessRights {
         mode: permissions(u32::from(about.stx_mode)),

@@ -1,8 +1,9 @@
-//! Writes to the files beneath a mount in pieces, and has them written to the disk early.
+//! Splits large writes into pieces when writing to a backing file, and starts their write-back
+//! early.
 //!
-//! Linux from 6.16 on keeps what one call writes to ext4 in one large piece of the page cache, and
-//! walks through all blocks of that piece at every later small write into it (measured:
-//! docs/performance.md).
+//! Since Linux 6.16, ext4 keeps the data of one write call in one large folio of the page cache.
+//! Every later small write into that folio then iterates over all the folio's blocks.
+//! docs/performance.md has the measurements.
 
 use std::{
     ops::Range,
@@ -12,17 +13,19 @@ use std::{
 
 use rustix::io::Errno;
 
-/// Bytes written by one call.
+/// The maximum number of bytes that one system call writes.
 const PIECE_BYTES: usize = 64 << 10;
-/// Bytes of a long write that go to the disk together, and how long starting that may take.
+/// A long write is sent to the disk in stretches of this size. Starting the write-back of one
+/// stretch should take at most `START_MAX`.
 const STRETCH_BYTES: u64 = 4 << 20;
 const START_MAX: Duration = Duration::from_millis(10);
 
-/// Writes `bytes` at `offset`; says how many were written, and why not all of them.
+/// Writes `bytes` at `offset`. Returns the number of bytes written. If the write is incomplete,
+/// also returns the error.
 pub(crate) fn write_at(file: impl AsFd, bytes: &[u8], offset: u64) -> (usize, Result<(), Errno>) {
     let mut done = 0;
     while done < bytes.len() {
-        // Up to the next multiple: a write across it would become two pieces in the cache.
+        // Stop at the next piece boundary, because a write across it would create two folios.
         let at = offset + done as u64;
         let room = PIECE_BYTES - usize::try_from(at % PIECE_BYTES as u64).unwrap_or(0);
         let piece = &bytes[done..bytes.len().min(done + room)];
@@ -36,35 +39,36 @@ pub(crate) fn write_at(file: impl AsFd, bytes: &[u8], offset: u64) -> (usize, Re
     (done, Ok(()))
 }
 
-/// Sends long writes to the disk stretch by stretch while the rest arrives, instead of all at the
-/// barrier.
+/// Starts write-back of a long write while more data is still arriving, one stretch at a time.
+/// Otherwise the next sync would have to write all the data.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyWriting {
-    /// The disk did not keep up, and the caller had to wait: until then the cache collects.
-    rests_until: Option<Instant>,
+    /// Early write-back is paused until this time, because the disk was too slow and blocked the
+    /// caller.
+    paused_until: Option<Instant>,
 }
 
 impl EarlyWriting {
-    /// Takes note of a write.
+    /// Records a write, and starts write-back if the write completes a stretch.
     pub(crate) fn written(&mut self, file: impl AsFd, offset: u64, len: usize) {
         let Some(stretch) = completed_stretch(offset, len) else { return };
         let begun = Instant::now();
-        if self.rests_until.is_none_or(|until| begun >= until) {
+        if self.paused_until.is_none_or(|until| begun >= until) {
             start_writing(file, stretch);
             let took = begun.elapsed();
-            self.rests_until = (took > START_MAX).then(|| begun + 20 * took);
+            self.paused_until = (took > START_MAX).then(|| begun + 20 * took);
         }
     }
 }
 
-/// The stretch of a file whose end a long write has reached.
+/// Returns the stretch of the file that this write completes, if the write is long enough.
 fn completed_stretch(offset: u64, len: usize) -> Option<Range<u64>> {
     let end = (offset + len as u64) / STRETCH_BYTES * STRETCH_BYTES;
     (len >= 2 * PIECE_BYTES && end > offset).then(|| end - STRETCH_BYTES..end)
 }
 
-/// Makes the kernel begin to write this part of a file to the disk. Nothing waits for it, and the
-/// next sync reports a failure.
+/// Starts write-back of this range of a file without waiting for it. The next sync reports any
+/// failure.
 pub(crate) fn start_writing(file: impl AsFd, range: Range<u64>) {
     let (Ok(offset), Ok(end)) = (i64::try_from(range.start), i64::try_from(range.end)) else {
         return;
@@ -107,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_before_an_error_is_told() -> std::io::Result<()> {
+    fn the_bytes_written_before_an_error_are_reported() -> std::io::Result<()> {
         let file = fs::File::open("/dev/null")?;
         assert_eq!(write_at(&file, b"x", 0), (0, Err(Errno::BADF)), "opened for reading only");
         Ok(())

@@ -1,4 +1,5 @@
-//! Turns a changing request into an [`Operation`]: what is asked, and which changes it means.
+//! Turns a FUSE request that changes something into an [`Operation`]. The operation holds the
+//! action to execute and the changes to replicate.
 
 use havre_core::replication::record::{
     AccessRights, AllocateMode, AttributeTarget, FileId, FileTime, Location, NodeKind, RenameMode,
@@ -23,11 +24,11 @@ use super::{
 
 const FALLOCATE_KEEP_SIZE: u32 = 1;
 
-/// A request's meaning before it becomes an operation.
+/// A decoded request, before it becomes an operation.
 struct OperationDraft {
     action: FileAction,
     changes: Vec<ReplicatedChange>,
-    /// Regular file concerned, and the bytes of it that may change.
+    /// The affected regular file, and the byte range that may change.
     file: Option<(u64, Option<std::ops::Range<u64>>)>,
     payload: std::ops::Range<usize>,
 }
@@ -43,7 +44,7 @@ impl OperationDraft {
     }
 }
 
-/// Whether requests of this kind change something or are barriers.
+/// Returns whether requests of this kind modify something or are barriers, such as FSYNC.
 pub(super) const fn is_change(opcode: u32) -> bool {
     matches!(
         opcode,
@@ -68,7 +69,7 @@ pub(super) const fn is_change(opcode: u32) -> bool {
     )
 }
 
-/// Whether the request makes a file durable with all its attributes.
+/// Returns whether the request makes a file durable with all its attributes.
 pub(super) fn is_complete_sync(header: &RequestHeader, request: &[u8]) -> bool {
     let mut reader = RequestReader::new(request.get(IN_HEADER_BYTES..).unwrap_or_default());
     header.opcode == op::FSYNC
@@ -76,8 +77,8 @@ pub(super) fn is_complete_sync(header: &RequestHeader, request: &[u8]) -> bool {
 }
 
 impl ServedFiles {
-    /// Makes the operation for the changing request in `buffer`. The buffer comes back with an
-    /// error.
+    /// Creates the operation for the request in `buffer`. On failure, returns the buffer along with
+    /// the error.
     pub(super) fn prepare(
         &mut self,
         header: RequestHeader,
@@ -89,18 +90,20 @@ impl ServedFiles {
         }
     }
 
-    /// Makes the operation that sets a noted modification time; no application waits for it.
+    /// Creates the operation that applies a deferred modification time. No application waits for
+    /// it.
     pub(super) fn prepare_times(&mut self, node: u64) -> Option<Operation> {
         let noted = self.tree.take_time(node)?;
         let operation = self.operation_for(node, noted);
         if operation.is_none() {
-            // The file may have been held open only to get this time.
+            // The file may have been kept open only so that this time could be set.
             self.release_held(node);
         }
         operation
     }
 
-    /// The same, when a sync of the file with all its attributes is about to follow.
+    /// Like [`prepare_times`](Self::prepare_times), but for a file that is about to be synced with
+    /// all its attributes.
     pub(super) fn prepare_times_before_sync(&mut self, node: u64) -> Option<Operation> {
         let noted = self.tree.time_before_sync(node)?;
         self.operation_for(node, noted)
@@ -159,7 +162,8 @@ impl ServedFiles {
         Ok(operation)
     }
 
-    /// How changes of attributes name a node: by its place, or by its id if it has no name.
+    /// Returns the reference that an attribute change uses for a node. This is the node's path, or
+    /// its file ID if it has no name.
     pub(super) fn target(&mut self, node: u64) -> Option<AttributeTarget> {
         if let Some(location) = self.tree.location(node) {
             return Some(AttributeTarget::Path(location));
@@ -168,8 +172,10 @@ impl ServedFiles {
         is_file.then(|| self.tree.file(node).ok().map(AttributeTarget::Id)).flatten()
     }
 
-    /// The same for a request. Something that is no file and has no name is gone for everyone but
-    /// its users. If it still has a hard link that is not known here, it must not change.
+    /// Like [`target`](Self::target), but for an application's request. If a node has no name and
+    /// is not a regular file, it has no target, because only its current users can still see it.
+    /// Such a node may still have a hard link that is missing from the table. In that case the
+    /// request fails with `ESTALE`.
     fn changed_target(&mut self, node: u64) -> Result<Option<AttributeTarget>, Errno> {
         match self.target(node) {
             None if self.stat(node)?.stx_nlink > 0 => Err(Errno::STALE),
@@ -177,8 +183,8 @@ impl ServedFiles {
         }
     }
 
-    /// The regular file from which `action` takes a name. Its id comes first if that is the last
-    /// known name: the file may still be in use.
+    /// If `action` removes a name of a regular file, returns that file. If the name is the file's
+    /// last known one, also returns the file's ID, because the file may still be in use.
     fn loses_name(&mut self, action: &FileAction) -> Option<(Option<FileId>, UnlinkedFile)> {
         let entry = match action {
             FileAction::Unlink { entry, directory: false } => entry,
@@ -268,7 +274,7 @@ impl ServedFiles {
         let id = self.tree.file(node)?;
         let direct = flags & DIRECT_LOCKOWNER != 0;
         let mut changes = vec![ReplicatedChange::Write { id, offset, len: size }];
-        // The kernel sends no sync after an asynchronous or a parallel direct write.
+        // The kernel sends no FSYNC after an asynchronous or parallel direct write, so add a sync.
         if direct && opened & libc::O_DSYNC != 0 {
             changes.push(ReplicatedChange::Sync { target: Some(AttributeTarget::Id(id)) });
         }
@@ -461,8 +467,8 @@ impl ServedFiles {
             FallocateFlags::PUNCH_HOLE if keep => AllocateMode::PunchHole,
             FallocateFlags::ZERO_RANGE if keep => AllocateMode::ZeroRangeKeepSize,
             FallocateFlags::ZERO_RANGE => AllocateMode::ZeroRange,
-            // Collapsing and inserting move bytes that the kernel's cache would keep at their old
-            // place.
+            // Refuse to collapse or insert a range. That would move data in the backing file, while
+            // the page cache keeps the data at its old offset.
             _ => return Err(Errno::OPNOTSUPP),
         };
         let node = header.node;
@@ -512,7 +518,7 @@ fn node_kind(mode: u32, rdev: u32) -> Result<NodeKind, Errno> {
     })
 }
 
-/// Reads a SETATTR request's body; "now" becomes a time.
+/// Reads the body of a SETATTR request, replacing "now" with the current time.
 pub(super) fn read_attributes(reader: &mut RequestReader<'_>) -> Result<AttributeChange, Errno> {
     let (valid, _) = (reader.u32()?, reader.u32()?);
     let (_, size, _) = (reader.u64()?, reader.u64()?, reader.u64()?);

@@ -1,4 +1,4 @@
-//! Takes a session over from a daemon that died.
+//! Takes over a FUSE session from a daemon that has died.
 
 use std::{os::fd::OwnedFd, path::Path};
 
@@ -13,14 +13,14 @@ use super::{
 };
 
 impl FuseSession {
-    /// Takes over the session over `directory`, whose process died, and has its unanswered requests
-    /// sent again.
+    /// Takes over the session of the mount over `directory`, after the daemon that served it has
+    /// died. Asks the kernel to resend all pending requests.
     ///
-    /// `orphans` are the descriptors that a [`DescriptorKeeper`](super::DescriptorKeeper) was told
-    /// to keep.
+    /// `orphans` are the descriptors of unlinked files, as kept by a
+    /// [`DescriptorKeeper`](super::DescriptorKeeper).
     ///
     /// # Errors
-    /// If the table cannot be read or the mount is gone.
+    /// Fails if the node table cannot be read or the mount is gone.
     pub fn resume(
         directory: &Path,
         parts: SessionDescriptors<OwnedFd>,
@@ -39,9 +39,12 @@ impl FuseSession {
         Ok(session)
     }
 
-    /// Reads the INTERRUPT requests that wait. Kernels from 6.9 on that lack the repairs of 2026
-    /// crash if they resend an interrupted request before its INTERRUPT was read. An ordinary
-    /// request that is read here comes again with the others; a FORGET does not, so it is kept.
+    /// Reads the pending INTERRUPT requests. Some kernels crash if they resend an interrupted
+    /// request before its INTERRUPT has been read. This affects Linux 6.9 and newer, unless the
+    /// kernel has the fixes of 2026.
+    ///
+    /// If an ordinary request is read here, it is dropped, because the kernel will resend it. A
+    /// FORGET is kept, because the kernel does not resend it.
     fn take_interrupts(&mut self) {
         loop {
             let mut buffer = self.files.take_buffer();

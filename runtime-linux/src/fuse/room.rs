@@ -1,9 +1,9 @@
-//! Room on the disk: makes the reserve that a file system keeps for root, and users' quotas, hold
-//! for applications although a process of root writes for them.
+//! Makes applications obey disk quotas, and keeps them out of the space that the file system
+//! reserves for root. This needs extra work because the daemon writes their data as root.
 //!
-//! Quotas bind every thread without `CAP_SYS_RESOURCE`, so the one that serves a mount gives it up.
-//! The reserve is open to root whatever its capabilities: when room gets scarce, each write is made
-//! with the user id of the file's owner.
+//! Quotas apply to every thread without `CAP_SYS_RESOURCE`, so the thread that serves a mount drops
+//! that capability. Root can use the reserved space even without any capability. When free space is
+//! low, each write is therefore made with the user ID of the file's owner.
 //!
 //! Sources: capabilities(7), credentials(7), `mke2fs -m`; Linux `fs/ext4/balloc.c`
 //! (`ext4_has_free_clusters`), `fs/quota/dquot.c` (`ignore_hardlimit`).
@@ -16,11 +16,11 @@ use rustix::{
     thread::{CapabilitySet, capabilities, set_capabilities, set_thread_res_uid},
 };
 
-/// Bytes left for ordinary users below which writes are made as the owner of the file.
+/// If ordinary users have fewer free bytes than this, writes are made as the owner of the file.
 const SCARCE_BYTES: u64 = 64 << 20;
 
-/// How much may be written before the free space is read again. While such a value exists, quotas
-/// bind this thread.
+/// Tracks how many bytes may be written before the free space is checked again. Quotas apply to
+/// this thread for as long as this value exists.
 #[derive(Debug)]
 pub(super) struct SpaceWatch {
     unobserved_bytes: u64,
@@ -38,37 +38,40 @@ impl SpaceWatch {
         Self { unobserved_bytes: 0 }
     }
 
-    /// Whether little is left for ordinary users when `bytes` more are written.
-    pub(super) fn is_scarce(&mut self, beneath: impl AsFd, bytes: u64) -> bool {
+    /// Returns whether the free space for ordinary users is low after `bytes` more are written.
+    pub(super) fn is_scarce(&mut self, backing: impl AsFd, bytes: u64) -> bool {
         if let Some(left) = self.unobserved_bytes.checked_sub(bytes) {
             self.unobserved_bytes = left;
             return false;
         }
-        let Some(free) = free_bytes(beneath) else { return false };
-        // Not all of it, because others write to the same disk.
+        let Some(free) = free_bytes(backing) else { return false };
+        // Check again after only a quarter of the spare space is used, because other processes
+        // write to the same disk.
         self.unobserved_bytes = free.saturating_sub(SCARCE_BYTES) / 4;
         free < SCARCE_BYTES.saturating_add(bytes)
     }
 
-    /// Whether nothing is left for ordinary users.
-    pub(super) fn is_used_up(&mut self, beneath: impl AsFd) -> bool {
-        self.is_scarce(&beneath, 1) && free_bytes(beneath) == Some(0)
+    /// Returns whether no free space is left for ordinary users.
+    pub(super) fn is_used_up(&mut self, backing: impl AsFd) -> bool {
+        self.is_scarce(&backing, 1) && free_bytes(backing) == Some(0)
     }
 }
 
-fn free_bytes(beneath: impl AsFd) -> Option<u64> {
-    let about = rustix::fs::fstatvfs(beneath).ok()?;
+fn free_bytes(backing: impl AsFd) -> Option<u64> {
+    let about = rustix::fs::fstatvfs(backing).ok()?;
     Some(about.f_bavail.saturating_mul(about.f_frsize))
 }
 
-/// Calls `act` with the user id of this file's owner, who may not use the reserve of root.
+/// Calls `act` with the user ID of the file's owner, so that `act` cannot use the space reserved
+/// for root.
 pub(super) fn as_owner<T>(file: impl AsFd, act: impl FnOnce() -> T) -> Result<T, Errno> {
     let owner = Uid::from_raw(rustix::fs::fstat(file)?.st_uid);
     if owner.is_root() || !rustix::process::geteuid().is_root() {
         return Ok(act());
     }
-    // Only this thread changes its user id. That clears its effective capabilities, and the way
-    // back sets all that are permitted.
+    // Only this thread changes its user ID. The change clears the thread's effective capabilities,
+    // and changing back enables all permitted capabilities. So save the current set, and restore it
+    // afterwards.
     let before = capabilities(None)?;
     set_thread_res_uid(None, owner, None)?;
     let done = act();
@@ -77,9 +80,10 @@ pub(super) fn as_owner<T>(file: impl AsFd, act: impl FnOnce() -> T) -> Result<T,
     Ok(done)
 }
 
-/// Sets whether users' quotas bind what this thread writes.
+/// Sets whether users' quotas apply to this thread's writes.
 fn obey_quotas(obey: bool) {
-    // An error does no harm: without the right to change capabilities there are none that matter.
+    // Errors are harmless. If a thread may not change its capabilities, it has none that affect
+    // quotas.
     if let Ok(mut sets) = capabilities(None) {
         let may = sets.permitted.contains(CapabilitySet::SYS_RESOURCE);
         sets.effective.set(CapabilitySet::SYS_RESOURCE, may && !obey);
@@ -96,20 +100,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_is_looked_at_only_now_and_then() {
+    fn free_space_is_not_checked_on_every_write() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let beneath = File::open(dir.path()).expect("open");
-        let free = free_bytes(&beneath).expect("statvfs");
+        let backing = File::open(dir.path()).expect("open");
+        let free = free_bytes(&backing).expect("statvfs");
         let mut room = SpaceWatch::new();
-        assert_eq!(room.is_scarce(&beneath, 1), free < SCARCE_BYTES + 1);
+        assert_eq!(room.is_scarce(&backing, 1), free < SCARCE_BYTES + 1);
         room.unobserved_bytes = 10;
-        assert!(!room.is_scarce(&beneath, 7));
+        assert!(!room.is_scarce(&backing, 7));
         assert_eq!(room.unobserved_bytes, 3);
-        assert!(room.is_scarce(&beneath, u64::MAX), "more than any disk has");
+        assert!(room.is_scarce(&backing, u64::MAX), "more than any disk has");
     }
 
     #[test]
-    fn only_the_call_for_an_owner_has_his_rights() {
+    fn the_owners_user_id_applies_only_during_the_call() {
         need::root();
         let dir = tempfile::tempdir().expect("tempdir");
         let file = File::create(dir.path().join("f")).expect("create");

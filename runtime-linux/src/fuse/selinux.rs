@@ -1,7 +1,8 @@
 //! The SELinux label of a mount.
 //!
-//! The kernel gives every file of a FUSE mount one label: `fusefs_t`, which most services may not
-//! use, or that of the mount's `context` option. A mount gets the label of the directory beneath.
+//! The kernel gives every file of a FUSE mount the same label. That label comes from the mount's
+//! `context` option. The default is `fusefs_t`, and most services are denied access to files with
+//! this label. Havre therefore sets the option to the label of the backing directory.
 //!
 //! Sources: mount(8) "context="; Linux `security/selinux/hooks.c` (`selinux_sb_eat_lsm_opts`).
 
@@ -10,7 +11,7 @@ use std::path::Path;
 const ENABLED: &str = "/sys/fs/selinux/enforce";
 const LABEL: &str = "security.selinux";
 
-/// The label of a directory; `None` without SELinux.
+/// Returns the label of a directory, or `None` if SELinux is not enabled.
 pub(super) fn label(directory: &Path) -> Option<String> {
     if !Path::new(ENABLED).exists() {
         return None;
@@ -20,23 +21,26 @@ pub(super) fn label(directory: &Path) -> Option<String> {
     readable(&value[..len])
 }
 
-/// A label that fits into an option; the kernel ends it with a zero.
+/// Decodes a label and strips the kernel's trailing NUL. Returns `None` if the label cannot be used
+/// in a mount option.
 fn readable(value: &[u8]) -> Option<String> {
     let label = std::str::from_utf8(value).ok()?.trim_end_matches('\0');
     let fits = !label.is_empty() && !label.contains(|sign: char| sign == '"' || sign.is_control());
     fits.then(|| label.to_owned())
 }
 
-/// The mount option for a label, in quotes because a label may contain commas, as options do.
+/// Returns the mount option for a label. The label is quoted because it may contain commas, which
+/// otherwise separate options.
 pub(super) fn option(label: &str) -> String {
     format!(",context=\"{label}\"")
 }
 
-/// What an administrator is told if the kernel refuses the label.
+/// Returns the warning for the administrator when the kernel refuses the label.
 pub(super) fn refused(label: &str, error: rustix::io::Errno) -> String {
     format!(
-        "SELinux does not let the mount have the label {label} of the directory beneath ({error}): \
-         services may be refused its files. `ausearch -m avc -ts recent` shows what is missing"
+        "SELinux does not let the mount have the label {label} of the backing directory \
+         ({error}): services may be denied access to its files. `ausearch -m avc -ts recent` \
+         shows what is missing"
     )
 }
 

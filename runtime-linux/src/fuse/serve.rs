@@ -1,4 +1,4 @@
-//! Requests that change nothing: answered at once.
+//! Handles the FUSE requests that change nothing. They get their reply immediately.
 
 use std::mem::MaybeUninit;
 
@@ -20,17 +20,18 @@ use super::{
     tree::REGULAR,
 };
 
-/// Longest write request, in bytes: copied four times on its way, it should stay in the processor's
-/// second cache.
+/// The largest write request, in bytes. The data is copied four times on its way to the peer, so it
+/// should fit in the CPU's L2 cache.
 pub(super) const WRITE_BYTES_MAX: u32 = 256 << 10;
-/// Background requests (write-back, read-ahead, asynchronous direct) under way at once.
+/// The maximum number of concurrent background requests: write-back, read-ahead and asynchronous
+/// direct I/O.
 pub(super) const BACKGROUND_MAX: u16 = 256;
 /// `FS_IOC_GETFLAGS`.
 const GETFLAGS: u32 = 0x8008_6601;
 const DIRENT_BYTES: usize = 24;
 
 impl ServedFiles {
-    /// Answers the request into `self.out`; `None`: no answer is wanted.
+    /// Builds the reply to a request in `self.out`. Returns `None` if the request takes no reply.
     pub(super) fn serve(
         &mut self,
         header: RequestHeader,
@@ -54,10 +55,10 @@ impl ServedFiles {
             }
             op::INTERRUPT => return None,
             op::GETATTR => self.stat(node).map(|about| {
-                put_answer(&mut self.out, &self.tree.as_told(node, about));
+                put_answer(&mut self.out, &self.tree.as_reported(node, about));
             }),
             op::STATX => self.stat(node).map(|about| {
-                put_statx(&mut self.out, &self.tree.as_told(node, about));
+                put_statx(&mut self.out, &self.tree.as_reported(node, about));
             }),
             op::READLINK => self.read_link(node),
             op::READ => self.read(node, reader),
@@ -73,13 +74,16 @@ impl ServedFiles {
                 self.init(reader)
             }
             op::DESTROY | op::RELEASE | op::RELEASEDIR => Ok(()),
-            // Only the collector at the end of the mount gets here, and the end syncs anyway.
+            // SYNCFS gets here only during shutdown, when it comes from the cache collector. No
+            // sync is needed, because the shutdown syncs anyway.
             op::SYNCFS => Ok(()),
             op::OPEN if self.serves_opens => self.open(reader),
-            // "Not implemented" once: from then on the kernel opens and closes by itself, which
-            // saves two round trips for each. A close is no barrier, so FLUSH is not wanted either.
+            // After one `ENOSYS`, the kernel opens and closes files by itself, which saves two
+            // round trips per file. FLUSH is not needed either, because closing a file does not
+            // have to make its data durable.
             op::OPEN | op::OPENDIR | op::FLUSH => Err(Errno::NOSYS),
-            // CREATE likewise: the kernel then makes files by MKNOD and needs no RELEASE for them.
+            // This includes CREATE. The kernel then creates files with MKNOD, which needs no
+            // RELEASE.
             _ => Err(Errno::NOSYS),
         })
     }
@@ -95,12 +99,12 @@ impl ServedFiles {
 
     fn lookup(&mut self, parent: u64, reader: &mut RequestReader<'_>) -> Result<(), Errno> {
         let name = reader.name()?;
-        // `.` asks for a file by its number (open_by_handle_at(2)), `..` for the directory above
-        // it.
+        // For open_by_handle_at(2), the kernel looks up `.` to get a node by its number, and `..`
+        // to get the node's parent.
         if name == b"." || name == b".." {
             let node = if name == b"." { parent } else { self.tree.parent(parent)? };
             let about = self.tree.stat(node)?;
-            if self.tree.as_told(node, about).stx_nlink == 0 {
+            if self.tree.as_reported(node, about).stx_nlink == 0 {
                 return Err(Errno::STALE);
             }
             self.tree.meet(&about)?;
@@ -118,10 +122,10 @@ impl ServedFiles {
                 Ok(())
             }
             Err(error) => {
-                if error == Errno::XDEV && !std::mem::replace(&mut self.foreign_told, true) {
+                if error == Errno::XDEV && !std::mem::replace(&mut self.foreign_warned, true) {
                     self.warnings.push(format!(
-                        "{} is another file system or a btrfs subvolume inside: applications \
-                         cannot use it there (EXDEV); give it a place outside",
+                        "{} is another file system or a btrfs subvolume inside the replicated \
+                         directory: applications cannot use it there (EXDEV); move it outside",
                         String::from_utf8_lossy(name)
                     ));
                 }
@@ -130,9 +134,9 @@ impl ServedFiles {
         }
     }
 
-    /// Appends the answer that tells the kernel of a node.
+    /// Appends the reply that makes a node known to the kernel.
     pub(super) fn put_entry(&mut self, node: u64, about: Statx) {
-        let about = self.tree.as_told(node, about);
+        let about = self.tree.as_reported(node, about);
         put_entry(&mut self.out, node, self.tree.generation(node), &about);
     }
 
@@ -163,8 +167,8 @@ impl ServedFiles {
             self.tree.cached(node);
         }
         let handle = self.tree.handle(node)?;
-        // The buffer keeps its length: memory is cleared only when a read is longer than any
-        // before.
+        // The buffer never shrinks, so memory is zeroed only when a read is longer than all earlier
+        // ones.
         let data = &mut self.data;
         if data.len() < size {
             data.resize(size, 0);
@@ -191,15 +195,16 @@ impl ServedFiles {
         let (_, offset, size) = (reader.u64()?, reader.u64()?, reader.u32()? as usize);
         let handle = self.tree.handle(node)?;
         rustix::fs::seek(&*handle, SeekFrom::Start(offset))?;
-        // Entries that do not fit into the reply are read again later: read about as many as will
-        // fit.
+        // Read roughly as many entries as fit into the reply. Any extra entries would have to be
+        // read again later.
         let chunk = if plus { size / 5 } else { size }.clamp(512, 64 << 10);
         let mut memory = vec![MaybeUninit::uninit(); chunk];
         let mut entries = RawDir::new(&*handle, &mut memory);
         while let Some(entry) = entries.next() {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
-            // The probe changes every few seconds, which backup programs report as an error.
+            // Hide the disk probe file. It changes every few seconds, and backup programs report an
+            // error for a file that changes while they read it.
             if name == PROBE_FILE.as_bytes()
                 && self.tree.location(node).is_some_and(|place| *place.path == *HOUSEKEEPING)
             {
@@ -224,7 +229,8 @@ impl ServedFiles {
         Ok(())
     }
 
-    /// The entry part of a directory entry; zeros tell the kernel to look it up itself.
+    /// Appends the lookup part of a READDIRPLUS entry. If this part is all zeros, the kernel does
+    /// its own lookup.
     fn put_directory_entry(&mut self, parent: u64, name: &[u8]) {
         let start = self.out.len();
         if name != b"." && name != b".." {
@@ -255,7 +261,8 @@ impl ServedFiles {
     fn get_xattr(&mut self, node: u64, reader: &mut RequestReader<'_>) -> Result<(), Errno> {
         let (size, _) = (reader.u32()? as usize, reader.u32()?);
         let name = reader.name()?;
-        // Asked before the first write to each file.
+        // This is a fast path, because the kernel asks for capabilities before the first write to
+        // each file.
         if self.tree.lacks_xattr(node, name) {
             return Err(Errno::NODATA);
         }
@@ -289,7 +296,7 @@ impl ServedFiles {
         Ok(())
     }
 
-    /// A value, or its length if only that was asked.
+    /// Appends `value`, or only its length if the request asked for the length.
     fn put_sized(&mut self, asked: usize, value: &[u8], len: usize) {
         if asked == 0 {
             self.out.put32(len as u32);
@@ -302,8 +309,8 @@ impl ServedFiles {
     fn seek(&mut self, node: u64, reader: &mut RequestReader<'_>) -> Result<(), Errno> {
         const DATA: u32 = 3;
         const HOLE: u32 = 4;
-        // The kernel's cache may hold data where the file still has a hole: without an answer
-        // the kernel says that the whole file is data, which is always right.
+        // The page cache may hold data where the backing file still has a hole. So reply with
+        // `ENOSYS`. The kernel then reports the whole file as data, which is always safe.
         if self.options.caches_writes() {
             return Err(Errno::NOSYS);
         }
@@ -364,14 +371,15 @@ impl ServedFiles {
         }
         if offered & init::HAS_RESEND == 0 {
             self.warnings.push(
-                "this kernel cannot give a mount to a new daemon, Linux 6.9 and newer can: a \
-                 restart of the daemon stops the application here, so swap before one"
+                "this kernel cannot hand a mount over to a new daemon (Linux 6.9 and newer can): \
+                 a restart of the daemon stops the application here, so run `havre swap` first"
                     .to_owned(),
             );
         }
-        // Older kernels cannot map a file that is written in parallel, or not safely.
+        // Older kernels cannot safely map a file that is open for parallel direct writes.
         if offered & init::HAS_RESEND == 0 && std::mem::take(&mut self.serves_opens) {
-            let text = "directwrites=\"parallel\" needs Linux 6.9 or newer: remove it here";
+            let text = "directwrites=\"parallel\" needs Linux 6.9 or newer: remove the attribute, \
+                or update this node's kernel";
             self.warnings.push(text.to_owned());
         }
         self.warnings.extend(device::request_timeouts());

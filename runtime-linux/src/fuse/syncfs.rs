@@ -1,7 +1,9 @@
-//! Makes `sync` and `syncfs` barriers.
+//! Turns `sync` and `syncfs` into barriers, so that they return only when all earlier writes are
+//! safe.
 //!
-//! The kernel's request can overtake writes that it still has in its cache. So the request waits
-//! until another thread has collected those, and only then becomes a barrier.
+//! The kernel's SYNCFS request can overtake writes that are still in the page cache. The request is
+//! therefore held while another thread makes the kernel write back the cached data. This step is
+//! called a collection. After the collection, the request is submitted as a barrier.
 //!
 //! Sources: Linux `fs/fuse/inode.c` (`fuse_sync_fs`), `fs/fuse/dir.c` (`fuse_do_setattr`),
 //! `fs/fs-writeback.c` (`sync_inodes_sb`); docs/adr/0021-fuseblk.md.
@@ -25,15 +27,16 @@ use super::{
     own_process, prepare,
 };
 
-/// An attempt to set this access time makes the kernel write a file's cached data, and is then
-/// refused with [`FLUSHED`]. A time identifies the request also for the next daemon.
+/// A magic access time. When a collection tries to set this time on a file, the kernel first writes
+/// back the file's cached data. The session then refuses the request with [`FLUSHED`]. The time is
+/// a constant so that a restarted daemon recognises the request too.
 const FLUSH_TIME: FileTime = FileTime { seconds: 0x4861, nanoseconds: 0x0076_7265 };
 const FLUSHED: Errno = Errno::CANCELED;
 
-/// The `syncfs` requests of one mount that are no barriers yet.
+/// The `syncfs` requests of one mount that have not yet been submitted as barriers.
 #[derive(Debug, Default)]
 pub(super) struct PendingSyncs {
-    /// They came after the running collection had begun, so they need the next one.
+    /// Requests that arrived after the current collection began, and must wait for the next one.
     waiting: Vec<RequestHeader>,
     collection: Option<Arc<Collection>>,
 }
@@ -45,7 +48,8 @@ struct Collection {
 }
 
 impl FuseSession {
-    /// Takes a `syncfs` request, or a request of the collection for one. Returns false for others.
+    /// Handles a `syncfs` request, or a flush request from a collection. Returns `false` for any
+    /// other request.
     pub(super) fn take_sync(&mut self, header: &RequestHeader, request: &[u8]) -> bool {
         match header.opcode {
             op::SYNCFS if self.files.ending.is_none() => self.syncs.waiting.push(*header),
@@ -57,9 +61,9 @@ impl FuseSession {
         true
     }
 
-    /// Submits the requests whose collection has ended, and begins the next collection. Returns how
-    /// many requests it has handled.
-    pub(super) fn go_on_syncing(&mut self, interceptor: &mut impl Interceptor) -> u32 {
+    /// Submits the requests whose collection has finished, and starts the next collection. Returns
+    /// the number of requests that were submitted.
+    pub(super) fn advance_syncs(&mut self, interceptor: &mut impl Interceptor) -> u32 {
         let mut handled = 0;
         if let Some(ended) = self.syncs.collection.take_if(|it| it.result.get().is_some())
             && ended.result.get() == Some(&Ok(()))
@@ -95,10 +99,11 @@ impl Collection {
         let collected = own_process::run(&[], || {
             let mount = files.open_mount()?;
             let flush = |file: &(u64, u32)| flush(mount.as_fd(), *file, caches_writes);
-            // After a failure the other files are still written.
+            // After a failure, still write back the remaining files.
             files.numbers.iter().map(flush).fold(Ok(()), Result::and)?;
             let _ = self.result.set(Ok(()));
-            // This request always reaches the serving thread, which then finds the result.
+            // Wake the serving thread so that it sees the result. A STATFS request does that
+            // reliably, because it is never answered from a cache.
             let _ = rustix::fs::fstatfs(&mount);
             Ok(())
         });
@@ -108,26 +113,28 @@ impl Collection {
         {
             tracing::warn!(%error, "sync cannot write the cached data of a replicated directory");
             self.fail(&device, error);
-            // Wakes the serving thread for the requests that have come since.
+            // Wake the serving thread for the requests that have arrived in the meantime.
             let _ = own_process::run(&[], || files.open_mount().map(drop));
         }
     }
 
     fn fail(&self, device: &FuseDevice, error: Errno) {
-        // After `ENOSYS` the kernel would never ask again.
+        // Never reply with `ENOSYS`, because the kernel would stop sending SYNCFS.
         let error = if error == Errno::NOSYS { Errno::IO } else { error };
         let _ = self.result.set(Err(error));
         for request in &self.requests {
-            // Nobody waits any more if the mount has ended.
+            // This fails if the mount is gone, in which case no reply is needed.
             let _ = device.reply(request.unique, Some(error), &[]);
         }
     }
 }
 
-/// Returns when the kernel has handed over what it has cached of one file.
+/// Makes the kernel write back its cached data for one file, and waits until it has finished.
 ///
-/// Closing the file does that too, but each open would start a virus scanner and break leases.
-/// Without the write-back cache only mapped pages are held back, and only closing writes these.
+/// With the write-back cache, this function tries to set [`FLUSH_TIME`]. Opening and closing the
+/// file would also work, but each open would trigger a virus scanner and break file leases. Without
+/// the write-back cache, the function does open and close the file. In that mode only mapped pages
+/// can be dirty, and only a close writes them back.
 fn flush(mount: BorrowedFd<'_>, file: (u64, u32), caches_writes: bool) -> Result<(), Errno> {
     let flags = if caches_writes { OFlags::PATH } else { OFlags::RDONLY };
     let Some(file) = KnownFiles::open(mount, file, flags)? else { return Ok(()) };

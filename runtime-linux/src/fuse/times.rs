@@ -1,5 +1,6 @@
-//! With the write-back cache the kernel reports modification times late: notes them, and sets them
-//! on the files beneath.
+//! Defers the setting of modification times. With the write-back cache, the kernel first sends a
+//! file's data and then reports the file's time. This code records those times and later sets them
+//! on the backing files.
 
 use std::path::Path;
 
@@ -13,24 +14,27 @@ use super::{
     prepare,
 };
 
-/// Bytes written to a file from which the kernel is told that it takes more space on the disk.
+/// After this many bytes were written to a file, the kernel is notified that the file's allocated
+/// size has changed.
 const GROWN_BYTES_MIN: u32 = 16 << 10;
 
 impl FuseSession {
-    /// Keeps the change times that the kernel gives to files in the table at `path`, so that they
-    /// outlive the mount.
+    /// Keeps the kernel's change times (`ctime`) in the table at `path`, so that they survive a
+    /// remount.
     pub fn keep_change_times(&mut self, path: &Path) {
         if !self.files.options.caches_writes() {
             return;
         }
         match ChangeTimeTable::open(path, self.files.options.root) {
             Ok(table) => self.files.tree.keep_change_times(table),
-            Err(error) => tracing::warn!(%error, "change times will move at the next start"),
+            Err(error) => {
+                tracing::warn!(%error, "change times will not survive a remount")
+            }
         }
     }
 
-    /// Submits the modification times that were only noted, and passes on to the keeper what has
-    /// gathered. Call it about once a second, and before a clean end.
+    /// Submits the deferred modification times, and flushes the descriptor keeper. Call this about
+    /// once a second, and before a clean shutdown.
     pub fn settle(&mut self, interceptor: &mut impl Interceptor) {
         self.files.keeper.settle();
         if std::mem::take(&mut self.files.lull) {
@@ -48,11 +52,11 @@ impl FuseSession {
                 self.files.notices.send(Notice::Grown { node });
             }
         }
-        self.tell_gone(interceptor);
+        self.report_dropped(interceptor);
     }
 
-    /// Tells the keeper and the interceptor which files nobody uses any more.
-    pub(super) fn tell_gone(&mut self, interceptor: &mut impl Interceptor) {
+    /// Tells the descriptor keeper and the interceptor which files are no longer used.
+    pub(super) fn report_dropped(&mut self, interceptor: &mut impl Interceptor) {
         for dropped in self.files.tree.take_gone() {
             if let Some(file) = dropped.orphan {
                 self.files.keeper.release(dropped.number);
@@ -64,9 +68,10 @@ impl FuseSession {
         }
     }
 
-    /// With the write-back cache the kernel reports a file's modification time after each flush. It
-    /// is noted here and set a little later: the write itself has set one that is nearly right.
-    /// Returns whether the request has been answered.
+    /// Handles a SETATTR request that only reports a file's modification time. With the write-back
+    /// cache, the kernel sends such a request after each flush. The time is recorded now and set a
+    /// little later. The delay is harmless, because the write itself has already set a time that is
+    /// nearly right. Returns `true` if this function has replied to the request.
     pub(super) fn note_time(&mut self, header: &RequestHeader, request: &[u8]) -> bool {
         const ONLY: u32 = fattr::MTIME | fattr::CTIME | fattr::FH | fattr::LOCKOWNER;
         if header.opcode != op::SETATTR || !self.files.options.caches_writes() {
@@ -75,7 +80,7 @@ impl FuseSession {
         let body = request.get(IN_HEADER_BYTES..).unwrap_or_default();
         let Ok(valid) = RequestReader::new(body).u32() else { return false };
         if valid & fattr::MTIME == 0 || valid & !ONLY != 0 {
-            // Another explicit time replaces the noted one.
+            // An explicitly set time replaces the deferred one.
             if valid & fattr::MTIME != 0 {
                 self.files.tree.take_time(header.node);
             }
@@ -85,13 +90,13 @@ impl FuseSession {
             return false;
         };
         let Some(time) = attributes.modified else { return false };
-        // The times in the answer do not matter: the kernel keeps its own.
+        // The times in the reply do not matter, because the kernel keeps its own.
         let Ok(about) = self.files.tree.stat_untimed(header.node) else { return false };
-        if !self.files.tree.note_told(header.node, time, attributes.changed) {
+        if !self.files.tree.note_reported(header.node, time, attributes.changed) {
             return false;
         }
         self.files.out.clear();
-        let about = self.files.tree.as_told(header.node, about);
+        let about = self.files.tree.as_reported(header.node, about);
         attributes::put_answer(&mut self.files.out, &about);
         self.files.answer(header.unique, Ok(()));
         true
@@ -99,7 +104,7 @@ impl FuseSession {
 }
 
 impl ServedFiles {
-    /// Ends what [`InodeTree::hold`](super::tree::InodeTree::hold) began.
+    /// Undoes [`InodeTree::hold`](super::tree::InodeTree::hold).
     pub(super) fn release_held(&mut self, node: u64) {
         if let Err(error) = self.tree.release(node) {
             tracing::error!(node, %error, "the node table's memory cannot be written");

@@ -1,13 +1,16 @@
-//! The nodes that the kernel knows: number, names, open descriptor, and the way from a node to
-//! its place below the replicated directory.
+//! Tracks the nodes (FUSE inodes) that the kernel knows, with their numbers, names, open
+//! descriptors and paths within the replicated directory.
 //!
-//! A node's number is its inode number (the root is 1), so that a file with several names is one
-//! node. Every name by which the kernel has met a node is kept, and every directory on the way to a
-//! kept name stays known; hence a node can always be opened again from the root, and descriptors
-//! are only a bounded cache. A file that lost its last known name keeps its descriptor. Of several
-//! names the last one stands for the node, so names that the peer does not have are put first.
+//! A node's number is its inode number, except that the root is 1. A file with several hard links
+//! is therefore one node. The tree keeps every name that the kernel has looked up, and every
+//! directory on the path to such a name. A node can thus always be reopened from the root, and open
+//! descriptors are only a bounded cache. A file that has lost its last known name keeps its
+//! descriptor.
 //!
-//! Left to others: what requests mean ([`super::serve`], [`super::perform`]).
+//! Each node has a list of names, and the last name in the list gives the node's path. Names that
+//! are not replicated are therefore put first.
+//!
+//! [`super::serve`] and [`super::perform`] implement the requests themselves.
 
 mod exchange;
 mod forgetting;
@@ -40,13 +43,13 @@ use super::{
 };
 use crate::storage::volume::unnamed;
 
-/// Bits of a mode that tell the kind of a file.
+/// The bits of a mode that hold the file type.
 pub(super) const KIND_MASK: u32 = 0o170_000;
-/// Kind: directory.
+/// The file type of a directory.
 pub(super) const DIRECTORY: u32 = 0o040_000;
-/// Kind: regular file.
+/// The file type of a regular file.
 pub(super) const REGULAR: u32 = 0o100_000;
-/// Kind: symbolic link.
+/// The file type of a symbolic link.
 pub(super) const SYMLINK: u32 = 0o120_000;
 
 pub(super) type SharedDescriptor = Arc<OwnedFd>;
@@ -69,36 +72,39 @@ impl KnownName {
 struct FileInode {
     kind: u32,
     lookups: u64,
-    /// How many of the kept names have this node as parent.
+    /// The number of known names whose parent is this node.
     children: u32,
     names: Vec<KnownName>,
     handle: Option<SharedDescriptor>,
-    /// The handle must stay open: it is the only way to the file.
+    /// Whether the descriptor must stay open, because it is the only way to reach the file.
     pinned: bool,
-    /// The handle was used since the queue of descriptors last checked it.
+    /// Whether the descriptor was used since the descriptor queue last checked it.
     touched: bool,
-    /// Its place in that queue; 0 if it has none.
+    /// The node's position in the descriptor queue, or 0 if it is not queued.
     turn: QueuePlace,
     file: Option<FileId>,
     slot: ArenaSlot,
-    /// Tells the file from others that had its number; 0 if the kernel was told none.
+    /// Distinguishes the file from earlier files with the same number. 0 if the kernel was given no
+    /// generation.
     generation: u32,
-    /// Operations that need the node and for which no application waits.
+    /// The number of internal operations that need the node. No application waits for these.
     held: u32,
-    /// It is in [`InodeTree::idle`].
+    /// Whether the node is in [`InodeTree::idle`].
     idle: bool,
-    /// The only way to the file is a hidden name that Havre gave it.
+    /// Whether the file is reachable only through a hidden name that Havre gave it.
     stowed: bool,
     times: FileTimes,
-    /// Value of [`InodeTree::lulls`] when the kernel last read into its cache; 0: never.
+    /// When the kernel last read the file into its cache, on the clock [`InodeTree::lulls`]. 0 if
+    /// the kernel has never read the file.
     read_at: u32,
-    /// Bytes written since the kernel was told how much disk space the file takes.
+    /// The bytes written since the kernel last learnt the file's allocated size.
     grown_bytes: u32,
-    /// Some bytes were written that no barrier has covered.
+    /// Whether data was written to the file and has not been synced yet.
     unsynced: bool,
-    /// File capabilities, if it has any; `None`: not looked yet.
+    /// The file's capabilities, if it has any. The outer `None` means that they have not been read
+    /// yet.
     capability: Option<Option<Box<[u8]>>>,
-    /// Whether the directory hands an access control list down; `None`: not looked yet.
+    /// Whether the directory has a default ACL. `None` means that this has not been checked yet.
     default_acl: Option<bool>,
 }
 
@@ -111,29 +117,30 @@ pub(super) struct InodeTree {
     nodes: HashMap<u64, FileInode>,
     by_file: HashMap<FileId, u64>,
     next_file: u64,
-    /// Exchanges that have not been replied to: request number, node that was at the first name,
-    /// slot.
+    /// The `RENAME_EXCHANGE` requests that still await their reply. Each entry has the request ID,
+    /// the node that was at the first name, and the entry's slot in the table.
     exchanges: Vec<(u64, u64, ArenaSlot)>,
     descriptors: DescriptorQueue,
-    /// Nodes with a noted modification time.
+    /// The nodes that have a deferred modification time.
     noted: Vec<u64>,
     kernel_keeps_times: bool,
     change_times: Option<ChangeTimeTable>,
-    /// Nodes kept though the kernel has forgotten them, the oldest first.
+    /// Nodes that are kept although the kernel has forgotten them, oldest first.
     idle: VecDeque<u64>,
     gone: Vec<DroppedInode>,
-    /// Nodes without a name that are held open.
+    /// The number of unnamed nodes whose descriptors are held open.
     pinned: usize,
-    /// Counts, about once a second, whether the kernel had no further request: a coarse clock.
+    /// A coarse clock. It advances about once a second, but only if the kernel's request queue was
+    /// empty at some point in that second.
     lulls: u32,
-    /// Longest path that the peer takes.
+    /// The length of the longest path that the peer accepts.
     path_bytes_max: usize,
     excluded: ExcludedEntries,
     arena: InodeTable,
 }
 
 impl InodeTree {
-    /// Starts with the directory alone.
+    /// Creates a tree that contains only the root directory.
     pub(super) fn new(
         root: u8,
         directory: OwnedFd,
@@ -166,18 +173,19 @@ impl InodeTree {
         })
     }
 
-    /// Sets the length of the longest path that the peer takes, in bytes.
+    /// Sets the length in bytes of the longest path that the peer accepts.
     pub(super) const fn limit_paths(&mut self, bytes: usize) {
         self.path_bytes_max = bytes;
     }
 
-    /// The replicated directory.
+    /// Returns the descriptor of the backing directory.
     fn top(&self) -> BorrowedFd<'_> {
         let top = self.nodes.get(&ROOT).and_then(|node| node.handle.as_ref());
         top.expect("the replicated directory stays open").as_fd()
     }
 
-    /// Sets which names the peer does not have, and puts them first among the names of their nodes.
+    /// Sets which names are excluded from replication. Moves each excluded name to the front of its
+    /// node's list of names.
     pub(super) fn exclude(&mut self, excluded: ExcludedEntries) {
         self.excluded = excluded;
         let several = self.nodes.iter().filter(|(_, node)| node.names.len() > 1);
@@ -193,7 +201,7 @@ impl InodeTree {
         self.entry(parent, name).is_ok_and(|place| self.excluded.contains(&place.path, || false))
     }
 
-    /// The table's memory, to hand to a holder.
+    /// Returns the table in its memory file, for the descriptor store.
     pub(super) const fn arena(&self) -> &InodeTable {
         &self.arena
     }
@@ -202,7 +210,7 @@ impl InodeTree {
         self.nodes.get(&number).map(|node| node.kind).ok_or(Errno::STALE)
     }
 
-    /// The number that the kernel uses for an inode. The mapping is its own inverse.
+    /// Maps an inode number to the kernel's node number. The mapping is its own inverse.
     pub(super) const fn number_of(&self, inode: u64) -> u64 {
         if inode == self.root_inode {
             ROOT
@@ -213,7 +221,8 @@ impl InodeTree {
         }
     }
 
-    /// An open descriptor: read and write for files, read for directories, else `O_PATH`.
+    /// Returns an open descriptor of a node. It is read-write for files, read-only for directories,
+    /// and `O_PATH` for anything else.
     pub(super) fn handle(&mut self, number: u64) -> Result<SharedDescriptor, Errno> {
         let node = self.nodes.get_mut(&number).ok_or(Errno::STALE)?;
         if let Some(handle) = &node.handle {
@@ -248,7 +257,7 @@ impl InodeTree {
         Ok((handle, inode))
     }
 
-    /// Remembers an open descriptor of a node, and closes others if there are too many.
+    /// Caches an open descriptor of a node, and closes others if too many are open.
     pub(super) fn cache(&mut self, number: u64, handle: OwnedFd) -> SharedDescriptor {
         let handle = Arc::new(handle);
         if let Some(node) = self.nodes.get_mut(&number) {
@@ -287,17 +296,19 @@ impl InodeTree {
         stat_handle(&*self.handle(number)?)
     }
 
-    /// Reads the attributes of a node except the times of its last change.
+    /// Reads a node's attributes except its modification and change times.
     ///
-    /// Since Linux 6.13 a file whose times were read gets a finer time stamp at its next change,
-    /// and the time stamps of all files advance with it. The kernel would see every write beneath
-    /// the mount at a new time, and report it: a third request for each write and barrier.
+    /// The times are skipped because reading them is costly. Since Linux 6.13, a file whose times
+    /// have been read gets a fine-grained timestamp on its next change. This also advances the
+    /// timestamps given to all other files. The kernel would then see a new time for every write to
+    /// the mount, and would report it. Each write followed by a sync would cost three requests
+    /// instead of two.
     pub(super) fn stat_untimed(&mut self, number: u64) -> Result<Statx, Errno> {
         let mask = StatxFlags::BASIC_STATS - StatxFlags::MTIME - StatxFlags::CTIME;
         rustix::fs::statx(&*self.handle(number)?, "", AtFlags::EMPTY_PATH, mask)
     }
 
-    /// Reads the attributes of an entry; refuses what lies on another file system.
+    /// Reads the attributes of a directory entry. Returns `EXDEV` if it is on another file system.
     pub(super) fn stat_child(&mut self, parent: u64, name: &[u8]) -> Result<Statx, Errno> {
         let directory = self.handle(parent)?;
         let about = stat_entry(&directory, name)?;
@@ -308,14 +319,15 @@ impl InodeTree {
         }
     }
 
-    /// Records an entry of which the kernel is about to be told; returns its node.
+    /// Records a directory entry that is about to be reported to the kernel. Returns its node
+    /// number.
     pub(super) fn learn(&mut self, parent: u64, name: &[u8], about: &Statx) -> Result<u64, Errno> {
         let number = self.meet(about)?;
         self.add_name(number, parent, name)?;
         Ok(number)
     }
 
-    /// Records a node of which the kernel is about to be told; it may have no name.
+    /// Records a node that is about to be reported to the kernel. The node need not have a name.
     pub(super) fn meet(&mut self, about: &Statx) -> Result<u64, Errno> {
         let number = self.number_of(about.stx_ino);
         let kind = u32::from(about.stx_mode) & KIND_MASK;
@@ -332,7 +344,7 @@ impl InodeTree {
                 }
                 return Ok(number);
             }
-            // Another file has the inode number by now.
+            // The inode number has been reused by another file.
             let mut above = Vec::new();
             self.drop_node(number, &mut above)?;
             above.into_iter().try_for_each(|number| self.let_go(number))?;
@@ -342,7 +354,7 @@ impl InodeTree {
         Ok(number)
     }
 
-    /// Keeps a name of a node.
+    /// Records a name of a node.
     pub(super) fn add_name(&mut self, number: u64, parent: u64, name: &[u8]) -> Result<(), Errno> {
         let names = &self.nodes.get(&number).ok_or(Errno::STALE)?.names;
         if names.iter().any(|known| known.is(parent, name)) {
@@ -375,7 +387,7 @@ impl InodeTree {
         self.let_go(parent)
     }
 
-    /// Each known entry that has one of these names: its node, its directory and the name.
+    /// Finds the known entries whose name is in `names`. Returns the node, parent and name of each.
     pub(super) fn named(&self, names: &BTreeSet<&[u8]>) -> Vec<(u64, u64, Box<[u8]>)> {
         let all =
             self.nodes.iter().flat_map(|(at, node)| node.names.iter().map(move |it| (at, it)));
@@ -383,21 +395,22 @@ impl InodeTree {
         found.map(|(number, known)| (*number, known.parent, known.name.clone())).collect()
     }
 
-    /// Whether this is the only name by which a node that the kernel may use is known.
+    /// Returns `true` if this is the node's only known name and the kernel may still use the node.
     pub(super) fn is_last_name(&self, number: u64, parent: u64, name: &[u8]) -> bool {
         self.nodes.get(&number).is_some_and(|node| {
             node.lookups > 0 && node.names.iter().all(|known| known.is(parent, name))
         })
     }
 
-    /// The place of a node by another name than this one, if one is known.
+    /// If the node has another known name besides the given one, returns the path of that other
+    /// name.
     pub(super) fn other_place(&self, number: u64, parent: u64, name: &[u8]) -> Option<Location> {
         let names = &self.nodes.get(&number)?.names;
         let other = names.iter().rev().find(|known| !known.is(parent, name))?;
         self.entry(other.parent, &other.name).ok()
     }
 
-    /// Whether one more file without a name can be held open.
+    /// Returns whether one more unnamed file can be held open.
     pub(super) fn may_pin(&self) -> bool {
         self.pinned < self.descriptors.most_pinned()
     }
@@ -412,7 +425,7 @@ impl InodeTree {
         Ok(handle)
     }
 
-    /// Undoes [`pin`](Self::pin): the node has a name again.
+    /// Undoes [`pin`](Self::pin). Call this when the node has a name again.
     pub(super) fn unpin(&mut self, number: u64) {
         if let Some(node) = self.nodes.get_mut(&number)
             && number != ROOT
@@ -424,8 +437,8 @@ impl InodeTree {
         }
     }
 
-    /// Gives a file that loses its last known name a hidden one, so that no descriptor must be held
-    /// open for it. `entry` is the name that it still has.
+    /// Gives a hidden name to a file that is losing its last known name, so that no descriptor has
+    /// to be held open for it. `entry` is the name that the file still has, if any.
     pub(super) fn stow(&mut self, number: u64, entry: Option<(u64, &[u8])>) -> Result<(), Errno> {
         match entry {
             Some((parent, name)) => {
@@ -441,7 +454,7 @@ impl InodeTree {
         Ok(())
     }
 
-    /// Undoes [`stow`](Self::stow): the node has a name again.
+    /// Undoes [`stow`](Self::stow). Call this when the node has a name again.
     pub(super) fn unstow(&mut self, number: u64) {
         if let Some(node) = self.nodes.get_mut(&number)
             && std::mem::take(&mut node.stowed)
@@ -450,17 +463,18 @@ impl InodeTree {
         }
     }
 
-    /// Whether a node is kept by a hidden name.
+    /// Returns whether a node is kept alive by a hidden name.
     pub(super) fn is_stowed(&self, number: u64) -> bool {
         self.nodes.get(&number).is_some_and(|node| node.stowed)
     }
 
-    /// Whether a node has no visible name.
+    /// Returns whether a node has no visible name.
     pub(super) fn is_nameless(&self, number: u64) -> bool {
         self.nodes.get(&number).is_some_and(|node| node.pinned || node.stowed)
     }
 
-    /// The place of a node, by any of its names; `None` if it has none.
+    /// Returns the path of a node, or `None` if it has no name. If it has several names, one is
+    /// chosen.
     pub(super) fn location(&self, number: u64) -> Option<Location> {
         let mut parts: Vec<&[u8]> = Vec::new();
         let mut bytes = 0;
@@ -468,7 +482,8 @@ impl InodeTree {
         while at != ROOT {
             let name = self.nodes.get(&at)?.names.last()?;
             bytes += name.name.len() + 1;
-            // A chain that long is a loop of stale names or deeper than any path can say.
+            // A path this long either comes from a cycle of stale names, or is too long for the
+            // peer.
             if bytes > self.path_bytes_max {
                 return None;
             }
@@ -479,7 +494,7 @@ impl InodeTree {
         Some(Location::new(self.root, parts.join(&b'/')))
     }
 
-    /// The directory in which a node is, by any of its names.
+    /// Returns the parent directory of a node. If the node has several names, one is chosen.
     pub(super) fn parent(&self, number: u64) -> Result<u64, Errno> {
         let node = self.nodes.get(&number).ok_or(Errno::STALE)?;
         if number == ROOT {
@@ -489,20 +504,20 @@ impl InodeTree {
         }
     }
 
-    /// The place of an entry of a directory.
+    /// Returns the path of a directory entry.
     pub(super) fn entry(&self, parent: u64, name: &[u8]) -> Result<Location, Errno> {
         let place = self.location(parent).ok_or(Errno::NOENT)?.join(name);
         if place.path.len() > self.path_bytes_max { Err(Errno::NAMETOOLONG) } else { Ok(place) }
     }
 
-    /// An id for a file that is about to be made.
+    /// Allocates an ID for a file that is about to be created.
     pub(super) const fn new_file(&mut self) -> FileId {
         let id = FileId(self.next_file);
         self.next_file += 1;
         id
     }
 
-    /// Gives a node the file id drawn for it.
+    /// Assigns a previously allocated file ID to a node.
     pub(super) fn set_file(&mut self, number: u64, id: FileId) -> Result<(), Errno> {
         let node = self.nodes.get_mut(&number).ok_or(Errno::STALE)?;
         node.file = Some(id);
@@ -510,7 +525,7 @@ impl InodeTree {
         self.arena.set_file(node.slot, id.0)
     }
 
-    /// A node's file id; drawn now if it has none.
+    /// Returns a node's file ID, allocating one if necessary.
     pub(super) fn file(&mut self, number: u64) -> Result<FileId, Errno> {
         if let Some(id) = self.nodes.get(&number).ok_or(Errno::STALE)?.file {
             return Ok(id);
@@ -520,7 +535,7 @@ impl InodeTree {
         Ok(id)
     }
 
-    /// The node that has a file id.
+    /// Returns the node with this file ID.
     pub(super) fn by_file(&self, id: FileId) -> Option<u64> {
         self.by_file.get(&id).copied()
     }

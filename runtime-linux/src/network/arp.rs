@@ -1,4 +1,4 @@
-//! ARP frames: probes, announcements, and whether a frame claims an address.
+//! Builds ARP probes and announcements, and detects frames in which another host claims an address.
 //!
 //! Sources: RFC 826; RFC 5227 sections 2.1 (probe) and 2.3 (announcement).
 
@@ -9,7 +9,7 @@ use crate::network::packet::ETHERTYPE_ARP;
 /// An Ethernet address.
 pub type EthernetAddress = [u8; 6];
 
-/// An Ethernet address as people write it.
+/// Formats an Ethernet address in the usual colon notation.
 pub fn mac_text(mac: EthernetAddress) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
@@ -19,13 +19,14 @@ const REQUEST: u16 = 1;
 const REPLY: u16 = 2;
 const FRAME_BYTES: usize = 42;
 
-/// Asks whether anybody has `target`, without claiming it.
+/// Builds a probe that asks whether any host has `target`, without claiming the address.
 pub fn probe(own: EthernetAddress, target: Ipv4Addr) -> [u8; FRAME_BYTES] {
     frame(REQUEST, own, Ipv4Addr::UNSPECIFIED, [0; 6], target)
 }
 
-/// Tells everybody that `address` is at `own`: once as request, once as reply, because some
-/// switches and old stacks update their tables on one of the two forms only.
+/// Builds two gratuitous ARP frames, which announce that `address` is at the Ethernet address
+/// `own`. One is a request and one is a reply, because some switches and old network stacks react
+/// to only one of the two forms.
 pub fn announcements(own: EthernetAddress, address: Ipv4Addr) -> [[u8; FRAME_BYTES]; 2] {
     [frame(REQUEST, own, address, [0; 6], address), frame(REPLY, own, address, BROADCAST, address)]
 }
@@ -51,9 +52,10 @@ fn frame(
     bytes
 }
 
-/// Who else claims `address` in this frame: a host that uses it, or a host that probes for it at
-/// the same time and has the lower Ethernet address (RFC 5227 makes both give up; exactly one of
-/// two nodes must win here).
+/// If this frame shows that another host claims `address`, returns that host. A host claims the
+/// address by using it. A host that is also probing for the address claims it only if its Ethernet
+/// address is lower than `own`. RFC 5227 makes both probing hosts give up, but here exactly one of
+/// two nodes must win.
 pub fn claimant(frame: &[u8], own: EthernetAddress, address: Ipv4Addr) -> Option<EthernetAddress> {
     if frame.get(12..20)? != [8, 6, 0, 1, 8, 0, 6, 4] {
         return None;
@@ -105,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_cause_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
             let _ = claimant(&bytes, A, VIP);
         }
     }

@@ -1,4 +1,4 @@
-//! The kernel's interfaces and addresses: reading them, and adding or removing one address.
+//! Reads the kernel's network interfaces and addresses, and adds or removes single addresses.
 //!
 //! Source: rtnetlink(7); Linux 6.1 `include/uapi/linux/{if_addr,if_link,rtnetlink}.h`.
 
@@ -28,9 +28,9 @@ const LINK_XDP: u16 = 43;
 const XDP_ATTACHED: u16 = 2;
 const NEIGHBOUR_ADDRESS: u16 = 1;
 const NEIGHBOUR_MAC: u16 = 2;
-/// Flag of an entry of the interface itself, not of a bridge above it (`NTF_SELF`).
+/// Marks an entry as belonging to the interface itself rather than to its bridge (`NTF_SELF`).
 const OF_ITSELF: u8 = 2;
-/// State of an entry that never ages (`NUD_PERMANENT`).
+/// The state of an entry that never expires (`NUD_PERMANENT`).
 const PERMANENT: u16 = 0x80;
 const ADDRESS_ADDRESS: u16 = 1;
 const ADDRESS_LOCAL: u16 = 2;
@@ -38,7 +38,8 @@ const ADDRESS_BROADCAST: u16 = 4;
 const ADDRESS_CACHE: u16 = 6;
 const ADDRESS_FLAGS: u16 = 8;
 
-/// No duplicate address detection by the kernel (`IFA_F_NODAD`): ours is faster.
+/// Disables the kernel's duplicate address detection (`IFA_F_NODAD`), because Havre has its own,
+/// faster detection.
 const NO_DUPLICATE_DETECTION: u32 = 0x02;
 
 const UP: u32 = 0x1;
@@ -49,20 +50,20 @@ const NO_ARP: u32 = 0x80;
 /// One network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
-    /// The kernel's number.
+    /// The kernel's interface index.
     pub index: u32,
     pub name: String,
-    /// Its Ethernet address; `None` if it has none of six bytes.
+    /// The Ethernet address, or `None` if the interface has no six-byte hardware address.
     pub mac: Option<[u8; 6]>,
-    /// Whether it is switched on.
+    /// Whether the interface is administratively up.
     pub up: bool,
-    /// Whether it is switched on and its cable works.
+    /// Whether the interface is up and has a carrier.
     pub running: bool,
-    /// Whether neighbours are found by ARP or neighbour discovery.
+    /// Whether the interface uses address resolution (ARP or neighbour discovery).
     pub resolves: bool,
     /// How an XDP program is attached, if one is.
     pub xdp: Option<XdpAttached>,
-    /// Whether it is one end of a virtual cable (veth).
+    /// Whether the interface is one end of a veth pair.
     pub is_veth: bool,
 }
 
@@ -71,24 +72,24 @@ pub struct Interface {
 pub enum XdpAttached {
     /// In the driver.
     Native,
-    /// In the kernel's common path.
+    /// In the kernel's generic receive path.
     Generic,
-    /// In the card, or in several places.
+    /// Offloaded to the hardware, or attached in several modes.
     Other,
 }
 
 /// One address of one interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InterfaceAddress {
-    /// The kernel's number of the interface.
+    /// The kernel's interface index.
     pub index: u32,
     pub addr: IpAddr,
-    /// Length of its network prefix.
+    /// The length of the network prefix.
     pub prefix: u8,
 }
 
 impl InterfaceAddress {
-    /// Whether `other` lies in the network of this address.
+    /// Returns whether `other` is in the same subnet as this address.
     pub fn network_contains(&self, other: IpAddr) -> bool {
         havre_runtime::system::vip::same_network(self.addr, other, self.prefix)
     }
@@ -100,7 +101,7 @@ pub fn interfaces(netlink: &mut Netlink) -> io::Result<Vec<Interface>> {
     })
 }
 
-/// Reads one interface; `None` if there is none of that number.
+/// Reads one interface. Returns `None` if no interface has that index.
 pub fn interface(netlink: &mut Netlink, index: u32) -> io::Result<Option<Interface>> {
     Ok(interfaces(netlink)?.into_iter().find(|interface| interface.index == index))
 }
@@ -111,24 +112,24 @@ pub fn addresses(netlink: &mut Netlink) -> io::Result<Vec<InterfaceAddress>> {
     })
 }
 
-/// An address of another machine, as the kernel last heard of it.
+/// An entry of the kernel's neighbour table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LinkNeighbour {
-    /// The kernel's number of the interface behind which it is.
+    /// The index of the interface through which the neighbour is reached.
     pub index: u32,
     pub addr: IpAddr,
     pub mac: [u8; 6],
 }
 
-/// Reads the addresses of other machines that the kernel knows.
+/// Reads the kernel's neighbour table.
 pub fn neighbours(netlink: &mut Netlink) -> io::Result<Vec<LinkNeighbour>> {
     netlink.dump(GET_NEIGHBOUR, &NetlinkBody::new(&[0; 12]), |kind, body| {
         (kind == NEW_NEIGHBOUR).then(|| parse_neighbour(body)).flatten()
     })
 }
 
-/// Sets an address, or renews the one that is there, for `seconds`; the kernel removes it by
-/// itself when that time passes without renewal.
+/// Adds an address, or renews an existing one, with a lifetime of `seconds`. The kernel removes the
+/// address automatically if it is not renewed in that time.
 pub fn set_address(
     netlink: &mut Netlink,
     address: InterfaceAddress,
@@ -137,17 +138,16 @@ pub fn set_address(
     netlink.command(NEW_ADDRESS, CREATE | REPLACE, &address_body(address, Some(seconds)))
 }
 
-/// Sets an address without an end.
+/// Adds an address with an unlimited lifetime.
 pub fn set_address_for_ever(netlink: &mut Netlink, address: InterfaceAddress) -> io::Result<()> {
     netlink.command(NEW_ADDRESS, CREATE | REPLACE, &address_body(address, None))
 }
 
-/// Removes an address; `false` if it was not there.
+/// Removes an address. Returns `false` if it was not there.
 pub fn remove_address(netlink: &mut Netlink, address: InterfaceAddress) -> io::Result<bool> {
     match netlink.command(DELETE_ADDRESS, 0, &address_body(address, None)) {
         Ok(()) => Ok(true),
-        // IPv4 and IPv6 say EADDRNOTAVAIL if the address is missing; a vanished interface says
-        // ENODEV.
+        // A missing address gives EADDRNOTAVAIL, and a missing interface gives ENODEV.
         Err(error) if matches!(error.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::ENODEV)) => {
             Ok(false)
         }
@@ -155,8 +155,8 @@ pub fn remove_address(netlink: &mut Netlink, address: InterfaceAddress) -> io::R
     }
 }
 
-/// Lets an interface receive frames for one more Ethernet address; one that it already receives
-/// is no error. The interface's own address stays as it is.
+/// Makes an interface receive frames for an additional Ethernet address. Adding an address twice is
+/// not an error. The interface's own address is unchanged.
 pub fn add_unicast(netlink: &mut Netlink, index: u32, mac: [u8; 6]) -> io::Result<()> {
     match netlink.command(NEW_NEIGHBOUR, CREATE | EXCLUSIVE, &unicast_body(index, mac)) {
         Err(error) if error.raw_os_error() == Some(libc::EEXIST) => Ok(()),
@@ -164,7 +164,7 @@ pub fn add_unicast(netlink: &mut Netlink, index: u32, mac: [u8; 6]) -> io::Resul
     }
 }
 
-/// Undoes [`add_unicast`]; an address that the interface does not receive is no error.
+/// Undoes [`add_unicast`]. Removing an address that was not added is not an error.
 pub fn remove_unicast(netlink: &mut Netlink, index: u32, mac: [u8; 6]) -> io::Result<()> {
     match netlink.command(DELETE_NEIGHBOUR, 0, &unicast_body(index, mac)) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) => Ok(()),
@@ -172,7 +172,7 @@ pub fn remove_unicast(netlink: &mut Netlink, index: u32, mac: [u8; 6]) -> io::Re
     }
 }
 
-/// `struct ndmsg` and the address.
+/// Builds a `struct ndmsg` followed by the Ethernet address.
 fn unicast_body(index: u32, mac: [u8; 6]) -> NetlinkBody {
     let family = u8::try_from(libc::AF_BRIDGE).expect("families are below 256");
     let mut fixed = vec![family, 0, 0, 0];
@@ -208,8 +208,8 @@ fn address_body(address: InterfaceAddress, seconds: Option<u32>) -> NetlinkBody 
         body = body.attribute(ADDRESS_FLAGS, &u32::to_ne_bytes(flags));
     }
     if let Some(seconds) = seconds {
-        // Preferred time zero keeps a virtual IPv6 address from being the source of the node's
-        // own connections (RFC 6724 section 5, rule 3); IPv4 has no such rule.
+        // A preferred lifetime of zero stops the node from using a virtual IPv6 address as the
+        // source of its own connections (RFC 6724 section 5, rule 3). IPv4 has no such rule.
         let preferred = if address.addr.is_ipv6() { 0 } else { seconds };
         let mut cache = Vec::with_capacity(16);
         cache.extend_from_slice(&preferred.to_ne_bytes());
@@ -284,7 +284,7 @@ fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
             _ => {}
         }
     }
-    // IPv4 gives the own address in LOCAL, IPv6 gives it in ADDRESS only.
+    // IPv4 reports the local address in LOCAL, whereas IPv6 reports it only in ADDRESS.
     Some(InterfaceAddress { index, addr: local.or(peer)?, prefix })
 }
 

@@ -1,5 +1,5 @@
-//! Neighbour discovery frames of IPv6: solicitations that detect a duplicate, unsolicited
-//! advertisements, and whether a frame claims an address.
+//! Builds IPv6 neighbour discovery frames: solicitations that detect a duplicate address, and
+//! unsolicited advertisements. Also detects frames in which another host claims an address.
 //!
 //! Sources: RFC 4861 sections 4.3, 4.4 and 7.2.6; RFC 4862 section 5.4; RFC 4443 section 2.3.
 
@@ -14,18 +14,20 @@ const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 const ICMPV6: u8 = 58;
 const HEADERS: usize = 14 + 40;
-/// Hop limit that proves that no router forwarded the packet.
+/// A packet that arrives with this hop limit cannot have been forwarded by a router.
 const HOP_LIMIT: u8 = 255;
 const OVERRIDE: u8 = 0x20;
 
-/// Asks whether anybody has `target`, from the unspecified address: duplicate detection.
+/// Builds a probe for duplicate address detection. The probe asks whether any host has `target`.
+/// Its source is the unspecified address.
 pub fn probe(own: EthernetAddress, target: Ipv6Addr) -> Vec<u8> {
     let mut icmp = vec![SOLICITATION, 0, 0, 0, 0, 0, 0, 0];
     icmp.extend_from_slice(&target.octets());
     packet(own, Ipv6Addr::UNSPECIFIED, solicited_node(target), icmp)
 }
 
-/// Tells everybody that `address` is at `own`, overriding what they knew.
+/// Builds an advertisement which says that `address` is at the Ethernet address `own`. The
+/// advertisement overrides the neighbours' cached entries.
 pub fn announcement(own: EthernetAddress, address: Ipv6Addr) -> Vec<u8> {
     let mut icmp = vec![ADVERTISEMENT, 0, 0, 0, OVERRIDE, 0, 0, 0];
     icmp.extend_from_slice(&address.octets());
@@ -35,13 +37,13 @@ pub fn announcement(own: EthernetAddress, address: Ipv6Addr) -> Vec<u8> {
     packet(own, address, Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1), icmp)
 }
 
-/// The multicast address on which solicitations for `target` travel.
+/// Returns the multicast address to which solicitations for `target` are sent.
 pub fn solicited_node(target: Ipv6Addr) -> Ipv6Addr {
     let tail = target.to_bits() & 0xff_ffff;
     Ipv6Addr::from_bits(0xff02_0000_0000_0000_0000_0001_ff00_0000 | tail)
 }
 
-/// The Ethernet address of an IPv6 multicast group (RFC 2464 section 7).
+/// Returns the Ethernet address of an IPv6 multicast group (RFC 2464 section 7).
 pub fn multicast_mac(group: Ipv6Addr) -> EthernetAddress {
     let octets = group.octets();
     [0x33, 0x33, octets[12], octets[13], octets[14], octets[15]]
@@ -64,14 +66,16 @@ fn packet(own: EthernetAddress, from: Ipv6Addr, to: Ipv6Addr, mut icmp: Vec<u8>)
     frame
 }
 
-/// The Internet checksum over the pseudo header and the message, whose own field is zero.
+/// Computes the Internet checksum over the pseudo header and the message. The message's checksum
+/// field must be zero.
 fn checksum(from: Ipv6Addr, to: Ipv6Addr, icmp: &[u8]) -> u16 {
     let length = u32::try_from(icmp.len()).expect("messages are short");
     packet::checksum(u32::from(ICMPV6) + length, &[&from.octets(), &to.octets(), icmp])
 }
 
-/// Who else claims `address` in this frame: a host that advertises it, or a host that probes for
-/// it at the same time and has the lower Ethernet address.
+/// If this frame shows that another host claims `address`, returns that host. A host claims the
+/// address by advertising it. A host that is also probing for the address claims it only if its
+/// Ethernet address is lower than `own`.
 pub fn claimant(frame: &[u8], own: EthernetAddress, address: Ipv6Addr) -> Option<EthernetAddress> {
     let sender: EthernetAddress = frame.get(6..12)?.try_into().ok()?;
     let is_icmp = frame.get(12..14)? == ETHERTYPE_IPV6.to_be_bytes()
@@ -130,7 +134,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..120)) {
+        fn arbitrary_bytes_cause_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..120)) {
             let _ = claimant(&bytes, A, VIP);
         }
     }

@@ -1,7 +1,8 @@
-//! Netlink: how this program reads and changes the kernel's interfaces, addresses and sockets.
+//! A netlink client for reading and changing the kernel's interfaces, addresses and sockets.
 //!
-//! Blocking on purpose: an address must be removed within a millisecond or two even when the
-//! asynchronous runtime is busy, and the kernel answers these requests without waiting.
+//! The calls are blocking on purpose, because an address must be removed within a millisecond or
+//! two even when the asynchronous runtime is busy. Blocking does no harm, because the kernel
+//! replies to these requests immediately.
 //!
 //! Sources: netlink(7), rtnetlink(7), sock_diag(7); Linux 6.1 `include/uapi/linux/netlink.h`.
 
@@ -18,10 +19,10 @@ const ACK: u16 = 0x4;
 const REQUEST: u16 = 0x1;
 /// Return every object (`NLM_F_DUMP`).
 const DUMP: u16 = 0x300;
-/// The listing was disturbed by a change (`NLM_F_DUMP_INTR`).
+/// A concurrent change has made the dump inconsistent (`NLM_F_DUMP_INTR`).
 const DUMP_INTERRUPTED: u16 = 0x10;
-/// Attempts to get an undisturbed listing. On a machine whose interfaces change all the time the
-/// last one is taken as it is.
+/// The maximum number of attempts to get a consistent dump. If the interfaces change constantly,
+/// the last attempt is used as it is.
 const DUMPS_MAX: u32 = 8;
 /// Replace an object that exists (`NLM_F_REPLACE`).
 pub const REPLACE: u16 = 0x100;
@@ -35,10 +36,11 @@ const MESSAGE_DONE: u16 = 3;
 const HEADER_BYTES: usize = 16;
 /// The kernel never sends more than 32 KiB in one datagram of a dump (`NLMSG_GOODSIZE`).
 const BUFFER_BYTES: usize = 64 * 1024;
-/// Answers come at once; a silence of this length means that the kernel refuses us.
+/// The kernel normally replies immediately. If no reply arrives within this time, the request
+/// counts as refused.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Which part of the kernel is spoken to.
+/// The kernel subsystem that a socket talks to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NetlinkFamily {
     /// Interfaces, addresses, neighbours (`NETLINK_ROUTE`).
@@ -66,16 +68,16 @@ impl Netlink {
         Ok(Self { socket, sequence: 0, buffer: vec![0; BUFFER_BYTES] })
     }
 
-    /// Orders one change and waits until the kernel has made it or refused it.
+    /// Requests one change, and waits until the kernel has made or refused it.
     pub fn command(&mut self, kind: u16, flags: u16, body: &NetlinkBody) -> io::Result<()> {
         self.send(kind, flags | ACK, body)?;
         self.answers(|_, _| {}).map(drop)
     }
 
-    /// Reads every object of one kind; `parse` is given each message with its type.
+    /// Reads every object of one kind. `parse` is called with the type and body of each message.
     ///
-    /// If objects came or went while the kernel listed them, one may be missing. The kernel reports
-    /// that, and is asked again.
+    /// If objects are added or removed during the dump, one may be missed. The kernel reports this,
+    /// and the dump is then repeated.
     pub fn dump<T>(
         &mut self,
         kind: u16,
@@ -107,7 +109,7 @@ impl Netlink {
         Ok(())
     }
 
-    /// Reads until the acknowledgement, the error, or the end of the dump.
+    /// Reads replies until the acknowledgement, an error, or the end of the dump.
     fn answers(&mut self, mut each: impl FnMut(u16, &[u8])) -> io::Result<ListingState> {
         let mut listing = ListingState::Whole;
         loop {
@@ -116,14 +118,14 @@ impl Netlink {
             while let Some((header, body, after)) = split_message(rest) {
                 rest = after;
                 if header.sequence != self.sequence {
-                    // The late answer to an earlier request that ran into the time-out.
+                    // Skip a late reply to an earlier request that timed out.
                     continue;
                 }
                 if header.flags & DUMP_INTERRUPTED != 0 {
                     listing = ListingState::Interrupted;
                 }
                 match header.kind {
-                    // Its body is the end of the listing: zero or an error.
+                    // The body of a DONE message, if present, is zero or an error code.
                     MESSAGE_DONE if body.len() < 4 => return Ok(listing),
                     MESSAGE_DONE | MESSAGE_ERROR => return error_of(body).map(|()| listing),
                     kind => each(kind, body),
@@ -138,7 +140,7 @@ fn open_socket(protocol: Option<Protocol>) -> io::Result<OwnedFd> {
     Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?)
 }
 
-/// Whether the kernel has listed everything.
+/// Whether a dump is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ListingState {
     Whole,
@@ -151,7 +153,7 @@ struct NetlinkHeader {
     sequence: u32,
 }
 
-/// Splits the first message off: its header, its body, what follows.
+/// Splits off the first message. Returns its header, its body and the remaining bytes.
 fn split_message(bytes: &[u8]) -> Option<(NetlinkHeader, &[u8], &[u8])> {
     let length = usize::try_from(u32_at(bytes, 0)?).ok()?;
     let kind = u16_at(bytes, 4)?;
@@ -191,7 +193,7 @@ impl NetlinkBody {
         self
     }
 
-    /// Appends one attribute that holds text, with the zero byte the kernel wants.
+    /// Appends a text attribute, with the trailing NUL that the kernel expects.
     #[must_use]
     pub fn text(self, kind: u16, value: &str) -> Self {
         let mut bytes = value.as_bytes().to_vec();
@@ -199,7 +201,7 @@ impl NetlinkBody {
         self.attribute(kind, &bytes)
     }
 
-    /// Appends one attribute that holds attributes.
+    /// Appends an attribute that contains other attributes.
     #[must_use]
     pub fn nested(self, kind: u16, inner: &Self) -> Self {
         self.attribute(kind, &inner.0)
@@ -214,7 +216,7 @@ const fn aligned(length: usize) -> usize {
     (length + 3) & !3
 }
 
-/// The attributes that follow the fixed part of an answer; stops at the first malformed one.
+/// Iterates over the attributes after the fixed part of a reply. Stops at the first malformed one.
 pub fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
@@ -227,13 +229,13 @@ pub fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-/// The two bytes at `offset` in host order.
+/// Reads two bytes at `offset` in host byte order.
 pub fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
     let bytes = bytes.get(offset..offset.checked_add(2)?)?;
     Some(u16::from_ne_bytes(bytes.try_into().ok()?))
 }
 
-/// The four bytes at `offset` in host order.
+/// Reads four bytes at `offset` in host byte order.
 pub fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
     let bytes = bytes.get(offset..offset.checked_add(4)?)?;
     Some(u32::from_ne_bytes(bytes.try_into().ok()?))
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disturbed_listing_and_the_error_at_its_end_are_seen() {
+    fn an_interrupted_dump_is_repeated_and_a_final_error_is_reported() {
         let (kernel, ours) = rustix::net::socketpair(
             AddressFamily::UNIX,
             SocketType::SEQPACKET,
@@ -285,7 +287,7 @@ mod tests {
             send(&kernel, &message, SendFlags::empty()).expect("sent");
         };
         let value = |_: u16, body: &[u8]| u32_at(body, 0);
-        // Of the first listing an object is missing; the second one is whole.
+        // The first dump lacks an object, and the second dump is complete.
         say(1, 20, DUMP_INTERRUPTED, 7);
         say(1, MESSAGE_DONE, DUMP_INTERRUPTED, 0);
         say(2, 20, 0, 7);

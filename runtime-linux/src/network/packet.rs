@@ -18,8 +18,8 @@ pub const ETHERTYPE_ARP: u16 = 0x0806;
 /// EtherType of IPv6.
 pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 
-/// The Internet checksum (RFC 1071) over `parts`, added to `sum`. All but the last have an even
-/// length.
+/// Computes the Internet checksum (RFC 1071) over `parts`, starting from `sum`. Every part except
+/// the last must have an even length.
 pub fn checksum(mut sum: u32, parts: &[&[u8]]) -> u16 {
     for pair in parts.iter().flat_map(|part| part.chunks(2)) {
         sum += u32::from(u16::from_be_bytes([pair[0], pair.get(1).copied().unwrap_or(0)]));
@@ -38,9 +38,10 @@ pub struct PacketSocket {
 }
 
 impl PacketSocket {
-    /// Opens a socket on the interface with the kernel's number `index`. Needs `CAP_NET_RAW`.
+    /// Opens a socket on the interface with this `index`. Needs `CAP_NET_RAW`.
     pub fn open(index: u32, ethertype: u16) -> io::Result<Self> {
-        // Protocol 0 receives nothing: frames of other interfaces must not arrive before bind.
+        // Create the socket with protocol 0, which receives nothing. This keeps out frames from
+        // other interfaces until the socket is bound.
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let fd = socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
         let index = i32::try_from(index).map_err(io::Error::other)?;
@@ -101,8 +102,8 @@ impl PacketSocket {
         Ok(())
     }
 
-    /// Waits for one frame until `deadline`; `None` if none came. Frames longer than the buffer
-    /// are cut.
+    /// Waits for one frame until `deadline`, and returns `None` if none arrives. A frame that is
+    /// longer than the buffer is truncated.
     pub fn receive<'a>(
         &self,
         buffer: &'a mut [u8],
@@ -123,7 +124,7 @@ impl PacketSocket {
     }
 }
 
-/// Waits until one descriptor can be read, or `limit` has passed.
+/// Waits until the descriptor is readable or `limit` has passed. Returns whether it is readable.
 pub fn wait_readable(fd: impl AsFd, limit: Duration) -> io::Result<bool> {
     let mut fds = [PollFd::new(&fd, PollFlags::IN)];
     let limit = Timespec::try_from(limit).map_err(io::Error::other)?;

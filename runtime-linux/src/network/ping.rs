@@ -1,7 +1,9 @@
-//! Asks hosts for an echo (ICMP, both versions of IP).
+//! Pings hosts with ICMP echo requests, over IPv4 and IPv6.
 //!
-//! Uses datagram sockets, which need no privilege for groups in `net.ipv4.ping_group_range`, and
-//! raw sockets where the kernel refuses those. Sources: icmp(7); RFC 792; RFC 4443 section 4.
+//! Uses datagram sockets, which need no privilege if the process's group is in
+//! `net.ipv4.ping_group_range`. Falls back to raw sockets if the kernel refuses a datagram socket.
+//!
+//! Sources: icmp(7); RFC 792; RFC 4443 section 4.
 
 use std::{
     io,
@@ -21,14 +23,15 @@ use rustix::{
 
 use crate::network::packet::checksum;
 
-/// A lost request is repeated after this.
+/// The interval at which an unanswered request is repeated.
 const REPEAT: Duration = Duration::from_millis(250);
 const REQUEST_V4: u8 = 8;
 const REPLY_V4: u8 = 0;
 const REQUEST_V6: u8 = 128;
 const REPLY_V6: u8 = 129;
 
-/// Whether any of these hosts answers within `limit`. Blocks until one does or `limit` is over.
+/// Returns whether any of these hosts replies within `limit`. Blocks until one replies or `limit`
+/// has passed.
 pub fn any_answers(targets: &[IpAddr], limit: Duration) -> bool {
     let begun = Instant::now();
     let probes: Vec<EchoTarget> =
@@ -36,7 +39,8 @@ pub fn any_answers(targets: &[IpAddr], limit: Duration) -> bool {
     let mut sequence = 0;
     while begun.elapsed() < limit && !probes.is_empty() {
         for probe in &probes {
-            // A host without a route now may have one at the next attempt.
+            // Ignore errors. If there is no route to the host now, there may be one at the next
+            // attempt.
             let _ = probe.ask(sequence);
         }
         sequence += 1;
@@ -55,16 +59,16 @@ fn wait(probes: &[EchoTarget], limit: Duration) {
     let mut fds: Vec<PollFd<'_>> =
         probes.iter().map(|probe| PollFd::new(&probe.socket, PollFlags::IN)).collect();
     let limit = Timespec::try_from(limit).expect("at most a quarter of a second");
-    // An interruption only leads to one more look.
+    // An interruption only causes one more check.
     let _ = poll(&mut fds, Some(&limit));
 }
 
-/// One host that is asked.
+/// A host that is being pinged.
 #[derive(Debug)]
 struct EchoTarget {
     socket: OwnedFd,
     target: IpAddr,
-    /// Answers begin with the IPv4 header.
+    /// Whether this is a raw socket. On a raw socket, IPv4 replies begin with the IP header.
     raw: bool,
     token: [u8; 8],
 }
@@ -90,7 +94,8 @@ impl EchoTarget {
         packet.extend_from_slice(&sequence.to_be_bytes());
         packet.extend_from_slice(&self.token);
         if self.target.is_ipv4() {
-            // For IPv6 the kernel computes it, because it covers the source address too.
+            // For IPv6 the kernel computes the checksum, because the IPv6 checksum also covers the
+            // source address.
             let sum = checksum(0, &[&packet]);
             packet[2..4].copy_from_slice(&sum.to_be_bytes());
         }
@@ -98,7 +103,8 @@ impl EchoTarget {
         Ok(())
     }
 
-    /// Whether the host has answered any of our requests. A raw socket shows the answers of all.
+    /// Returns whether the host has replied to any of this socket's requests. The sender must be
+    /// checked, because a raw socket receives the replies of all hosts.
     fn answered(&self) -> bool {
         let mut buffer = [0u8; 256];
         while let Ok((length, _, from)) =
@@ -141,10 +147,10 @@ mod tests {
             if !need::for_part(std::net::UdpSocket::bind((target, 0)).is_ok(), "IPv6") {
                 continue;
             }
-            // The shortest of three times, because a busy machine stops anybody.
+            // Take the best of three times, because a busy machine can delay any one attempt.
             let times = [0; 3].map(|_| {
                 let begun = Instant::now();
-                assert!(any_answers(&[target], Duration::from_secs(10)), "{target} is silent");
+                assert!(any_answers(&[target], Duration::from_secs(10)), "{target} does not reply");
                 begun.elapsed()
             });
             assert!(times.iter().min() < Some(&Duration::from_millis(200)), "{times:?}");
@@ -172,10 +178,10 @@ mod tests {
     }
 
     #[test]
-    fn one_answer_of_several_hosts_is_enough_and_silence_lasts_the_limit() {
+    fn one_reply_is_enough_and_without_any_the_whole_limit_is_awaited() {
         need::that(EchoTarget::open(ip("127.0.0.1")).is_ok(), PING_SOCKETS);
         need::that(EchoTarget::open(ip("::1")).is_ok(), "IPv6");
-        // 2001:db8::/32 is nobody's (RFC 3849).
+        // 2001:db8::/32 is reserved for documentation (RFC 3849), so no host replies.
         let begun = Instant::now();
         assert!(!any_answers(&[ip("2001:db8::1")], Duration::from_millis(120)));
         assert!(begun.elapsed() >= Duration::from_millis(120));

@@ -1,8 +1,10 @@
-//! Resets the connections of a virtual address, so that clients reconnect at once instead of
-//! waiting for their time-outs.
+//! Resets the TCP connections of a virtual IP address, so that clients reconnect immediately
+//! instead of waiting for their timeouts.
 //!
-//! Must happen before the address is removed: without it the kernel finds no route for the
-//! resets. Sources: sock_diag(7); Linux 6.1 `include/uapi/linux/inet_diag.h`, `tcp_abort`.
+//! The connections must be reset before the address is removed, because the kernel has no route for
+//! the resets afterwards.
+//!
+//! Sources: sock_diag(7); Linux 6.1 `include/uapi/linux/inet_diag.h`, `tcp_abort`.
 
 use std::{
     io,
@@ -18,28 +20,30 @@ const BYTECODE: u16 = 1;
 const SOURCE_CONDITION: u8 = 7;
 /// Every state of TCP but LISTEN (10), CLOSE (7) and TIME_WAIT (6).
 const STATES: u32 = 0xfff & !((1 << 10) | (1 << 7) | (1 << 6));
-/// Bytes of `struct inet_diag_sockid`.
+/// The size of `struct inet_diag_sockid`.
 const ID_BYTES: usize = 48;
-/// Resetting stops after this time, so that removing the address is never late.
+/// After this time, no more connections are reset, so that the removal of the address is never
+/// delayed for long.
 const BUDGET: Duration = Duration::from_millis(3);
 
-/// Resets the connections whose local address is `address`; says how many.
+/// Resets the connections whose local address is `address`. Returns how many were reset.
 ///
-/// Needs `CAP_NET_ADMIN` and a kernel with `CONFIG_INET_DIAG_DESTROY`: `EOPNOTSUPP` or `EPERM`
-/// otherwise, with nothing changed.
+/// Needs `CAP_NET_ADMIN` and a kernel with `CONFIG_INET_DIAG_DESTROY`. Otherwise fails with `EPERM`
+/// or `EOPNOTSUPP`, and changes nothing.
 pub fn reset_connections(address: IpAddr) -> io::Result<u32> {
     let begun = Instant::now();
     let mut netlink = Netlink::open(NetlinkFamily::SockDiag)?;
     let mut count = 0;
     for &family in families(address) {
         for id in connections(&mut netlink, family, address)? {
-            // One is always reset: on a busy machine the time may be over before anything was done.
+            // Always reset at least one connection. On a busy machine, the time budget may run out
+            // before the first reset.
             if count > 0 && begun.elapsed() > BUDGET {
                 return Ok(count);
             }
             match netlink.command(DESTROY, 0, &NetlinkBody::new(&request(family, &id))) {
                 Ok(()) => count += 1,
-                // It ended by itself in between.
+                // The connection has closed in the meantime.
                 Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
                 Err(error) => return Err(error),
             }
@@ -58,7 +62,8 @@ pub struct TcpConnection {
     pub peer_port: u16,
 }
 
-/// The connections whose local address is `address`, established or about to be.
+/// Returns the connections whose local address is `address`, including those that are still being
+/// opened.
 pub fn connections_of(address: IpAddr) -> io::Result<Vec<TcpConnection>> {
     let mut netlink = Netlink::open(NetlinkFamily::SockDiag)?;
     let mut found = Vec::new();
@@ -81,7 +86,8 @@ fn connection(family: u8, id: &[u8; ID_BYTES]) -> TcpConnection {
     TcpConnection { local_port: port(0), peer, peer_port: port(2) }
 }
 
-/// Servers that listen on `::` hold their IPv4 connections in IPv6 sockets.
+/// Returns the socket families to search. A server that listens on `::` holds its IPv4 connections
+/// in IPv6 sockets.
 fn families(address: IpAddr) -> &'static [u8] {
     const INET: u8 = libc::AF_INET as u8;
     const INET6: u8 = libc::AF_INET6 as u8;
@@ -99,12 +105,12 @@ fn connections(
     let body =
         NetlinkBody::new(&request(family, &[0; ID_BYTES])).attribute(BYTECODE, &condition(address));
     netlink.dump(BY_FAMILY, &body, |_, answer| {
-        // After family, state, timer and retransmissions comes the socket's identity.
+        // The socket ID follows the family, state, timer and retransmission count.
         answer.get(4..4 + ID_BYTES).and_then(|id| id.try_into().ok())
     })
 }
 
-/// `struct inet_diag_req_v2`.
+/// Builds a `struct inet_diag_req_v2`.
 fn request(family: u8, id: &[u8; ID_BYTES]) -> Vec<u8> {
     let tcp = u8::try_from(libc::IPPROTO_TCP).expect("TCP has number 6");
     let mut bytes = vec![family, tcp, 0, 0];
@@ -113,14 +119,14 @@ fn request(family: u8, id: &[u8; ID_BYTES]) -> Vec<u8> {
     bytes
 }
 
-/// A filter program of one step: the local address equals `address`.
+/// Builds a one-instruction filter program that matches sockets whose local address is `address`.
 fn condition(address: IpAddr) -> Vec<u8> {
     let (family, octets) = match address {
         IpAddr::V4(addr) => (libc::AF_INET, addr.octets().to_vec()),
         IpAddr::V6(addr) => (libc::AF_INET6, addr.octets().to_vec()),
     };
     let length = u8::try_from(12 + octets.len()).expect("at most 28");
-    // A jump of four bytes past the end means: refuse.
+    // A jump to four bytes past the end rejects the socket.
     let mut bytes = vec![SOURCE_CONDITION, length];
     bytes.extend_from_slice(&(u16::from(length) + 4).to_ne_bytes());
     let prefix = u8::try_from(octets.len() * 8).expect("at most 128");
@@ -145,7 +151,7 @@ mod tests {
     #[test]
     fn connections_of_the_address_are_reset_and_others_are_not() {
         need::root();
-        // Every 127.x.x.x address is local: two of them stand for two addresses of a node.
+        // Every 127.x.x.x address is local, so two of them can act as two addresses of a node.
         let pair = |address: &str| {
             let listener = TcpListener::bind((address, 0)).expect("loopback can be bound");
             let port = listener.local_addr().expect("bound").port();

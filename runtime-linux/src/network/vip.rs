@@ -1,12 +1,15 @@
-//! Virtual addresses of one module: set, kept, announced and removed.
+//! Adds, renews, announces and removes the virtual IP addresses of one module.
 //!
-//! An address is set with a lifetime of [`LIFETIME_S`] seconds that a keeper thread renews. The
-//! kernel takes it away from a daemon that is frozen or killed, so that a successor never has to
-//! share it. Before an address is set, the network is asked whether another host has it; if one
-//! still answers when its lifetime must have ended, the order fails.
+//! An address is added with a lifetime of [`LIFETIME_S`] seconds, and a keeper thread renews that
+//! lifetime. If the daemon hangs or is killed, the kernel removes the address. The node that takes
+//! over therefore never has to share the address.
 //!
-//! Removing blocks, and takes well under a millisecond plus the reset of connections: it is the
-//! first act of self-fencing. A removal that overtakes a pending [`add`] wins.
+//! Before an address is added, the network is probed to see whether another host uses it. If one
+//! does, the request waits for the address to expire on that host. If the host still replies after
+//! that, the request fails.
+//!
+//! Removal is a blocking call, because it is the first step of self-fencing. It takes well under a
+//! millisecond, plus the time to reset connections. A removal cancels any pending [`add`].
 //!
 //! [`add`]: VirtualAddresses::add
 
@@ -47,36 +50,37 @@ use crate::{
     process::waker::Waker,
 };
 
-/// Time after which the kernel removes an address that nobody renews, in seconds.
+/// The time in seconds after which the kernel removes an address that is not renewed.
 ///
-/// The kernel looks once a second (Linux 6.1 `net/ipv4/devinet.c`, `check_lifetime`): an
+/// The kernel checks once a second (Linux 6.1 `net/ipv4/devinet.c`, `check_lifetime`), so an
 /// abandoned address is gone after 2 to 3 s.
 pub const LIFETIME_S: u32 = 2;
-/// How long to wait while another host answers: its lifetime, the kernel's second, and a margin.
+/// How long to wait for another host to give up the address. This is the address's lifetime, plus
+/// the kernel's one-second check interval, plus a margin.
 const WAIT_LIMIT: Duration = Duration::from_millis(3_500);
-/// Pause before asking again while somebody answers.
+/// The pause between probes while another host still uses the address.
 const RETRY: Duration = Duration::from_millis(25);
 
-/// Why a virtual address could not be set. Nothing is set then.
+/// Why a virtual IP could not be added. After any of these errors, the address is not set.
 #[derive(Debug, Error)]
 pub enum VipError {
-    /// No interface fits.
+    /// No interface has a suitable subnet.
     #[error(
-        "{addr}: no interface has a network that contains it; name one with <interface \
-         name=\"...\"> or give the node an address in that network"
+        "{addr}: no interface has a network that contains this address; name one with <interface \
+         name=\"...\">, or give the node an address in the same network"
     )]
     NoInterface {
-        /// The virtual address.
+        /// The virtual IP.
         addr: IpAddr,
     },
     /// The named interface does not exist.
-    #[error("{addr}: there is no interface {name}; `ip link` lists those of this machine")]
+    #[error("{addr}: there is no interface {name}; `ip link` lists this machine's interfaces")]
     UnknownInterface {
-        /// The virtual address.
+        /// The virtual IP.
         addr: IpAddr,
         name: String,
     },
-    /// Another host answers for the address.
+    /// Another host uses the address.
     #[error(
         "{addr}: another host uses it (Ethernet address {}); stop that host or choose another \
          virtual address",
@@ -84,32 +88,32 @@ pub enum VipError {
     )]
     InUse {
         addr: IpAddr,
-        /// Who answered.
+        /// The Ethernet address of that host.
         mac: EthernetAddress,
     },
-    /// It was removed again while it was being set.
-    #[error("{addr}: removed before it was set")]
+    /// The address was removed while it was being added.
+    #[error("{addr}: the address was removed while it was being added")]
     Withdrawn {
-        /// The virtual address.
+        /// The virtual IP.
         addr: IpAddr,
     },
-    /// The daemon stood still for so long that another node may have the address.
-    #[error("{addr}: this daemon stood still for too long; another node may have taken over")]
+    /// The daemon stalled for so long that another node may have taken the address.
+    #[error("{addr}: this daemon stalled for too long; another node may have taken over")]
     TooLate {
-        /// The virtual address.
+        /// The virtual IP.
         addr: IpAddr,
     },
-    /// The kernel refused.
+    /// A system call failed.
     #[error("{addr}: {error}; the daemon needs CAP_NET_ADMIN and CAP_NET_RAW")]
     System {
         addr: IpAddr,
-        /// What it said.
+        /// The kernel's error.
         error: io::Error,
     },
 }
 
-/// The thread that keeps the addresses of all modules of a node, in the network namespace of the
-/// thread that started it.
+/// The keeper thread, which renews the addresses of all modules of a node. It runs in the network
+/// namespace of the thread that started it.
 #[derive(Debug)]
 pub struct AddressKeeping {
     table: Arc<Mutex<AddressTable>>,
@@ -122,7 +126,7 @@ impl AddressKeeping {
     /// Starts the thread.
     ///
     /// # Errors
-    /// The kernel refuses a thread or a descriptor.
+    /// Fails if the thread or a descriptor cannot be created.
     pub fn start(home: NodeAddresses) -> io::Result<Arc<Self>> {
         let table = Arc::new(Mutex::new(AddressTable::default()));
         let waker = Arc::new(Waker::new()?);
@@ -145,18 +149,20 @@ impl Drop for AddressKeeping {
     }
 }
 
-/// The virtual addresses of one module, in the network namespace of the thread that made this.
+/// The virtual IPs of one module. They are set in the network namespace of the thread that created
+/// this value.
 #[derive(Debug)]
 pub struct VirtualAddresses {
     settings: VipSettings,
     friends: SharedHolders,
     allowed: AddressPermission,
     keeping: Arc<AddressKeeping>,
-    /// The addresses that were ever ordered here; no other module has one of them.
+    /// Every address that was ever requested for this module. No other module uses any of them.
     own: Mutex<BTreeSet<IpAddr>>,
 }
 
-/// The hosts that may have a shared address beside this node: the other nodes of a farm.
+/// The hosts that are allowed to hold a shared address at the same time as this node. These are the
+/// other nodes of a farm.
 #[derive(Clone, Default)]
 pub struct SharedHolders(Option<Arc<dyn Fn(EthernetAddress) -> bool + Send + Sync>>);
 
@@ -180,7 +186,8 @@ impl fmt::Debug for SharedHolders {
 #[derive(Debug, Default)]
 struct AddressTable {
     held: BTreeMap<IpAddr, HeldAddress>,
-    /// Counts orders per address, so that an addition notices that it was overtaken.
+    /// Counts the add and remove commands for each address. A pending addition uses the count to
+    /// detect that a later command has replaced it.
     commands: BTreeMap<IpAddr, u64>,
     closing: bool,
 }
@@ -194,20 +201,20 @@ impl AddressTable {
 }
 
 fn lock(table: &Mutex<AddressTable>) -> MutexGuard<'_, AddressTable> {
-    // The table is consistent between any two statements: a panic elsewhere leaves it usable.
+    // The table is consistent between any two statements, so it stays usable after a panic.
     table.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl VirtualAddresses {
-    /// The addresses of a module, with a keeper thread of their own.
+    /// Creates the addresses of a module, with their own keeper thread.
     ///
     /// # Errors
-    /// As [`AddressKeeping::start`].
+    /// Fails like [`AddressKeeping::start`].
     pub fn start(settings: VipSettings) -> io::Result<Self> {
         Ok(Self::kept_by(AddressKeeping::start(NodeAddresses::default())?, settings))
     }
 
-    /// The addresses of a module, with a keeper thread that it shares with other modules.
+    /// Creates the addresses of a module, with a keeper thread that is shared with other modules.
     pub fn kept_by(keeping: Arc<AddressKeeping>, settings: VipSettings) -> Self {
         let (friends, allowed, own) = <(SharedHolders, AddressPermission, Mutex<_>)>::default();
         Self { settings, friends, allowed, keeping, own }
@@ -217,24 +224,25 @@ impl VirtualAddresses {
         lock(&self.keeping.table)
     }
 
-    /// Sets whose claims to a shared address are no conflict.
+    /// Sets the hosts that may also hold a shared address. Their claims to it do not count as a
+    /// conflict.
     #[must_use]
     pub fn with_friends(mut self, friends: SharedHolders) -> Self {
         self.friends = friends;
         self
     }
 
-    /// Sets when the module may have its addresses: at other times they are neither set nor
-    /// renewed.
+    /// Sets the condition under which the module may hold its addresses. While the condition is
+    /// false, the addresses are neither added nor renewed.
     #[must_use]
     pub fn while_allowed(mut self, allowed: AddressPermission) -> Self {
         self.allowed = allowed;
         self
     }
 
-    /// Sets and announces an address; one that is already held is announced again.
+    /// Adds and announces an address. An address that is already held is announced again.
     ///
-    /// Blocks for about 45 ms while the network is asked, up to 3.5 s while somebody answers.
+    /// Blocks for about 45 ms to probe the network, and for up to 3.5 s while another host replies.
     pub fn add(&self, vip: &VirtualIp) -> Result<(), VipError> {
         self.carry_out(vip, self.command(vip.addr), DuplicateDetection::Thorough)
     }
@@ -244,12 +252,12 @@ impl VirtualAddresses {
         interface: &Interface,
         vip: &VirtualIp,
         command: u64,
-        look: DuplicateDetection,
+        detection: DuplicateDetection,
     ) -> Result<(), VipError> {
         let (addr, begun) = (vip.addr, Instant::now());
         let is_friend = |mac| vip.shared && self.friends.contains(mac);
         loop {
-            let claimant = detect::claimant_except(interface, addr, look, &is_friend)
+            let claimant = detect::claimant_except(interface, addr, detection, &is_friend)
                 .map_err(|error| VipError::System { addr, error })?;
             if self.table().commands.get(&addr) != Some(&command) {
                 return Err(VipError::Withdrawn { addr });
@@ -262,14 +270,14 @@ impl VirtualAddresses {
         }
     }
 
-    /// Stops announcing an address that is held: another node announces it.
+    /// Stops announcing a held address, because another node announces it.
     pub fn keep_silent(&self, addr: IpAddr) {
         if let Some(held) = self.table().held.get_mut(&addr) {
             held.keep_silent();
         }
     }
 
-    /// The addresses that are held.
+    /// Returns the addresses that this module holds.
     pub fn held(&self) -> Vec<IpAddr> {
         let own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
         self.table().held.keys().filter(|addr| own.contains(addr)).copied().collect()
@@ -294,7 +302,7 @@ impl AddressSet for VirtualAddresses {
         &self,
         vip: &VirtualIp,
         command: AddTicket,
-        look: DuplicateDetection,
+        detection: DuplicateDetection,
     ) -> Result<(), VipError> {
         let addr = vip.addr;
         let system = |error| VipError::System { addr, error };
@@ -307,7 +315,7 @@ impl AddressSet for VirtualAddresses {
             .iter()
             .any(|a| a.addr == addr && a.index == interface.index);
         if !ours {
-            self.wait_until_free(interface, vip, command, look)?;
+            self.wait_until_free(interface, vip, command, detection)?;
         }
         let reroute = self.settings.reroute.get(&addr).copied();
         let allowed = self.allowed.clone();
@@ -335,7 +343,8 @@ impl AddressSet for VirtualAddresses {
 
     fn remove(&self, addr: IpAddr) -> Result<bool, VipError> {
         let system = |error| VipError::System { addr, error };
-        // Before anything that may fail: no renewal and no pending addition may set it again.
+        // Update the table before anything can fail, so that no renewal or pending addition
+        // restores the address.
         let mut table = self.table();
         table.next_command(addr);
         table.held.remove(&addr);
@@ -348,8 +357,9 @@ impl AddressSet for VirtualAddresses {
         if self.settings.tcp_reset && !places.is_empty() {
             match reset_connections(addr) {
                 Ok(0) => {}
-                Ok(count) => info!(%addr, count, "connections of the virtual address reset"),
-                Err(error) => info!(%addr, %error, "connections are left to their time-outs"),
+                Ok(count) => info!(%addr, count, "reset the connections to the virtual address"),
+                Err(error) => info!(%addr, %error, "cannot reset the connections to the virtual \
+                    IP: they stay open until they time out"),
             }
         }
         for place in &places {
@@ -386,7 +396,8 @@ impl Drop for VirtualAddresses {
     }
 }
 
-/// Finds the interface whose network contains a virtual address, or that it names.
+/// Returns the interface for a virtual IP. This is the interface named in its configuration, or
+/// else the one whose subnet contains the address.
 pub(crate) fn interface_of(
     netlink: &mut Netlink,
     vip: &VirtualIp,

@@ -1,13 +1,14 @@
-//! The packet filter of one network interface: loaded, attached, switched from one table to the
-//! next, read, taken away.
+//! Loads, attaches, updates, reads and detaches the XDP packet filter of one network interface. The
+//! filter decides which clients of a farm this node accepts.
 //!
-//! Program, maps and attachment are pinned in a BPF file system of the daemon's own (`bpffs`), so
-//! that they outlive the daemon: packets are judged by the last table while it restarts, and the
-//! next daemon takes the maps over and replaces the program without a gap. Two rules keep that
-//! harmless: a table ends by itself (`DEADLINES`), and virtual addresses that nobody renews are
-//! removed by the kernel (`vip`).
+//! The program, its maps and its link are pinned in the daemon's own BPF file system (`bpffs`), so
+//! they outlive the daemon. While the daemon restarts, the filter keeps using its last table. The
+//! next daemon takes over the maps and replaces the program without a gap. This is safe for two
+//! reasons. A table expires automatically (`DEADLINES`), and the kernel removes virtual IPs that
+//! are not renewed (`vip`).
 //!
-//! Left to others: what the filter decides (`havre_ebpf`), what the table says (`xdp::plan`).
+//! `havre_ebpf` contains the filter's logic, and `xdp::plan` builds its tables.
+//!
 //! Sources: bpf(2); Linux 6.1 `kernel/bpf/syscall.c`, `net/core/dev.c` (`dev_xdp_attach`).
 
 pub mod bpffs;
@@ -40,17 +41,17 @@ use havre_ebpf::{
 use thiserror::Error;
 use tracing::{info, warn};
 
-/// The program, as `cargo xtask bpf` built it.
+/// The compiled program, built by `cargo xtask bpf`.
 static OBJECT: &[u8] = aya::include_bytes_aligned!("../../../ebpf/prebuilt/filter.bpf.o");
 
-/// Why a filter cannot work. Nothing is attached then that was not attached before, and a node
-/// without its filter must accept nothing.
+/// Why a filter cannot work. After an error, nothing new is attached. A node without its filter
+/// must not accept any clients.
 #[derive(Debug, Error)]
 pub enum FilterError {
-    /// The daemon may not do this.
+    /// The daemon lacks the necessary capabilities.
     #[error(
-        "the packet filter on {interface} needs {}: give it to the service \
-         (AmbientCapabilities= in its unit), or run it as root",
+        "the packet filter on {interface} needs {}: add that to AmbientCapabilities= in the \
+         service's unit, or run the daemon as root",
         .missing.join(" and ")
     )]
     Capability {
@@ -61,28 +62,28 @@ pub enum FilterError {
     /// Another program is attached.
     #[error(
         "{interface} already has another XDP program; see `ip link show dev {interface}`, and \
-         take it away with `ip link set dev {interface} xdp off` if it is not needed"
+         remove it with `ip link set dev {interface} xdp off` if it is not needed"
     )]
     Occupied { interface: String },
-    /// Neither the driver nor the kernel can run a program there.
+    /// Neither the driver nor the kernel can run a program on this interface.
     #[error(
         "{interface} cannot run a packet filter, neither in its driver ({driver}) nor in the \
-         kernel ({generic}); use another network card for the virtual address"
+         kernel ({generic}); use another network interface for the virtual address"
     )]
     Unsupported {
         interface: String,
-        /// What the kernel said to native mode.
+        /// The kernel's error for native mode.
         driver: String,
-        /// What it said to generic mode.
+        /// The kernel's error for generic mode.
         generic: String,
     },
     /// There is no such interface.
-    #[error("there is no interface {interface}; `ip link` lists those of this machine")]
+    #[error("there is no interface {interface}; `ip link` lists this machine's interfaces")]
     NoInterface {
-        /// Its name.
+        /// The name of the interface.
         interface: String,
     },
-    /// No place to keep the filter across restarts.
+    /// There is no BPF file system in which to pin the filter across restarts.
     #[error(
         "no BPF file system at {dir}: {error}; {remedy}",
         dir = .dir.display(),
@@ -93,48 +94,51 @@ pub enum FilterError {
         }
     )]
     NoFileSystem {
-        /// Where it should be.
+        /// The intended mount point.
         dir: PathBuf,
-        /// What the kernel said.
+        /// The kernel's error.
         error: io::Error,
     },
     /// The kernel refused the program.
     #[error("the kernel refuses the packet filter on {interface}: {error}")]
     Refused {
         interface: String,
-        /// What it said, the verifier's words included.
+        /// The kernel's error, including the verifier's log.
         error: String,
     },
     /// The configuration is larger than a filter can hold.
     #[error("the packet filter on {interface}: {}", .overflow.text())]
     TooLarge {
         interface: String,
-        /// What is too many.
+        /// The limit that is exceeded.
         overflow: TableOverflow,
     },
     /// A map cannot be read or written.
-    #[error("the packet filter's {map} on {interface}: {error}")]
+    #[error("cannot access the packet filter's {map} on {interface}: {error}")]
     Map {
         interface: String,
         /// Name of the map.
         map: &'static str,
-        /// What the kernel said.
+        /// The kernel's error.
         error: String,
     },
-    #[error("the packet filter was taken away before it was set")]
+    #[error("the packet filter was removed while it was being installed")]
     Cancelled,
     #[error("too many modules with packet filters")]
     TooManyModules,
-    #[error("no packet filter is set whose time could be extended")]
+    #[error("there is no packet filter whose deadline could be extended")]
     NotSet,
-    #[error("an interface without virtual address needs no packet filter")]
+    #[error("cannot install a packet filter on an interface that has no virtual address")]
     NoAddress,
-    #[error("{interface} is no Ethernet card: give the virtual address one in <interface>")]
+    #[error(
+        "{interface} is not an Ethernet interface: name an Ethernet interface for the virtual \
+         address in <interface>"
+    )]
     NotEthernet { interface: String },
     /// No interface can take the virtual address.
     #[error(transparent)]
     Address(#[from] super::vip::VipError),
-    /// A system call has failed, and `context` says what was being done.
+    /// A system call failed. `context` describes the operation.
     #[error("{context}: {error}")]
     System { context: String, error: io::Error },
 }
@@ -142,16 +146,16 @@ pub enum FilterError {
 /// How the program is attached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AttachMode {
-    /// In the driver, before the kernel makes anything of the frame.
+    /// In the driver, before the kernel processes the frame.
     Native,
-    /// In the kernel's common path: works with any driver, costs more.
+    /// In the kernel's generic receive path, which works with any driver but is slower.
     Generic,
-    /// As an earlier daemon attached it.
+    /// An earlier daemon attached the program, and its mode was kept.
     Inherited,
 }
 
 impl AttachMode {
-    /// The word shown to people.
+    /// Returns the name that is shown to users.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Native => "native",
@@ -161,16 +165,17 @@ impl AttachMode {
     }
 }
 
-/// [`InterfaceTable`] as the kernel takes it.
+/// An [`InterfaceTable`] that can be written to a BPF map.
 #[derive(Clone, Copy)]
 #[repr(transparent)]
 struct RawTable(InterfaceTable);
 
-// SAFETY: a `InterfaceTable` consists of integers and arrays of integers without padding (its
-// layout is `repr(C)` and a test compares its size with the sum of its fields).
+// SAFETY: an `InterfaceTable` consists of integers and arrays of integers, without padding. Its
+// layout is `repr(C)`, and a test compares its size with the sum of its fields.
 unsafe impl aya::Pod for RawTable {}
 
-/// The filter of one interface. Dropping it leaves it in force; [`detach`](Self::detach) ends it.
+/// The filter of one interface. Dropping this value leaves the filter active.
+/// [`detach`](Self::detach) removes it.
 #[derive(Debug)]
 pub struct InterfaceFilter {
     interface: String,
@@ -183,10 +188,11 @@ pub struct InterfaceFilter {
 }
 
 impl InterfaceFilter {
-    /// Loads the filter of an interface, or takes over what an earlier daemon left, with its
-    /// table still in force. Attaches nothing yet: [`set`](Self::set) does.
+    /// Loads the filter of an interface. If an earlier daemon left a filter, takes over its maps,
+    /// and that filter's table stays active. Nothing is attached until [`set`](Self::set) is
+    /// called.
     ///
-    /// `bpffs`: a BPF file system of this daemon's own, see [`bpffs::mount`].
+    /// `bpffs` is this daemon's own BPF file system. See [`bpffs::mount`].
     pub fn open(interface: &str, index: u32, bpffs: &Path) -> Result<Self, FilterError> {
         let missing = capability::missing();
         if !missing.is_empty() {
@@ -217,13 +223,13 @@ impl InterfaceFilter {
         Ok(filter)
     }
 
-    /// Uses generic mode only, if the filter is not attached yet.
+    /// Restricts the filter to generic mode. Has no effect if the filter is already attached.
     pub fn prefer_generic(&mut self) {
         self.generic_only = true;
     }
 
-    /// Puts a table in force for every packet that begins to be judged after this returns. Attaches
-    /// the filter if it is not attached.
+    /// Activates a table. After this call returns, every new packet is filtered with that table.
+    /// Attaches the filter if necessary.
     pub fn set(&mut self, table: &InterfaceTable) -> Result<(), FilterError> {
         self.switch(table)?;
         if self.link.is_none() {
@@ -232,7 +238,8 @@ impl InterfaceFilter {
         Ok(())
     }
 
-    /// The same without attaching the filter: for trials of the program.
+    /// Like [`set`](Self::set), but does not attach the filter. Useful for test runs of the
+    /// program.
     pub fn switch(&mut self, table: &InterfaceTable) -> Result<(), FilterError> {
         let next = (self.active + 1) % TABLES;
         let mut tables: Array<&mut MapData, RawTable> = self.array(map::TABLES)?;
@@ -244,15 +251,15 @@ impl InterfaceFilter {
         Ok(())
     }
 
-    /// Sets the moment of the boot clock from which no new connection is accepted for a module's
-    /// addresses; `None`: no end.
+    /// Sets a module's deadline, as a time on the boot clock. After the deadline, the filter
+    /// accepts no new connections to the module's addresses. `None` means no deadline.
     pub fn set_deadline(&mut self, module: u8, until_ns: Option<u64>) -> Result<(), FilterError> {
         let mut deadlines: Array<&mut MapData, u64> = self.array(map::DEADLINES)?;
         let written = deadlines.set(u32::from(module), until_ns.unwrap_or(NO_DEADLINE), 0);
         written.map_err(self.map(map::DEADLINES))
     }
 
-    /// Number of packets by verdict that were judged for one group.
+    /// Returns the packet counts of one load-balancing group, for each verdict of the filter.
     pub fn counters(&self, group: u8) -> Result<Vec<(Counter, u64)>, FilterError> {
         let failed = self.map(map::COUNTERS);
         let counters = self.ebpf.map(map::COUNTERS).expect("the object has this map");
@@ -267,7 +274,7 @@ impl InterfaceFilter {
         Counter::ALL.into_iter().map(sum).collect()
     }
 
-    /// How the filter is attached; `None`: it is not.
+    /// Returns how the filter is attached, or `None` if it is not attached.
     pub fn mode(&self) -> Option<AttachMode> {
         self.link.as_ref().map(|(_, mode)| *mode)
     }
@@ -276,15 +283,15 @@ impl InterfaceFilter {
         (&self.interface, self.index)
     }
 
-    /// The program, for trials.
+    /// Returns the program, for test runs.
     pub fn program(&mut self) -> &mut Xdp {
         program(&mut self.ebpf)
     }
 
-    /// Takes the filter away, and everything that was pinned for it.
+    /// Detaches the filter, and removes everything that was pinned for it.
     pub fn detach(mut self) -> io::Result<()> {
         if let Some((link, _)) = self.link.take() {
-            // The last descriptor of the link ends the attachment.
+            // Closing the last descriptor of the link detaches the program.
             drop(link.unpin()?);
         }
         remove_pins(&self.dir)
@@ -310,7 +317,7 @@ impl InterfaceFilter {
         Ok(())
     }
 
-    /// Replaces the program that an earlier daemon attached with this one.
+    /// Replaces an earlier daemon's attached program with this daemon's program.
     fn inherit(&mut self, place: &Path) -> Option<PinnedLink> {
         if !place.exists() {
             return None;
@@ -321,14 +328,16 @@ impl InterfaceFilter {
             let link = FdLink::from(PinnedLink::from_pin(place).map_err(|e| chain(&e))?);
             let link = XdpLink::try_from(link).map_err(|e: LinkError| chain(&e))?;
             let id = program.attach_to_link(link).map_err(|e| chain(&e))?;
-            // Its own reference would detach the program when it is dropped.
+            // Release the program's own reference to the link. Otherwise dropping the program would
+            // detach the link.
             drop_without_detaching(program, id).map_err(|error| chain(&*error))?;
             PinnedLink::from_pin(place).map_err(|e| chain(&e))
         })();
         match replaced {
             Ok(link) => Some(link),
             Err(error) => {
-                // The interface is gone, or somebody took the filter away: attach it anew.
+                // The interface is gone, or another process has detached the filter. Attach it
+                // again.
                 info!(interface, error, "an earlier packet filter cannot be taken over");
                 let _ = fs::remove_file(place);
                 None
@@ -339,7 +348,9 @@ impl InterfaceFilter {
     fn attach_new(&mut self) -> Result<(aya::programs::xdp::XdpLinkId, AttachMode), FilterError> {
         let (interface, index) = (self.interface.clone(), self.index);
         let program = program(&mut self.ebpf);
-        let mut reason = "not tried: a virtual cable loses rewritten Ethernet addresses".to_owned();
+        let mut reason =
+            "native mode was not tried, because a veth loses rewritten MAC addresses in that mode"
+                .to_owned();
         if !self.generic_only {
             match program.attach_to_if_index(index, XdpMode::Driver) {
                 Ok(id) => return Ok((id, AttachMode::Native)),
@@ -394,13 +405,13 @@ fn drop_without_detaching(
     program: &mut Xdp,
     id: aya::programs::xdp::XdpLinkId,
 ) -> anyhow::Result<()> {
-    // The pin holds the link: closing this descriptor ends nothing.
+    // The pin keeps the link alive, so closing this descriptor does not detach the program.
     let link = program.take_link(id)?;
     drop(FdLink::try_from(link)?);
     Ok(())
 }
 
-/// Removes the pins of a filter: closing the last reference to its link detaches it.
+/// Removes the pins of a filter. Closing the last reference to its link detaches the filter.
 fn remove_pins(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -408,7 +419,7 @@ fn remove_pins(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Takes away every filter that an earlier daemon left in a BPF file system.
+/// Removes every filter that an earlier daemon left in a BPF file system.
 pub fn remove_leftovers(bpffs: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(bpffs) {
         Ok(entries) => entries,
@@ -417,7 +428,7 @@ pub fn remove_leftovers(bpffs: &Path) -> io::Result<()> {
     };
     for entry in entries {
         let entry = entry?;
-        // The kernel puts files of its own there.
+        // Skip plain files. The kernel itself creates some in a BPF file system.
         if entry.file_type()?.is_dir() {
             remove_pins(&entry.path())?;
         }
@@ -425,7 +436,7 @@ pub fn remove_leftovers(bpffs: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// An error with its causes, in one line.
+/// Formats an error and its causes on one line.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -440,7 +451,7 @@ fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// The error that keeps every mode from working, if this is one.
+/// Returns a `FilterError` if `error` would prevent attaching in every mode.
 fn obstacle(error: &ProgramError, interface: &str) -> Option<FilterError> {
     let interface = interface.to_owned();
     match errno(error)? {

@@ -11,13 +11,14 @@ pub fn join(fd: BorrowedFd<'_>, kind: LinkNameSpaceType) -> io::Result<()> {
 
 /// Gives the calling thread namespaces of its own.
 pub fn unshare(flags: UnshareFlags) -> io::Result<()> {
-    // SAFETY: only namespaces and the thread's own working directory are unshared, never the
-    // table of descriptors, so every descriptor stays valid on every thread.
+    // SAFETY: only namespaces and the thread's working directory are unshared, never the descriptor
+    // table, so every descriptor stays valid on every thread.
     unsafe { unshare_unsafe(flags)? };
     Ok(())
 }
 
-/// Runs `job` on a thread that ends with it: a thread that changed namespaces is never reused.
+/// Runs `job` on a temporary thread. The job may change that thread's namespaces, because the
+/// thread is never reused.
 pub fn on_own_thread<T: Send>(job: impl FnOnce() -> T + Send) -> T {
     thread::scope(|scope| match scope.spawn(job).join() {
         Ok(value) => value,

@@ -1,8 +1,10 @@
-//! The process's open files: raises their limit for replication, restores it for the programs that
-//! are started, and hands no descriptor down to them by accident.
+//! Raises the open-file limit for replication, and restores it for child programs. Also keeps those
+//! programs from inheriting descriptors by accident.
 //!
-//! Programs that call `select` or close every possible descriptor at their start suffer from a high
-//! limit. Sources: getrlimit(2), close_range(2).
+//! The limit is restored because a high limit harms some programs: those that call `select`, and
+//! those that close every possible descriptor on start-up.
+//!
+//! Sources: getrlimit(2), close_range(2).
 
 use std::{
     io,
@@ -11,32 +13,32 @@ use std::{
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The limit before [`raise`]; 0 if that was not called.
+/// The limit before [`raise`] changed it, or 0 if it has not been changed.
 static BEFORE: AtomicU64 = AtomicU64::new(0);
 
-/// Keeps the descriptors that this process inherited, from a shell perhaps, from the programs that
-/// it starts: some of them live for long.
+/// Sets close-on-exec on the descriptors that this process inherited, for example from a shell.
+/// Otherwise long-lived child programs would keep them open.
 pub fn keep() {
     let all = (3 as libc::c_uint, libc::c_uint::MAX);
-    // Linux before 5.11 refuses this: the programs then inherit the descriptors.
-    // SAFETY: only numbers are passed, and no descriptor is closed in this process.
+    // Linux before 5.11 refuses this call, and child programs then inherit the descriptors.
+    // SAFETY: only integers are passed, and no descriptor is closed in this process.
     unsafe { libc::syscall(libc::SYS_close_range, all.0, all.1, libc::CLOSE_RANGE_CLOEXEC) };
 }
 
-/// Raises the limit as far as the process itself may; returns what is in force now.
+/// Raises the soft limit to the hard limit. Returns the resulting limit.
 pub fn raise() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
-        // Only the first caller saw what was given from outside.
+        // Store only the first value, which is the limit that the process was started with.
         let before = current.unwrap_or(u64::MAX);
         let _ = BEFORE.compare_exchange(0, before, Ordering::Relaxed, Ordering::Relaxed);
-        // With few descriptors replication is slower, not wrong.
+        // Ignore errors, because a low limit only makes replication slower.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     }
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Puts the limit of a started program back; safe between fork and exec.
+/// Restores the original limit for a child program. Safe to call between fork and exec.
 pub fn reset_after_fork() -> io::Result<()> {
     match BEFORE.load(Ordering::Relaxed) {
         0 => Ok(()),
@@ -57,17 +59,17 @@ mod tests {
     const LIMITED: &str = "HAVRE_TEST_LIMITED";
 
     #[test]
-    fn what_the_daemon_was_given_open_is_not_handed_down() {
+    fn inherited_descriptors_are_not_passed_to_child_programs() {
         let given = rustix::io::dup(std::io::stderr()).expect("a copy");
         keep();
         let flags = rustix::io::fcntl_getfd(&given).expect("it is still open");
         assert!(flags.contains(rustix::io::FdFlags::CLOEXEC));
     }
 
-    /// The test program runs itself again with a lower limit, because a limit holds for a whole
+    /// The test binary runs itself again with a lower limit, because a limit applies to a whole
     /// process.
     #[test]
-    fn a_started_program_has_the_limit_that_the_daemon_was_given() {
+    fn a_started_program_has_the_daemons_original_limit() {
         if std::env::var_os(LIMITED).is_some() {
             assert_eq!(raise(), getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX));
             let mut shell = Command::new("sh");
@@ -77,7 +79,7 @@ mod tests {
             let output = shell.output().expect("sh is installed").stdout;
             return assert_eq!(String::from_utf8_lossy(&output).trim(), GIVEN.to_string());
         }
-        let name = "open_files::tests::a_started_program_has_the_limit_that_the_daemon_was_given";
+        let name = "process::open_files::tests::a_started_program_has_the_daemons_original_limit";
         let mut again = Command::new(std::env::current_exe().expect("a path"));
         again.args(["--exact", name]).env(LIMITED, "1");
         let lower = || {

@@ -1,5 +1,5 @@
-//! Keeps the threads that failure detection depends on running under load and shortages of memory,
-//! and makes the programs that the daemon starts ordinary ones again.
+//! Protects the threads that failure detection needs, so that they keep running when CPU or memory
+//! is short. Also restores normal settings for the programs that the daemon starts.
 //!
 //! Sources: sched(7), setpriority(2), proc_pid_oom_score_adj(5), PR_SET_IO_FLUSHER(2const).
 
@@ -11,10 +11,10 @@ use rustix::{
 };
 use tracing::debug;
 
-/// The lowest real-time priority: ahead of every ordinary process, behind everything that an
-/// administrator made real-time on purpose.
+/// The lowest real-time priority. It is above every ordinary process, and does not outrank anything
+/// that an administrator has made real-time.
 const REALTIME_PRIORITY: i32 = 1;
-/// What is tried where real-time scheduling is not permitted.
+/// The nice value to use if real-time scheduling is not permitted.
 const NICE: i32 = -20;
 
 /// How the calling thread is scheduled now.
@@ -24,11 +24,12 @@ pub enum ThreadScheduling {
     RealTime,
     /// Ordinary, with the highest weight.
     Nice,
-    /// As before: neither was permitted.
+    /// Unchanged, because neither real-time scheduling nor a higher weight was permitted.
     No,
 }
 
-/// Raises the calling thread as far as permitted; its children and new threads do not inherit it.
+/// Raises the calling thread's priority as far as permitted. If the thread gets real-time
+/// scheduling, its child processes and new threads do not inherit the priority.
 pub fn raise_thread() -> ThreadScheduling {
     let raised = if set_real_time().is_ok() {
         ThreadScheduling::RealTime
@@ -56,28 +57,29 @@ fn set_nice(nice: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Tells the kernel that this process serves a file system: it must not wait for memory that is
-/// freed only by writing to that file system. Threads and programs that are started from now on
-/// inherit this.
+/// Tells the kernel that this process serves a file system. Some memory can be freed only by
+/// writing to that file system, and the kernel must not make this process wait for such memory.
+/// Threads and programs that start later inherit this setting.
 pub fn serve_file_systems() {
     if let Err(error) = configure_io_flusher_behavior(true) {
-        debug!(%error, "memory may be waited for that only this daemon can free");
+        debug!(%error, "cannot set PR_SET_IO_FLUSHER: the daemon may stall when memory is short");
     }
 }
 
-/// Makes the calling process count like any other when memory is short.
+/// Gives the calling process the default score for the out-of-memory killer.
 fn set_ordinary_oom_score() -> rustix::io::Result<()> {
     let path = c"/proc/self/oom_score_adj";
     let file = rustix::fs::open(path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
     rustix::io::write(&file, b"0").map(drop)
 }
 
-/// Makes the calling process ordinary: scheduling, and what it may expect when memory is short.
-/// Safe between fork and exec.
+/// Resets the calling process to normal scheduling and normal treatment when memory is short. Safe
+/// to call between fork and exec.
 pub fn reset_after_fork() -> io::Result<()> {
-    // Fails without the privilege, and then the setting was never made, or on an old kernel.
+    // This fails on an old kernel or without the privilege. In both cases the flag was never set.
     let _ = configure_io_flusher_behavior(false);
-    // Fails if the process may not lower its score: somebody has raised it on purpose then.
+    // This fails if the process is not allowed to lower its score. In that case the score was
+    // raised on purpose.
     let _ = set_ordinary_oom_score();
     let parameter = libc::sched_param { sched_priority: 0 };
     // SAFETY: `parameter` is a complete sched_param that lives across the call; 0 names the
@@ -99,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raised_thread_is_scheduled_as_said_and_can_be_put_back() {
+    fn a_raised_thread_has_the_reported_scheduling_and_can_be_reset() {
         std::thread::spawn(|| {
             match raise_thread() {
                 ThreadScheduling::RealTime => assert_eq!(scheduling(), libc::SCHED_RR),

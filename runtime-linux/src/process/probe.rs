@@ -1,4 +1,5 @@
-//! Answers the questions of checkers on Linux, and watches what they watch.
+//! The Linux implementation of probes. Checkers use probes to monitor an application. A probe can
+//! run a program, look for processes, check a service or an address, or ping a host.
 
 mod address;
 mod home;
@@ -30,7 +31,7 @@ impl SystemProbes for LinuxProbes {
     }
 
     fn programs(place: ScriptPlace) -> Self::Programs {
-        ModuleScripts::unheard(place)
+        ModuleScripts::without_output(place)
     }
 
     async fn run(
@@ -98,10 +99,10 @@ impl SystemProbes for LinuxProbes {
     }
 }
 
-/// Reboots this machine; the service manager stops the modules first.
+/// Reboots this machine. The service manager stops the modules first.
 ///
 /// # Errors
-/// There is no program that could.
+/// Fails if neither `systemctl` nor `reboot` can be started.
 pub fn reboot() -> io::Result<()> {
     let program = ["/usr/bin/systemctl", "/bin/systemctl", "/sbin/reboot", "/usr/sbin/reboot"]
         .map(PathBuf::from)

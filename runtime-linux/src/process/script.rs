@@ -1,9 +1,9 @@
-//! Runs a module's scripts and kills what they left behind.
+//! Runs a module's scripts, and kills the processes that they leave behind.
 //!
-//! A script runs in a session of its own, with `[force] FROM TO ACTION` as arguments and SafeKit's
-//! variables in its environment. Programs that it leaves in the background belong to the module:
-//! they live on when the script ends and when this daemon is restarted, and end only by the stop
-//! script or by [`ModuleScripts::kill`].
+//! A script runs in its own session, with the arguments `[force] FROM TO ACTION` and with SafeKit's
+//! variables in its environment. Programs that a script leaves in the background belong to the
+//! module. They survive the script's exit and a restart of this daemon. Only the stop script or
+//! [`ModuleScripts::kill`] stops them.
 
 mod mount;
 mod output;
@@ -41,10 +41,10 @@ use tracing::warn;
 
 use crate::process::{open_files, priority};
 
-/// Time between SIGTERM and SIGKILL for a script that exceeded its limit.
+/// If a script exceeds its time limit, it gets SIGTERM, and SIGKILL this much later.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Prepares a program of a module, with the priority and the limits of ordinary programs.
+/// Builds the command for a module's program, with the priority and limits of an ordinary process.
 pub(crate) fn ordinary_command(place: &ScriptPlace, path: &Path) -> Command {
     let mut command = place.command(path);
     // SAFETY: between fork and exec only plain system calls are made (sched_setscheduler,
@@ -55,7 +55,7 @@ pub(crate) fn ordinary_command(place: &ScriptPlace, path: &Path) -> Command {
     command
 }
 
-/// A name that no other module of any daemon on this machine has.
+/// Returns a name that is unique among the modules of all daemons on this machine.
 fn key(place: &ScriptPlace) -> String {
     key_of(&place.module, &place.user_var)
 }
@@ -65,8 +65,9 @@ fn key_of(module: &str, user_var: &Path) -> String {
     format!("havre-{module}-{}", &blake3::hash(place).to_hex()[..12])
 }
 
-/// Removes the control group of a module that will run here no more; `user_var` as in
-/// [`ScriptPlace`]. Nothing happens while one of its processes runs.
+/// Removes a module's control group. Call this when the module will no longer run on this node.
+/// `user_var` is as in [`ScriptPlace`]. Does nothing if one of the module's processes is still
+/// running.
 pub fn forget(module: &str, user_var: &Path) {
     ProcessTracker::new(&key_of(module, user_var)).release();
 }
@@ -77,7 +78,7 @@ pub struct ModuleScripts {
     place: ScriptPlace,
     tracker: Arc<ProcessTracker>,
     output: Option<Arc<ModuleOutput>>,
-    /// How often [`kill`](ScriptRunner::kill) was called.
+    /// How many times [`kill`](ScriptRunner::kill) has been called.
     kills: Arc<AtomicU64>,
     _release: Arc<GroupRelease>,
 }
@@ -92,8 +93,8 @@ impl Drop for GroupRelease {
     }
 }
 
-/// Makes the files that the scripts of a module need, so that a script can start while the disk of
-/// the state directory is frozen. Writes nothing if they are there.
+/// Creates the files that a module's scripts need. This is done in advance, so that a script can
+/// start even while the disk of the state directory is frozen. Writes nothing if the files exist.
 pub(crate) fn make_files(place: &ScriptPlace) -> io::Result<()> {
     if !place.user_var.is_dir() {
         fs::create_dir_all(&place.user_var)?;
@@ -101,26 +102,27 @@ pub(crate) fn make_files(place: &ScriptPlace) -> io::Result<()> {
     put_commands(&place.safe, &place.safe_bin)?;
     let names = ScriptName::ALL.map(ScriptName::file_name).into_iter();
     for name in names.filter(|name| place.logging && place.user_bin.join(name).exists()) {
-        // The start of the script tries again, and reports a failure.
+        // Ignore a failure here. The pipe is tried again when the script starts, and any failure is
+        // reported then.
         let _ = output::make_pipe(&place.user_var, name);
     }
     Ok(())
 }
 
-/// The processes that the programs of a module have started.
+/// The processes that a module's programs have started.
 #[derive(Debug, Clone)]
 pub(crate) struct ScriptProcesses(Arc<ProcessTracker>);
 
 impl ScriptProcesses {
-    /// Its processes, some of which may have ended.
+    /// Returns the PIDs of the processes. Some of them may have exited.
     pub(crate) fn processes(&self) -> io::Result<BTreeSet<i32>> {
         self.0.listed()
     }
 }
 
 impl ModuleScripts {
-    /// Prepares the scripts of a module; `sink` takes each line that they print, as `reader` reads
-    /// it.
+    /// Prepares the scripts of a module. `reader` reads their output and passes each line to
+    /// `sink`.
     pub fn new(
         place: ScriptPlace,
         reader: Arc<OutputReader>,
@@ -128,12 +130,12 @@ impl ModuleScripts {
     ) -> io::Result<Self> {
         make_files(&place)?;
         let output = place.logging.then(|| ModuleOutput::new(&place.user_var, reader, sink));
-        Ok(Self { output: output.transpose()?.map(Arc::new), ..Self::unheard(place) })
+        Ok(Self { output: output.transpose()?.map(Arc::new), ..Self::without_output(place) })
     }
 
-    /// Prepares programs whose output is dropped, beside the scripts that [`new`](Self::new)
-    /// prepared.
-    pub(crate) fn unheard(place: ScriptPlace) -> Self {
+    /// Prepares to run programs whose output is discarded. Their processes are tracked together
+    /// with those of the module's scripts (see [`new`](Self::new)).
+    pub(crate) fn without_output(place: ScriptPlace) -> Self {
         let tracker = Arc::new(ProcessTracker::new(&key(&place)));
         let _release = Arc::new(GroupRelease(Arc::clone(&tracker)));
         Self { place, tracker, output: None, kills: Arc::default(), _release }
@@ -143,9 +145,9 @@ impl ModuleScripts {
         &self.place
     }
 
-    /// Prepares a program that begins a session of its own. What it starts belongs to the module,
-    /// and its lines appear as those of the script `name`. Call [`started`](Self::started) once it
-    /// runs.
+    /// Builds the command for a program that runs in its own session. Any processes that the
+    /// program starts belong to the module. Its output is logged under the script name `name`. Call
+    /// [`started`](Self::started) after starting the program.
     pub(crate) fn command(&self, path: &Path, name: &str) -> io::Result<Command> {
         let mut command = ordinary_command(&self.place, path);
         command.env(processes::MARKER, key(&self.place));
@@ -173,7 +175,7 @@ impl ModuleScripts {
         Ok(command)
     }
 
-    /// Notes the session of a program that was started from [`command`](Self::command).
+    /// Records the session of a program that was started from [`command`](Self::command).
     pub(crate) fn started(&self, pid: u32) {
         self.tracker.started(pid);
     }
@@ -219,8 +221,8 @@ impl ScriptRunner for ModuleScripts {
     }
 }
 
-/// Kills every process that the scripts of a module started and that still runs, also those of an
-/// earlier daemon; says how many.
+/// Kills every running process that a module's scripts started, including those started under an
+/// earlier daemon. Returns how many were killed.
 pub fn kill_all(place: &ScriptPlace) -> io::Result<u32> {
     ProcessTracker::new(&key(place)).kill()
 }
@@ -233,10 +235,10 @@ fn ended(status: ExitStatus) -> ScriptEnd {
     }
 }
 
-/// Waits for the end of a process; `None` if it did not come within `limit`.
+/// Waits for a process to exit. Returns `None` if it does not exit within `limit`.
 pub(crate) fn wait(child: &mut Child, limit: Option<Duration>) -> io::Result<Option<ExitStatus>> {
     let begun = Instant::now();
-    // One that was waited for before has no number any more.
+    // A child that has already been reaped has no PID to open.
     if let Some(status) = child.try_wait()? {
         return Ok(Some(status));
     }
@@ -257,47 +259,52 @@ pub(crate) fn wait(child: &mut Child, limit: Option<Duration>) -> io::Result<Opt
     }
 }
 
-/// Ends a script and the processes of its group: with SIGTERM first, then with SIGKILL.
+/// Stops a script and its process group, first with SIGTERM and then with SIGKILL.
 fn kill_group(child: &mut Child) {
     let group = Pid::from_child(child);
     assert_ne!(group, getpid(), "a script is never the daemon itself");
     for (signal, grace_period) in [(Signal::TERM, GRACE), (Signal::KILL, GRACE)] {
-        // An error means that the group has ended.
+        // An error means that the group has already exited.
         let _ = kill_process_group(group, signal);
         match wait(child, Some(grace_period)) {
-            // Members that ignored SIGTERM may outlive the script itself.
+            // Send SIGKILL even though the script has exited, because other members of its group
+            // may have ignored SIGTERM.
             Ok(Some(_)) if signal == Signal::TERM => {}
             Ok(Some(_)) => return,
             Ok(None) => {}
-            Err(error) => warn!(%error, "a script that exceeded its limit cannot be waited for"),
+            Err(error) => warn!(%error, "cannot wait for a script that exceeded its time limit"),
         }
     }
 }
 
-/// Says why a program cannot be started, and what to do about it.
+/// Explains why a program cannot be started, and what to do about it.
 pub(crate) fn remedy(path: &Path, error: &io::Error) -> String {
-    let mount = mount::without_programs(path);
+    let mount = mount::noexec_mount(path);
     let exists = path.exists();
     let path = path.display();
     match (error.raw_os_error(), mount) {
         (Some(libc::EACCES), Some(mount)) => format!(
-            "{path}: no program runs in {mount}, which is mounted with noexec: allow it (`mount -o \
-             remount,exec {mount}`, and no noexec in /etc/fstab), or give the daemon a --state-dir \
-             elsewhere"
+            "{path} cannot run from {mount}, which is mounted with noexec: run `mount -o \
+             remount,exec {mount}` and remove noexec from /etc/fstab, or give the daemon a \
+             --state-dir elsewhere"
         ),
         (Some(libc::EACCES), None) => {
             format!("{path} is not executable: run `chmod +x {path}` and install the module again")
         }
         (Some(libc::ENOENT), _) if !exists => {
-            format!("{path} does not exist: put it into the module's bin and install it again")
+            format!(
+                "{path} does not exist: put the file into the module's bin folder and install \
+                the module again"
+            )
         }
         (Some(libc::ENOENT), _) => format!(
-            "{path}: the interpreter named in its first line does not exist on this node (a file \
-             with Windows line ends looks like this too: convert it with `dos2unix`)"
+            "{path}: the interpreter named in its first line does not exist on this node (Windows \
+             line endings also cause this error: convert the file with `dos2unix`)"
         ),
         (Some(libc::ENOEXEC), _) => {
             format!(
-                "{path} is no program for this machine: its first line must be like `#!/bin/sh`"
+                "{path} is not a program that this machine can run: the first line of a script \
+                 must look like `#!/bin/sh`"
             )
         }
         (Some(libc::ETXTBSY), _) => {

@@ -1,8 +1,9 @@
-//! Tells the service manager that the daemon is ready, alive or stopping, and asks it whether a
-//! stop is only a restart.
+//! Notifies the service manager (systemd) that the daemon is ready, alive or stopping. Also asks it
+//! whether a stop is part of a restart.
 //!
-//! Without a service manager every call does nothing. Sources: sd_notify(3), systemd.service(5),
-//! systemctl(1).
+//! Without a service manager, every call does nothing.
+//!
+//! Sources: sd_notify(3), systemd.service(5), systemctl(1).
 
 pub(crate) mod systemctl;
 
@@ -22,11 +23,12 @@ use tracing::warn;
 
 pub(crate) use self::systemctl::{answer, systemctl};
 
-/// The unit of the daemon, unless its control group names another.
+/// The default name of the daemon's unit. It is used if the daemon's control group does not name a
+/// unit.
 const UNIT: &str = "havre.service";
-/// How long the service manager may take to say why the daemon is to end.
+/// The timeout for asking the service manager why the daemon is being stopped.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Time that is asked for while the daemon stops; the request is repeated each second.
+/// While the daemon is stopping, it asks every second for this much more time.
 const MORE_TIME: Duration = Duration::from_secs(60);
 
 /// The connection to the service manager.
@@ -37,7 +39,8 @@ pub struct ServiceManager {
 }
 
 impl ServiceManager {
-    /// Reads from the environment whether there is one and how often it wants to hear from us.
+    /// Reads the service manager's socket and watchdog timeout from the environment, if they are
+    /// set.
     pub fn from_environment() -> io::Result<Self> {
         let address = env::var_os("NOTIFY_SOCKET");
         let usec = env::var("WATCHDOG_USEC").ok();
@@ -55,7 +58,8 @@ impl ServiceManager {
                     None => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(address))?,
                 };
                 let socket = UnixDatagram::unbound()?;
-                // The control loop sends, and must not wait for a service manager that hangs.
+                // The control loop sends these messages, and must not block on a hung service
+                // manager.
                 socket.set_nonblocking(true)?;
                 Some((socket, address))
             }
@@ -65,23 +69,24 @@ impl ServiceManager {
         Ok(Self { socket, watchdog })
     }
 
-    /// Says that the daemon serves.
+    /// Reports that the daemon is ready.
     pub fn ready(&self) -> io::Result<()> {
         self.deliver("READY=1")
     }
 
-    /// Says that the daemon has begun to stop.
+    /// Reports that the daemon has begun to stop.
     pub fn stopping(&self) -> io::Result<()> {
         self.deliver("STOPPING=1")
     }
 
-    /// Asks for more time while the daemon stops its modules: each of them has limits of its own.
+    /// Asks for a longer stop timeout while the daemon stops its modules. Each module has its own
+    /// timeouts.
     pub fn still_stopping(&self) -> io::Result<()> {
         self.send(&format!("EXTEND_TIMEOUT_USEC={}", MORE_TIME.as_micros()))
     }
 
-    /// Whether the service manager ends the daemon only to start it again at once. Blocks for some
-    /// seconds at most; false if there is no answer.
+    /// Returns whether the service manager is stopping the daemon only to restart it. Blocks for at
+    /// most a few seconds, and returns `false` if there is no reply.
     pub fn restarts(&self) -> bool {
         if self.socket.is_none() {
             return false;
@@ -91,24 +96,29 @@ impl ServiceManager {
         match systemctl(&["list-jobs", "--no-legend", "--plain", "--full"], ANSWER_LIMIT) {
             Ok(jobs) => is_restarted(unit, &jobs),
             Err(error) => {
-                warn!(%error, "why the daemon is to end is not known: its modules are stopped");
+                warn!(
+                    %error,
+                    "cannot tell whether the daemon is being restarted: stopping its modules"
+                );
                 false
             }
         }
     }
 
-    /// Says that the daemon's loop turns. Call it every [`watchdog_period`](Self::watchdog_period).
+    /// Reports that the daemon's loop is running. Call this every
+    /// [`watchdog_period`](Self::watchdog_period).
     pub fn alive(&self) -> io::Result<()> {
         self.send("WATCHDOG=1")
     }
 
-    /// Half of what the service manager tolerates; `None` if it does not watch.
+    /// Returns half of the service manager's watchdog timeout, or `None` if its watchdog is
+    /// disabled.
     pub fn watchdog_period(&self) -> Option<Duration> {
         self.watchdog.map(|limit| limit / 2)
     }
 
-    /// Sends a message that is not repeated. If the service manager's queue is full, a thread waits
-    /// for room.
+    /// Sends a one-off message that must not be lost. If the service manager's queue is full, a
+    /// separate thread waits to send it.
     fn deliver(&self, text: &'static str) -> io::Result<()> {
         match (self.send(text), &self.socket) {
             (Err(error), Some((_, address))) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -128,13 +138,14 @@ impl ServiceManager {
     }
 }
 
-/// The unit that a process with these control groups (proc_pid_cgroup(5)) belongs to.
+/// Returns the unit of a process, given its control groups (proc_pid_cgroup(5)).
 fn unit_in(groups: &str) -> Option<&str> {
     let mut parts = groups.lines().flat_map(|line| line.rsplit('/'));
     parts.find(|part| part.ends_with(".service"))
 }
 
-/// Whether these jobs (number, unit, type and state, a line each) restart a unit.
+/// Returns whether `jobs` includes a restart of `unit`. Each line of `jobs` has a job number, a
+/// unit, a type and a state.
 fn is_restarted(unit: &str, jobs: &str) -> bool {
     let mut jobs = jobs.lines().map(|line| line.split_whitespace().skip(1));
     jobs.any(|mut job| job.next() == Some(unit) && job.next() == Some("restart"))
@@ -145,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restart_is_told_from_a_stop_by_the_job_of_the_unit() {
+    fn the_job_of_the_unit_distinguishes_a_restart_from_a_stop() {
         let groups = "9:pids:/\n0::/system.slice/ha.service\n";
         assert_eq!(unit_in(groups), Some("ha.service"));
         assert_eq!(unit_in("0::/\n"), None);
@@ -157,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_service_manager_hears_what_it_asked_for() {
+    fn the_service_manager_receives_the_notifications() {
         let name = format!("havre-test-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).expect("a valid name");
         let manager = UnixDatagram::bind_addr(&address).expect("a free name");
@@ -176,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_manager_that_hangs_blocks_nobody_and_later_hears_that_the_daemon_is_ready() {
+    fn a_hung_service_manager_does_not_block_the_daemon_and_later_receives_ready() {
         let name = format!("havre-test-hanging-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).expect("a valid name");
         let manager = UnixDatagram::bind_addr(&address).expect("a free name");

@@ -1,4 +1,5 @@
-//! Waits for descriptors: interrupts a thread that sleeps in `poll`, and lets tasks wait.
+//! Helpers for waiting on descriptors. One wakes a thread that is blocked in `poll`. The other lets
+//! an async task wait for a descriptor.
 
 use std::{
     io,
@@ -8,14 +9,15 @@ use std::{
 use rustix::event::{EventfdFlags, eventfd};
 use tokio::io::unix::AsyncFd;
 
-/// A descriptor whose readiness a task can wait for. Must be called inside a tokio runtime.
+/// Wraps a descriptor so that a task can await its readiness. Must be called inside a tokio
+/// runtime.
 pub(crate) fn awaitable(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: the descriptor is owned by the value that is registered, is never replaced in it,
-    // and is closed only when that value is dropped, after it was deregistered.
+    // SAFETY: the registered value owns the descriptor and never replaces it. The descriptor is
+    // closed only when that value is dropped, which happens after deregistration.
     unsafe { AsyncFd::register(descriptor) }.map_err(io::Error::from)
 }
 
-/// A descriptor that becomes readable when somebody calls [`wake`](Self::wake).
+/// A descriptor that becomes readable when [`wake`](Self::wake) is called.
 #[derive(Debug)]
 pub struct Waker(OwnedFd);
 
@@ -24,16 +26,16 @@ impl Waker {
         Ok(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
     }
 
-    /// Wakes the sleeper, now or when it next sleeps.
+    /// Wakes the polling thread, either now or when it next polls.
     pub fn wake(&self) {
-        // Fails only if the counter is full, and then the sleeper is awake anyway.
+        // This fails only if the counter is full, in which case a wake-up is already pending.
         let _ = rustix::io::write(&self.0, &1u64.to_ne_bytes());
     }
 
-    /// Notes that the sleeper is awake.
+    /// Clears any pending wake-up.
     pub fn reset(&self) {
         let mut counter = [0; 8];
-        // Fails only if nobody woke it, which does no harm.
+        // This fails only if no wake-up was pending, which is harmless.
         let _ = rustix::io::read(&self.0, &mut counter);
     }
 }

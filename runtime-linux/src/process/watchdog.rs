@@ -1,4 +1,6 @@
-//! What the guard ([`havre_runtime::system::watchdog`]) ends on Linux: addresses, mounts, processes, services.
+//! The Linux part of the watchdog ([`havre_runtime::system::watchdog`]). The watchdog is a process
+//! that fences a module if the daemon hangs or dies. It removes the module's virtual IP addresses,
+//! aborts the module's mounts, and kills its processes and services.
 
 pub(crate) mod services;
 
@@ -28,12 +30,13 @@ use crate::{
     storage::descriptor_store,
 };
 
-/// Runs the guard process.
+/// Runs the watchdog process.
 ///
 /// # Errors
-/// As [`watchdog::run`].
+/// Fails like [`watchdog::run`].
 pub fn run(arguments: &[OsString]) -> anyhow::Result<()> {
-    // A terminal's or service manager's signals are for the daemon; the guard outlives it.
+    // Start a new session. The watchdog must outlive the daemon, so it must not get the signals
+    // that a terminal or service manager sends to the daemon.
     let _ = rustix::process::setsid();
     watchdog::run::<LinuxFence>(arguments)
 }
@@ -41,14 +44,14 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<()> {
 #[derive(Debug)]
 struct LinuxFence {
     addresses: Vec<IpAddr>,
-    /// Whether their connections are reset.
+    /// Whether to reset the TCP connections of the addresses.
     tcp_reset: bool,
     scripts: Option<ScriptPlace>,
-    /// Names of its services under the service manager.
+    /// The names of the module's systemd services.
     services: Vec<String>,
-    /// Socket of the holder that keeps its mounts.
+    /// The socket of the descriptor store that keeps the module's mounts.
     descriptor_store: PathBuf,
-    /// Its replicated directories.
+    /// The module's replicated directories.
     directories: Vec<PathBuf>,
 }
 
@@ -85,11 +88,12 @@ impl WatchdogModule for LinuxFence {
     }
 
     fn end(&self) {
-        // Before the killing: a process that waits for a file of a silent daemon cannot die.
+        // Abort the mounts first, because a process that is blocked on a hung daemon cannot be
+        // killed.
         let mut ended = self.directories.clone();
         ended.retain(|dir| crate::storage::volume::end_mount(&self.descriptor_store, dir));
-        // Side by side: processes that wait for a disk that hangs cannot die, and the service
-        // manager may be slow.
+        // Kill services and processes in parallel, because either can be slow. A process that is
+        // blocked on a hung disk cannot exit, and the service manager may be busy.
         std::thread::scope(|threads| {
             let kill_services = || services::kill(&self.services);
             if std::thread::Builder::new().spawn_scoped(threads, kill_services).is_err() {

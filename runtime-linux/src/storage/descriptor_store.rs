@@ -1,17 +1,19 @@
-//! The holder: a tiny process that keeps a daemon's mounts alive while the daemon restarts.
+//! The descriptor store: a small process that keeps a daemon's mounts alive while the daemon
+//! restarts.
 //!
-//! The kernel fails every request of a FUSE mount when the last descriptor of its connection is
-//! closed. The holder has duplicates: of `/dev/fuse`, of the directory beneath the mount, of the
-//! node table, and of files that have lost their name but may still be open. A restarted daemon
-//! fetches them ([`DescriptorStoreClient::fetch`]) and goes on ([`Session::resume`]); applications see a
-//! pause. It keeps the iSCSI port of a block volume in the same way ([`HeldPort`]).
+//! When the last descriptor of a FUSE connection is closed, the kernel fails every request on that
+//! mount. The store therefore holds duplicates of these descriptors: `/dev/fuse`, the backing
+//! directory under the mount, the FUSE node table, and unlinked files that may still be open. A
+//! restarted daemon fetches the duplicates ([`DescriptorStoreClient::fetch`]) and resumes the
+//! session ([`FuseSession::resume`]), so applications only see a pause. The store keeps the
+//! listening iSCSI socket of a block volume in the same way ([`HeldPort`]).
 //!
-//! The holder runs in a session of its own and ends only when told to ([`DescriptorStoreClient::stop`]); a
-//! service manager must be told to leave it alone when it kills the daemon. It never looks into
-//! what it keeps. Several daemons on one machine have one holder each: the socket lies in the
-//! daemon's state directory.
+//! The store runs in its own session and exits only on request ([`DescriptorStoreClient::stop`]). A
+//! service manager must be configured not to kill the store together with the daemon. The store
+//! never inspects the descriptors that it holds. Its socket is in the daemon's state directory, so
+//! each daemon on a machine has a separate store.
 //!
-//! [`Session::resume`]: crate::fuse::Session::resume
+//! [`FuseSession::resume`]: crate::fuse::FuseSession::resume
 
 mod client;
 mod message;
@@ -43,26 +45,27 @@ pub use self::{
 };
 use crate::fuse::{SessionDescriptors, pin_namespace, unmount};
 
-/// Connections served at once; a daemon has one and one more for each mount.
+/// The maximum number of simultaneous connections. A daemon uses one, plus one for each mount.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Pause after a connection could not be accepted.
+/// How long to pause after `accept` has failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
-/// Time in which a new holder must listen.
+/// How long a newly started store may take to begin listening.
 const START_LIMIT: Duration = Duration::from_secs(5);
 
-/// What is kept of one mount.
+/// The descriptors that are stored for one mount.
 #[derive(Debug)]
 struct HeldMount {
     parts: SessionDescriptors<OwnedFd>,
-    /// Where the daemon announces files without a name; read only when asked.
+    /// The socket on which the daemon queues descriptors of unlinked files. The store reads this
+    /// socket only on request.
     backlog: OwnedFd,
     orphans: BTreeMap<u64, OwnedFd>,
 }
 
 impl HeldMount {
-    /// Takes in what the daemon has announced.
+    /// Processes the `Keep` and `Release` messages that the daemon has queued.
     fn read_backlog(&mut self) {
         while let Ok(Some(mut packet)) = receive(&self.backlog) {
             match packet.kind {
@@ -85,11 +88,11 @@ struct DescriptorStore {
     mounts: BTreeMap<Vec<u8>, HeldMount>,
 }
 
-/// Runs a holder that listens at `socket`, until it is told to stop.
+/// Runs a descriptor store that listens at `socket`, until a client asks it to stop.
 ///
 /// # Errors
-/// `AddrInUse`: another holder is at work there. Otherwise what the system says; nothing is held
-/// then.
+/// Returns `AddrInUse` if another store already listens there, or any other system error. After an
+/// error, no descriptors are held.
 pub fn run(socket: &Path) -> io::Result<()> {
     let listener = listen(socket)?;
     prepare_process();
@@ -97,11 +100,11 @@ pub fn run(socket: &Path) -> io::Result<()> {
     let mut descriptor_store = DescriptorStore::default();
     let mut connections: Vec<OwnedFd> = Vec::new();
     loop {
-        // Nobody else is let in while all places are taken: a connection that waits would be
-        // reported again and again.
-        let has_place = connections.len() < CONNECTIONS_MAX;
-        let event = if has_place { PollFlags::IN } else { PollFlags::empty() };
-        let mut fds: Vec<PollFd<'_>> = vec![PollFd::new(&listener, event)];
+        // At the connection limit, do not poll the listener. Otherwise `poll` would keep reporting
+        // the same pending connection, and this loop would spin.
+        let can_accept = connections.len() < CONNECTIONS_MAX;
+        let wanted = if can_accept { PollFlags::IN } else { PollFlags::empty() };
+        let mut fds: Vec<PollFd<'_>> = vec![PollFd::new(&listener, wanted)];
         fds.extend(connections.iter().map(|fd| PollFd::new(fd, PollFlags::IN)));
         match rustix::event::poll(&mut fds, None) {
             Ok(_) => {}
@@ -113,7 +116,7 @@ pub fn run(socket: &Path) -> io::Result<()> {
         for index in (0..connections.len()).rev().filter(|index| ready[index + 1]) {
             match descriptor_store.serve(&connections[index]) {
                 Ok(ConnectionStep::Stop) => {
-                    // No daemon shall find the socket of a holder that is gone.
+                    // Remove the socket so that no daemon finds a stale one.
                     let _ = std::fs::remove_file(socket);
                     return Ok(());
                 }
@@ -126,18 +129,18 @@ pub fn run(socket: &Path) -> io::Result<()> {
         if ready[0] {
             match rustix::net::accept_with(&listener, SocketFlags::CLOEXEC) {
                 Ok(connection) => connections.push(connection),
-                // Without descriptors, the next attempt would fail as fast.
+                // If the process is out of descriptors, an immediate retry would fail too.
                 Err(_) => std::thread::sleep(ACCEPT_PAUSE),
             }
         }
     }
 }
 
-/// Makes sure that a holder listens at `socket`: that of an earlier run of the daemon, or a new
-/// one, which is the command `holder` of `program`.
+/// Ensures that a descriptor store listens at `socket`. A store may still be running from before
+/// the daemon restarted. If there is none, starts `program` with the `holder` subcommand.
 ///
 /// # Errors
-/// It cannot be started, or does not listen in time.
+/// Fails if the store cannot be started or does not begin listening in time.
 pub fn ensure(program: &Path, socket: &Path) -> io::Result<()> {
     if DescriptorStoreClient::connect(socket).is_ok() {
         return Ok(());
@@ -151,7 +154,7 @@ pub fn ensure(program: &Path, socket: &Path) -> io::Result<()> {
     let begun = Instant::now();
     while DescriptorStoreClient::connect(socket).is_err() {
         if let Some(status) = process.try_wait()? {
-            return Err(io::Error::other(format!("the holder ended: {status}")));
+            return Err(io::Error::other(format!("the descriptor store exited: {status}")));
         }
         if begun.elapsed() > START_LIMIT {
             return Err(io::ErrorKind::TimedOut.into());
@@ -161,7 +164,7 @@ pub fn ensure(program: &Path, socket: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What to do with a connection after a packet.
+/// What to do with a connection after one of its packets has been handled.
 enum ConnectionStep {
     GoOn,
     Close,
@@ -235,7 +238,7 @@ impl DescriptorStore {
     }
 }
 
-/// Listens at `path`, in place of a holder that died.
+/// Listens at `path`, replacing the socket of a store that has died.
 fn listen(path: &Path) -> io::Result<OwnedFd> {
     if DescriptorStoreClient::connect(path).is_ok() {
         return Err(io::ErrorKind::AddrInUse.into());
@@ -246,7 +249,8 @@ fn listen(path: &Path) -> io::Result<OwnedFd> {
     }
     let flags = SocketFlags::CLOEXEC;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-    // The name appears with its final rights: a socket takes its mode from the mask.
+    // A new socket takes its mode from the umask. Set the umask first, so that the socket has its
+    // final permissions from the start.
     let mask = rustix::process::umask(Mode::from_raw_mode(0o177));
     let bound = rustix::net::bind(&socket, &SocketAddrUnix::new(path)?);
     rustix::process::umask(mask);
@@ -255,15 +259,15 @@ fn listen(path: &Path) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Gives the process a session of its own, protects it from the out-of-memory killer, and allows it
-/// many descriptors. The holder works without each of these too.
+/// Starts a new session, protects the process from the out-of-memory killer, and raises its
+/// open-file limit. Failures are ignored, because the store also works without these settings.
 fn prepare_process() {
     let _ = rustix::process::setsid();
     let _ = std::fs::write("/proc/self/oom_score_adj", "-1000");
     crate::process::open_files::raise();
 }
 
-/// Where the holder of the daemon with this state directory listens.
+/// Returns the path of the store's socket, given the daemon's state directory.
 pub fn socket_in(state_directory: &Path) -> PathBuf {
     state_directory.join("holder.socket")
 }
@@ -275,15 +279,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_holder_rests_while_somebody_waits_for_a_place() {
+    fn the_store_does_not_spin_at_its_connection_limit() {
         let place = tempfile::tempdir().expect("a temporary directory");
         let socket = place.path().join("holder");
-        let (own, (tell, told)) = (socket.clone(), std::sync::mpsc::channel());
+        let (own, (id_sender, id_receiver)) = (socket.clone(), std::sync::mpsc::channel());
         let descriptor_store = std::thread::spawn(move || {
-            let _ = tell.send(rustix::thread::gettid().as_raw_nonzero());
+            let _ = id_sender.send(rustix::thread::gettid().as_raw_nonzero());
             run(&own)
         });
-        let times = format!("/proc/self/task/{}/schedstat", told.recv().expect("it says so"));
+        let times = format!(
+            "/proc/self/task/{}/schedstat",
+            id_receiver.recv().expect("the thread sends its ID")
+        );
         let spent = || -> u64 {
             let text = fs::read_to_string(&times).expect("the thread runs");
             text.split(' ').next().and_then(|ns| ns.parse().ok()).expect("nanoseconds")
@@ -293,13 +300,13 @@ mod tests {
         }
         let connect = |_| DescriptorStoreClient::connect(&socket).expect("it listens");
         let mut clients: Vec<DescriptorStoreClient> = (0..CONNECTIONS_MAX).map(connect).collect();
-        clients[CONNECTIONS_MAX - 1].directories().expect("the last one has a place");
+        clients[CONNECTIONS_MAX - 1].directories().expect("the last connection is accepted");
         clients.push(connect(0));
         let before = spent();
         std::thread::sleep(Duration::from_millis(500));
         let spent = Duration::from_nanos(spent() - before);
         clients[0].stop().expect("it answers");
-        descriptor_store.join().expect("no panic").expect("it was told to stop");
-        assert!(spent < Duration::from_millis(5), "it was at work for {spent:?}");
+        descriptor_store.join().expect("no panic").expect("the store stops on request");
+        assert!(spent < Duration::from_millis(5), "the store used {spent:?} of CPU time");
     }
 }

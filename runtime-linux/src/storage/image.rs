@@ -25,9 +25,9 @@ struct DirectFile(File);
 fn open(path: &Path) -> io::Result<Box<dyn ImageFile>> {
     let opened = File::options().read(true).write(true).custom_flags(libc::O_DIRECT).open(path);
     let file = opened.map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidInput => {
-            io::Error::other("its file system has no O_DIRECT: put it on ext4, XFS or btrfs")
-        }
+        io::ErrorKind::InvalidInput => io::Error::other(
+            "its file system does not support O_DIRECT: put it on ext4, XFS or btrfs",
+        ),
         _ => error,
     })?;
     match file.try_lock() {
@@ -39,7 +39,8 @@ fn open(path: &Path) -> io::Result<Box<dyn ImageFile>> {
 
 impl Drop for DirectFile {
     fn drop(&mut self) {
-        // A script that is just being started shares the descriptor, and would keep the lock.
+        // Unlock explicitly, because a script that is being forked shares the descriptor and would
+        // keep the lock.
         let _ = self.0.unlock();
     }
 }

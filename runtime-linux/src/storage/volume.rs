@@ -1,9 +1,11 @@
-//! The data path of one module: everything between the application's directory and the peer's.
+//! The data path of one module: the code that replicates the application's directories to the peer.
 //!
-//! One thread per module owns the FUSE sessions, the stream to the peer's data path and the disk
-//! ring. It carries out [`VolumeRequest`](havre_core::effect::VolumeRequest)s and reports
-//! [`VolumeEvent`](havre_core::effect::VolumeEvent). What it must mark, ship and wait for is decided
-//! by the machines of `havre_core::replication`, and what happens to files by `havre_replication`.
+//! Each module has one thread. This thread owns the FUSE sessions, the stream to the peer's data
+//! path, and the `io_uring` for disk I/O. The thread executes
+//! [`VolumeRequest`](havre_core::effect::VolumeRequest)s and reports
+//! [`VolumeEvent`](havre_core::effect::VolumeEvent)s. The state machines in
+//! `havre_core::replication` decide what to mark as dirty, what to send and what to wait for.
+//! `havre_replication` decides what happens to files.
 
 mod detached;
 mod elsewhere;

@@ -1,6 +1,8 @@
-//! A replicated disk takes no memory for its reads and writes: Windows may have none to give until
-//! they are done. A program of its own, because it counts for all threads. TLS is left out: its
-//! library allocates each record.
+//! Tests that a replicated disk allocates no memory for reads and writes. On Windows, memory may be
+//! exhausted until those same operations have finished, so an allocation could deadlock.
+//!
+//! This test is a separate binary because it counts the allocations of all threads. TLS is not
+//! used, because the TLS library allocates for each record.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -30,16 +32,16 @@ static ALLOCATOR: CountingAllocator = CountingAllocator(AtomicU64::new(0));
 
 thread_local!(static IS_INITIATOR: Cell<bool> = const { Cell::new(false) });
 
-// SAFETY: the system's allocator does all the work.
+// SAFETY: every call is forwarded to the system allocator.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         self.0.fetch_add(u64::from(!IS_INITIATOR.get()), Relaxed);
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller guarantees the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: it came from `System` with this layout.
+        // SAFETY: the memory came from `System` with this layout.
         unsafe { System.dealloc(memory, layout) }
     }
 }
@@ -54,7 +56,7 @@ fn reads_writes_and_flushes_allocate_nothing_on_either_node() -> anyhow::Result<
         BlockSettings { link: PeerLink::plain(address, address), ..settings }
     });
     DiskImage::create(SYSTEM.open, &here.images[0], 4 << 20)?;
-    let ((source, _), (target, mut event)) =
+    let ((source, _), (target, mut events)) =
         (BlockVolume::start(here.clone())?, BlockVolume::start(there)?);
     let generation = Generation { number: 1, creator: NodeId(0), nonce: 0, origin: Origin::Forced };
     source.send_command_and_wait(VolumeRequest::Serve { generation, held: false })?;
@@ -65,7 +67,7 @@ fn reads_writes_and_flushes_allocate_nothing_on_either_node() -> anyhow::Result<
         generation,
         quarantine_as: None,
     })?;
-    while !matches!(event.blocking_recv().expect("it runs"), VolumeEvent::CaughtUp { .. }) {}
+    while !matches!(events.blocking_recv().expect("it runs"), VolumeEvent::CaughtUp { .. }) {}
 
     let mut disk = IscsiInitiator::connect(&DiskAccess::read(&here.notes)?.expect("served"), 0)?;
     let (mut bytes, mut counts) = (vec![1; 1 << 20], Vec::new());
@@ -78,7 +80,8 @@ fn reads_writes_and_flushes_allocate_nothing_on_either_node() -> anyhow::Result<
         disk.flush()?;
         counts.push(ALLOCATOR.0.load(Relaxed) - before);
     }
-    // The first round sets a mark, and every few seconds a label is renewed.
+    // Only some rounds are free of allocations. The first round allocates memory to log a dirty
+    // region, and a label update allocates every few seconds.
     assert!(counts[0] > 0 && counts.contains(&0), "{counts:?}");
     Ok(())
 }

@@ -1,6 +1,8 @@
-//! The node's clock: the interrupt time. It counts from the boot, is the same in all processes,
-//! cannot be set, and goes on while the machine sleeps, so that a node that slept notices how old
-//! its news is.
+//! The node's monotonic clock, which is Windows' *interrupt time*.
+//!
+//! The interrupt time counts from the boot, is the same in all processes and cannot be set. It
+//! keeps running while the machine sleeps, so a node that has slept notices that its information is
+//! stale.
 
 use std::sync::LazyLock;
 
@@ -9,18 +11,18 @@ use windows_sys::Win32::System::SystemInformation::GetTickCount64;
 
 use crate::win32;
 
-/// Gives the time in units of 100 ns.
+/// A function that stores the time, in units of 100 ns.
 type ReadClock = extern "system" fn(&mut u64);
 
 static PRECISE: LazyLock<Option<ReadClock>> = LazyLock::new(|| {
-    // SAFETY: this is the function's type.
+    // SAFETY: `ReadClock` is the signature of this function.
     unsafe { win32::optional("kernelbase.dll", c"QueryInterruptTimePrecise") }.ok()
 });
 
 pub(crate) fn now() -> Instant {
     let Some(read) = *PRECISE else {
-        // The same clock in steps of 16 ms.
-        // SAFETY: it takes nothing and cannot fail.
+        // Fall back to the same clock with a resolution of 16 ms.
+        // SAFETY: the function takes no arguments and cannot fail.
         return Instant::from_millis(unsafe { GetTickCount64() });
     };
     let mut units = 0;
@@ -37,7 +39,7 @@ mod tests {
     #[test]
     fn the_clock_counts_real_time() {
         let (before, begun) = (now(), std::time::Instant::now());
-        crate::testing::until("the clock goes on", || now() - before > Duration::from_millis(200));
-        assert!(now() - before < begun.elapsed() * 50, "its unit is right");
+        crate::testing::until("the clock advances", || now() - before > Duration::from_millis(200));
+        assert!(now() - before < begun.elapsed() * 50, "the clock's unit is correct");
     }
 }

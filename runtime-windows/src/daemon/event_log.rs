@@ -1,5 +1,5 @@
-//! The Application log of Windows, as the standard error output of processes that have no other:
-//! traces, the reason of a failed start and panics all arrive there.
+//! Redirects standard error to the Windows Application log, for processes that have no console.
+//! Traces, the reason for a failed start and panic messages all go there.
 
 use std::{
     io::{self, BufRead, BufReader},
@@ -28,33 +28,34 @@ use crate::{
 };
 
 const KEY: &str = r"SYSTEM\CurrentControlSet\Services\EventLog\Application\Havre";
-/// Part of Windows; its messages 1 to 1000 are just the text that is given.
+/// The message file. It is part of Windows, and its messages 1 to 1000 just show the given text.
 const MESSAGES: &str = r"%SystemRoot%\System32\EventCreate.exe";
-/// Lines that may wait; more are dropped, because a slow log must not hold up heartbeats.
+/// The maximum number of queued lines. Further lines are dropped, because a slow log must not delay
+/// heartbeats.
 const WAITING_MAX: usize = 1024;
-/// Below the 31,839 characters that `ReportEvent` takes.
+/// The maximum length of an event. `ReportEvent` accepts at most 31,839 characters.
 const TEXT_BYTES_MAX: usize = 30_000;
 const FLUSH_LIMIT: Duration = Duration::from_secs(2);
-/// A line that is confirmed instead of logged.
+/// A line that is not logged. It tells the logging thread to confirm a flush.
 const FLUSH_MARK: &str = "\u{4}";
 
 static FLUSHED: OnceLock<Mutex<Receiver<()>>> = OnceLock::new();
 
-pub(crate) fn install_source() -> io::Result<()> {
+pub fn install_source() -> io::Result<()> {
     let key = RegistryKey::create(KEY, REG_OPTION_NON_VOLATILE)?;
     let kinds = EVENTLOG_ERROR_TYPE | EVENTLOG_WARNING_TYPE | EVENTLOG_INFORMATION_TYPE;
     key.set_path("EventMessageFile", MESSAGES)?;
     key.set_flags("TypesSupported", kinds.into())
 }
 
-pub(crate) fn remove_source() -> io::Result<()> {
+pub fn remove_source() -> io::Result<()> {
     match RegistryKey::delete(KEY) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
 }
 
-/// From now on each line of the standard error output is an event.
+/// Redirects standard error, so that each line becomes an event in the Application log.
 pub(crate) fn capture() -> io::Result<()> {
     let (reader, writer) = io::pipe()?;
     let (pass, waiting) = sync_channel(WAITING_MAX);
@@ -78,8 +79,8 @@ pub(crate) fn capture() -> io::Result<()> {
     check(unsafe { SetStdHandle(STD_ERROR_HANDLE, writer.into_raw_handle()) })
 }
 
-/// Waits until what was captured is in the log; for the end of the process.
-pub(crate) fn flush() {
+/// Waits until the captured lines have been logged. Call this before the process exits.
+pub fn flush() {
     havre_runtime::events::trace::flush();
     if let Some(Ok(flushed)) = FLUSHED.get().map(Mutex::lock) {
         eprintln!("{FLUSH_MARK}");
@@ -87,7 +88,9 @@ pub(crate) fn flush() {
     }
 }
 
-/// A trace begins with time and level, which an event has by itself. All else is a failure.
+/// Returns the event type and the text for a line. A trace line begins with a time and a level.
+/// Both are removed, because the event log stores them separately. Any other line is logged as an
+/// error.
 fn classify(line: &str) -> (REPORT_EVENT_TYPE, &str) {
     match line.split_once(' ').and_then(|(_, rest)| rest.trim_start().split_once(' ')) {
         Some(("TRACE" | "DEBUG" | "INFO", text)) => (EVENTLOG_INFORMATION_TYPE, text),
@@ -97,11 +100,11 @@ fn classify(line: &str) -> (REPORT_EVENT_TYPE, &str) {
     }
 }
 
-/// A failure is not reported: there is nowhere else to.
+/// Logs one line. Failures are ignored, because there is nowhere else to report them.
 fn report(line: &str) {
     let (kind, text) = classify(line);
     let text = wide(text);
-    // SAFETY: both texts end in a zero, and the source is used only while it is open.
+    // SAFETY: both strings are zero-terminated, and the event source is used only while it is open.
     unsafe {
         let source = RegisterEventSourceW(null(), wide(NAME).as_ptr());
         if !source.is_null() {

@@ -1,4 +1,5 @@
-//! Windows under one agent: its timer, scripts and virtual addresses, sleep and reboot.
+//! What the agent (the event loop of a node) needs from Windows: a timer, scripts, virtual IP
+//! addresses, power management and reboot.
 
 use std::{cell::Cell, io, time::Duration};
 
@@ -21,13 +22,14 @@ use crate::{
     process::{probe::WindowsProbes, script::WindowsScripts},
 };
 
-/// Timers stand still while the machine sleeps: this bounds how late one is afterwards.
-const NAP_MAX: Duration = Duration::from_millis(250);
-/// "Application: unstable", in the list of `shutdown /?`.
+/// The longest single wait. Timers stop while the machine sleeps. With this limit, a deadline that
+/// passed during the sleep is noticed soon after the machine wakes up.
+const SLEEP_MAX: Duration = Duration::from_millis(250);
+/// The reason code "Application: unstable" from the list in `shutdown /?`.
 const REBOOT_REASON: &str = "4:6";
 
 #[derive(Debug, Default)]
-pub(crate) struct WindowsSystem {
+pub struct WindowsSystem {
     serves: Cell<bool>,
 }
 
@@ -44,7 +46,7 @@ impl ServerSystem for WindowsSystem {
 
     async fn sleep_until(&self, deadline: Instant) -> io::Result<()> {
         while clock::now() < deadline {
-            tokio::time::sleep(deadline.since(clock::now()).min(NAP_MAX)).await;
+            tokio::time::sleep(deadline.since(clock::now()).min(SLEEP_MAX)).await;
         }
         Ok(())
     }
@@ -64,17 +66,18 @@ impl ServerSystem for WindowsSystem {
         _: Option<&Self::Addresses>,
     ) -> anyhow::Result<()> {
         if matches!(request, FilterRequest::Set(table) if !table.interfaces.is_empty()) {
-            anyhow::bail!("Windows nodes share no address: use a load balancer");
+            anyhow::bail!("Windows nodes cannot share an address: use a load balancer");
         }
         Ok(())
     }
 
-    /// Keeps an idle machine awake while it serves. A person can still send it to sleep.
+    /// While the machine serves a module, keeps Windows from putting it to sleep for being idle. A
+    /// user can still put the machine to sleep.
     fn supervised(&self, modules: &Deadlines) {
         let serves = !modules.is_empty();
         if self.serves.replace(serves) != serves {
             let needed = if serves { ES_SYSTEM_REQUIRED } else { 0 };
-            // SAFETY: it takes only flags.
+            // SAFETY: the function takes only flags.
             unsafe { SetThreadExecutionState(ES_CONTINUOUS | needed) };
         }
     }
@@ -94,7 +97,7 @@ mod tests {
         let awake_after = |changes: &[&Deadlines]| {
             let system = WindowsSystem::default();
             changes.iter().for_each(|modules| system.supervised(modules));
-            // SAFETY: it takes only flags, and returns those from before.
+            // SAFETY: the function takes only flags. It returns the previous flags.
             unsafe { SetThreadExecutionState(ES_CONTINUOUS) & ES_SYSTEM_REQUIRED != 0 }
         };
         let serving = Deadlines::from([(ModuleId(1), Instant::FAR_FUTURE)]);

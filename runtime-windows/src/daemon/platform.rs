@@ -1,4 +1,5 @@
-//! The daemon's Windows half: clock, service manager, guard, console, and the modules' data paths.
+//! The Windows half of the daemon: its clock, service manager, watchdog and console, and the
+//! modules' data paths.
 
 use std::{
     cell::OnceCell,
@@ -27,17 +28,18 @@ use crate::{
     win32::{registry::RegistryKey, rights},
 };
 
-/// Kept in memory only, so that it is gone after a reboot.
+/// A volatile registry key. Windows keeps it only in memory, so a reboot removes it.
 const BOOT_KEY: &str = r"SOFTWARE\Havre.Boot";
 
-/// Windows, as the daemon sees it.
+/// The implementation of [`Platform`] for Windows.
 #[derive(Debug)]
-pub(crate) struct WindowsPlatform {
+pub struct WindowsPlatform {
     state_dir: OnceCell<PathBuf>,
 }
 
 impl WindowsPlatform {
-    pub(crate) fn new() -> Self {
+    /// Installs the handler for Ctrl+C, which stops the daemon.
+    pub fn install() -> Self {
         service::stop_at_ctrl_c();
         Self { state_dir: OnceCell::new() }
     }
@@ -56,8 +58,9 @@ impl Platform for WindowsPlatform {
         process::raise_thread();
         self.state_dir.get_or_init(|| context.state_dir.clone());
         let mut watchdog =
-            Command::new(std::env::current_exe().context("the path of this program")?);
-        // Without the daemon's console, whose closing would end it too.
+            Command::new(std::env::current_exe().context("cannot find the path of this program")?);
+        // Detach the watchdog from the daemon's console window, because closing that window would
+        // kill the watchdog too.
         watchdog.creation_flags(DETACHED_PROCESS).stderr(Stdio::null());
         let open = disk::opener(&context);
         ServerOs::start(context, watchdog, open).map(Rc::new)
@@ -101,7 +104,8 @@ impl Platform for WindowsPlatform {
     }
 }
 
-/// Drawn by the first who asks. The time of the boot would not do: it moves when the clock is set.
+/// Returns a random number that identifies this boot. The first call after a boot generates the
+/// number. The boot time cannot be used instead, because it changes when the clock is set.
 fn boot_number() -> Option<u64> {
     let key = RegistryKey::create(BOOT_KEY, REG_OPTION_VOLATILE).ok()?;
     key.number("Number").ok().or_else(|| {

@@ -1,5 +1,8 @@
-//! This program as the Windows service "Havre": it runs the rest of its command line, tells the
-//! service manager how it is, and hears when it is to stop. In a console, Ctrl-C says so.
+//! Runs this program as the Windows service "Havre".
+//!
+//! The service runs the `havre` command that follows `as-service` on its command line. It reports
+//! its state to the service manager, and receives requests to stop. When the program runs in a
+//! console window, Ctrl-C requests the stop.
 
 use std::{
     ffi::OsString,
@@ -32,63 +35,67 @@ use windows_sys::{
 
 use crate::{daemon::event_log, process::manager::plain};
 
-/// Locked by `havre service restart` while it stops the daemon.
+/// The file that `havre service restart` keeps locked while it stops the daemon.
 pub const RESTART_LOCK: &str = "restart.lock";
-pub(crate) const NAME: &str = "Havre";
+pub const NAME: &str = "Havre";
 /// The hidden command with which the service manager starts this program.
-pub(crate) const COMMAND: &str = "as-service";
-/// Time that is asked for while the service starts or stops.
-const MORE_TIME: Duration = Duration::from_secs(60);
+pub const COMMAND: &str = "as-service";
+/// The extra time that is requested from the service manager while the service starts or stops.
+pub const MORE_TIME: Duration = Duration::from_secs(60);
 
 static STATUS: OnceLock<ServiceStatusHandle> = OnceLock::new();
 static STOP: Notify = Notify::const_new();
 static STOPPING: AtomicBool = AtomicBool::new(false);
-/// Must grow, or the service manager takes a slow stop for a hanging one.
+/// The progress counter. It must keep increasing, or the service manager treats a slow stop as
+/// hung.
 static CHECKPOINT: AtomicU32 = AtomicU32::new(1);
 
 define_windows_service!(entry, serve);
 
-/// Runs a command line, whose first word is the program's name.
+/// A function that runs a command line. The first argument is the program's name.
 pub type CommandRunner = fn(Vec<OsString>) -> ExitCode;
 
-/// The entry point that the service manager calls cannot take the runner as an argument.
+/// The runner is stored here because the service's entry point cannot take it as an argument.
 static RUNNER: OnceLock<CommandRunner> = OnceLock::new();
 
-/// Whether the order to stop is part of a restart. The service manager knows no such thing.
+/// Returns whether the current stop request is part of a restart. The service manager has no
+/// restart request, so this checks [`RESTART_LOCK`].
 pub(crate) fn is_restarted(state_dir: &Path) -> bool {
-    let sign = File::open(state_dir.join(RESTART_LOCK));
-    sign.is_ok_and(|sign| matches!(sign.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    let lock_file = File::open(state_dir.join(RESTART_LOCK));
+    lock_file
+        .is_ok_and(|lock_file| matches!(lock_file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Returns when the service has stopped.
+/// Runs the service, and returns when it has stopped.
 pub fn run(runner: CommandRunner) -> Result<()> {
     RUNNER.get_or_init(|| runner);
     let ended = service_dispatcher::start(NAME, entry).map_err(plain);
-    ended.context("only the service manager gives this command: use `havre service install`")
+    ended.context("only the service manager may run this command: use `havre service install`")
 }
 
 fn serve(_: Vec<OsString>) {
-    // Applications are worth protecting even without a log.
+    // Continue even without a log, because protecting the applications matters more.
     let _ = event_log::capture();
     match service_control_handler::register(NAME, control) {
         Ok(handle) => _ = STATUS.set(handle),
         Err(error) => {
-            eprintln!("havre: the service manager does not listen: {}", plain(error));
+            eprintln!("havre: cannot register with the service manager: {}", plain(error));
             fail();
         }
     }
-    tell(ServiceState::StartPending);
+    report_state(ServiceState::StartPending);
     let words = ["havre".into()].into_iter().chain(std::env::args_os().skip(2));
     let ended =
         std::panic::catch_unwind(|| RUNNER.get().expect("`run` has set it")(words.collect()));
-    // After a failure the service is started again, which must not follow an order to stop.
+    // The service manager restarts a failed service. If a stop was requested, report a clean stop
+    // even after a failure, so that no restart follows.
     if matches!(ended, Ok(ExitCode::SUCCESS)) || STOPPING.load(Ordering::Relaxed) {
         return stopped();
     }
     fail();
 }
 
-/// Ends without a word to the service manager, which takes that for a crash.
+/// Exits without reporting to the service manager, which treats that as a crash.
 fn fail() -> ! {
     event_log::flush();
     std::process::exit(1)
@@ -113,7 +120,7 @@ pub(crate) fn stop_at_ctrl_c() {
     extern "system" fn pressed(event: u32) -> BOOL {
         matches!(event, CTRL_C_EVENT | CTRL_BREAK_EVENT).then(request_stop).is_some().into()
     }
-    // SAFETY: the handler may run on any thread at any time.
+    // SAFETY: the handler is safe to run on any thread at any time.
     unsafe { SetConsoleCtrlHandler(Some(pressed), 1) };
 }
 
@@ -125,25 +132,26 @@ pub(crate) async fn stop_requested() {
 
 pub(crate) fn ready() {
     if !STOPPING.load(Ordering::Relaxed) {
-        tell(ServiceState::Running);
+        report_state(ServiceState::Running);
     }
 }
 
-/// Asks for more time while modules stop: each of them has limits of its own.
+/// Asks the service manager for more time while the modules stop. Each module has its own timeouts.
 pub(crate) fn alive() {
     if STOPPING.load(Ordering::Relaxed) {
-        tell(ServiceState::StopPending);
+        report_state(ServiceState::StopPending);
     }
 }
 
-/// The process may be ended at any moment afterwards.
+/// Reports that the service has stopped. Windows may kill the process at any time afterwards.
 pub(crate) fn stopped() {
     event_log::flush();
-    tell(ServiceState::Stopped);
+    report_state(ServiceState::Stopped);
 }
 
-/// Does nothing outside the service.
-fn tell(current_state: ServiceState) {
+/// Reports the service's state to the service manager. Does nothing if the program is not running
+/// as a service.
+fn report_state(current_state: ServiceState) {
     let Some(handle) = STATUS.get() else { return };
     let mut status = ServiceStatus {
         service_type: ServiceType::OWN_PROCESS,
@@ -155,7 +163,8 @@ fn tell(current_state: ServiceState) {
         process_id: None,
     };
     match current_state {
-        // At SHUTDOWN there are only seconds left, and other services are stopping too.
+        // Accept PRESHUTDOWN instead of SHUTDOWN. At SHUTDOWN only seconds are left, and other
+        // services are stopping too.
         ServiceState::Running => {
             status.controls_accepted =
                 ServiceControlAccept::STOP | ServiceControlAccept::PRESHUTDOWN
@@ -167,6 +176,6 @@ fn tell(current_state: ServiceState) {
         }
     }
     if let Err(error) = handle.set_service_status(status) {
-        warn!(error = %plain(error), "the service manager does not listen");
+        warn!(error = %plain(error), "cannot report the state to the service manager");
     }
 }

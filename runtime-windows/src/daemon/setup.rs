@@ -1,4 +1,5 @@
-//! What the console's set-up asks of Windows: addresses, room, and services.
+//! Answers the queries of the console's set-up wizard on Windows: addresses, free space and
+//! services.
 
 use std::{
     io::{self, Read, Seek},
@@ -24,7 +25,8 @@ use crate::{
     win32::{check, codepage, wide},
 };
 
-/// For a program or a service; below the time for which one node waits for another's answer.
+/// The timeout for a program or a service. Another node may be waiting for the result, so this
+/// timeout is shorter than that node's timeout for a reply.
 const LIMIT: Duration = Duration::from_secs(12);
 const VERSION_BYTES_MAX: u64 = 4096;
 
@@ -33,9 +35,11 @@ pub(crate) struct WindowsMachine;
 impl SetupMachine for WindowsMachine {
     fn addresses(&self) -> Vec<IpAddr> {
         let all = IpHelper.read().into_iter().flat_map(|network| network.addresses);
-        // Windows gives every card without a network an address of 169.254.0.0/16.
-        let is_made_up = |addr: &IpAddr| matches!(addr, IpAddr::V4(v4) if v4.is_link_local());
-        all.map(|own| own.addr).filter(|addr| is_for_others(addr) && !is_made_up(addr)).collect()
+        // Windows assigns an address in 169.254.0.0/16 to every interface that has no network.
+        let is_self_assigned = |addr: &IpAddr| matches!(addr, IpAddr::V4(v4) if v4.is_link_local());
+        all.map(|own| own.addr)
+            .filter(|addr| is_for_others(addr) && !is_self_assigned(addr))
+            .collect()
     }
 
     fn address_use(&self, address: IpAddr) -> io::Result<AddressUse> {
@@ -52,14 +56,14 @@ impl SetupMachine for WindowsMachine {
 
     fn room(&self, folder: &Path) -> io::Result<u64> {
         let (folder, mut free) = (wide(folder), 0);
-        // SAFETY: the name ends in a zero; the other two numbers are optional.
+        // SAFETY: the name is zero-terminated, and the other two output pointers may be null.
         check(unsafe { GetDiskFreeSpaceExW(folder.as_ptr(), &mut free, null_mut(), null_mut()) })?;
         Ok(free)
     }
 
     fn capacity(&self, folder: &Path) -> io::Result<u64> {
         let (folder, mut all) = (wide(folder), 0);
-        // SAFETY: the name ends in a zero; the other two numbers are optional.
+        // SAFETY: the name is zero-terminated, and the other two output pointers may be null.
         check(unsafe { GetDiskFreeSpaceExW(folder.as_ptr(), null_mut(), &mut all, null_mut()) })?;
         Ok(all)
     }
@@ -72,12 +76,12 @@ impl SetupMachine for WindowsMachine {
         let code = process::exit_code(&mut job.spawn(&mut command, None)?, Some(LIMIT));
         job.terminate()?;
         if code? != Some(0) {
-            return Err(io::Error::other(format!("`{program} {option}` fails or does not end")));
+            return Err(io::Error::other(format!("`{program} {option}` failed or timed out")));
         }
-        let mut said = Vec::new();
+        let mut printed = Vec::new();
         output.rewind()?;
-        output.take(VERSION_BYTES_MAX).read_to_end(&mut said)?;
-        Ok(codepage::decode(&said).trim().lines().next().unwrap_or_default().to_owned())
+        output.take(VERSION_BYTES_MAX).read_to_end(&mut printed)?;
+        Ok(codepage::decode(&printed).trim().lines().next().unwrap_or_default().to_owned())
     }
 
     fn service(&self, name: &str) -> io::Result<Option<ServiceFacts>> {
@@ -108,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machine_tells_its_addresses_room_and_services() {
+    fn the_machine_reports_its_addresses_free_space_and_services() {
         let used = |text: &str| WindowsMachine.address_use(text.parse().expect("an address")).ok();
         assert_eq!(used("127.0.0.1"), Some(AddressUse::Taken));
         assert_eq!(used("127.0.0.9"), Some(AddressUse::Outside));

@@ -1,4 +1,5 @@
-//! Windows' table of TCP connections: who listens where, and resetting those of an address.
+//! Uses Windows' table of TCP connections to find where a process listens, and to reset all
+//! connections to a local address.
 
 use std::{
     io,
@@ -17,7 +18,8 @@ use windows_sys::Win32::{
 
 use crate::win32::{bytes_of, status};
 
-/// The row of a family's tables with owners: plain numbers, aligned as `u32`.
+/// A row of the TCP table with owner PIDs, for one address family. An implementing type must
+/// consist of plain numbers and have the alignment of `u32`.
 trait ConnectionRow: Copy {
     const FAMILY: ADDRESS_FAMILY;
 }
@@ -34,19 +36,19 @@ fn table<Row: ConnectionRow>(class: TCP_TABLE_CLASS) -> io::Result<Vec<Row>> {
     let mut words = vec![0u32; 1024];
     loop {
         let (mut size, place) = (bytes_of(&words[..]), words.as_mut_ptr().cast());
-        // SAFETY: the buffer has that size.
+        // SAFETY: the buffer has the size that is passed.
         match unsafe { GetExtendedTcpTable(place, &mut size, 0, Row::FAMILY.into(), class, 0) } {
-            // Twice the bytes that are asked for: the table may grow meanwhile.
+            // Allocate twice the requested bytes, because the table may grow before the next call.
             ERROR_INSUFFICIENT_BUFFER => words.resize(size as usize / 2, 0),
             code => break status(code)?,
         }
     }
-    // SAFETY: the table is a count and that many rows.
+    // SAFETY: the table consists of a count, followed by that many rows.
     Ok(unsafe { std::slice::from_raw_parts(words[1..].as_ptr().cast(), words[0] as usize) }
         .to_vec())
 }
 
-/// Where a process takes connections.
+/// Returns the addresses on which a process listens.
 pub(crate) fn listening(pid: u32) -> Vec<SocketAddr> {
     let v4 = table::<MIB_TCPROW_OWNER_PID>(TCP_TABLE_OWNER_PID_LISTENER).unwrap_or_default();
     let v6 = table::<MIB_TCP6ROW_OWNER_PID>(TCP_TABLE_OWNER_PID_LISTENER).unwrap_or_default();
@@ -56,21 +58,22 @@ pub(crate) fn listening(pid: u32) -> Vec<SocketAddr> {
     own.map(|(_, addr, port)| SocketAddr::new(addr, u16::from_be(port as u16))).collect()
 }
 
-/// Windows offers this for IPv4 only.
+/// Resets all TCP connections of a local address. Windows supports this only for IPv4.
 pub(super) fn reset(addr: IpAddr) -> io::Result<()> {
     let IpAddr::V4(addr) = addr else { return Err(io::ErrorKind::Unsupported.into()) };
     let all = table::<MIB_TCPROW_OWNER_PID>(TCP_TABLE_OWNER_PID_CONNECTIONS)?;
     for row in all.iter().filter(|row| row.dwLocalAddr.to_ne_bytes() == addr.octets()) {
-        let command = MIB_TCPROW_LH {
+        let deletion = MIB_TCPROW_LH {
             Anonymous: MIB_TCPROW_LH_0 { State: MIB_TCP_STATE_DELETE_TCB },
             dwLocalAddr: row.dwLocalAddr,
             dwLocalPort: row.dwLocalPort,
             dwRemoteAddr: row.dwRemoteAddr,
             dwRemotePort: row.dwRemotePort,
         };
-        // It fails for a connection that has ended meanwhile.
+        // The result is ignored, because the call fails if the connection has closed since it was
+        // listed.
         // SAFETY: the row is only read.
-        unsafe { SetTcpEntry(&command) };
+        unsafe { SetTcpEntry(&deletion) };
     }
     Ok(())
 }
@@ -83,7 +86,7 @@ mod tests {
     fn a_process_is_seen_where_it_listens() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
-        // wine 8 may not know the owner, and says 0 then.
+        // Wine 8 may not know a socket's owner, and then reports PID 0.
         let is_listed = |pid| listening(pid).contains(&address);
         crate::testing::until("it is listed", || is_listed(std::process::id()) || is_listed(0));
         assert!(!is_listed(std::process::id() + 4));

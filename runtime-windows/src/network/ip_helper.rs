@@ -1,8 +1,10 @@
-//! The real network, through Windows' IP Helper library.
+//! The real network, accessed through Windows' IP Helper library.
 //!
-//! Without a driver no program can send a frame of its own. Looking for another holder and
-//! announcing are therefore done by making Windows ask for Ethernet addresses. Such a question
-//! blocks for about 3 s if nobody answers, so each has a thread.
+//! Without a driver, a program cannot send raw frames. This file therefore asks Windows to resolve
+//! Ethernet addresses, which makes Windows send ARP requests or neighbour solicitations. These
+//! requests detect another holder of an address, and also announce an address.
+//!
+//! A resolution blocks for about 3 s if no host replies, so each one runs on its own thread.
 
 use std::{
     collections::BTreeSet,
@@ -43,15 +45,17 @@ use super::{
 use crate::win32::{self, bytes_of, from_wide, status};
 
 const LIBRARY: &str = "iphlpapi.dll";
-/// A living host on a switched network answers within a millisecond; timers tick every 16 ms.
+/// How long to wait for another holder to reply. A live host on a switched network replies within a
+/// millisecond, but Windows' timers tick only every 16 ms.
 const LISTEN_THOROUGH: Duration = Duration::from_millis(200);
 const LISTEN_QUICK: Duration = Duration::from_millis(30);
 
-/// Copies the rows of the table that a function makes, and frees it.
+/// Calls a function that allocates a table, copies the table's rows and frees the table.
 macro_rules! rows {
     ($get:ident) => {{
         let mut table = null_mut();
-        // SAFETY: the function makes a table with that many rows, which is freed once.
+        // SAFETY: the function allocates a table with `NumEntries` rows, and the table is freed
+        // exactly once.
         unsafe {
             status($get(AF_UNSPEC, &mut table)).map(|()| {
                 let first = &raw const (*table).Table;
@@ -64,7 +68,7 @@ macro_rules! rows {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct IpHelper;
+pub struct IpHelper;
 
 impl NetworkStack for IpHelper {
     fn read(&self) -> io::Result<NetworkSnapshot> {
@@ -99,15 +103,16 @@ impl NetworkStack for IpHelper {
         }
     }
 
-    /// Whoever hears a request corrects what it knows of the sender (RFC 826, "Packet Reception").
-    /// So the address asks for itself and for the routers of its card.
+    /// Announces the address by sending address resolution requests with it as the sender. The
+    /// requests ask for the address itself and for the routers of its interface. A host that
+    /// receives a request updates its cache entry for the sender (RFC 826, "Packet Reception").
     fn announce(&self, NicAddress { nic, addr, .. }: NicAddress) -> io::Result<()> {
         if let IpAddr::V4(own) = addr {
             let own = u32::from_ne_bytes(own.octets());
             thread::Builder::new().spawn(move || {
                 let mut mac = [0u32; 2];
                 let mut size = bytes_of(&mac);
-                // SAFETY: the buffer has that size.
+                // SAFETY: the buffer has the size that is passed.
                 unsafe { SendARP(own, own, mac.as_mut_ptr().cast(), &mut size) }
             })?;
         }
@@ -125,7 +130,7 @@ impl NetworkStack for IpHelper {
 
 fn nic(index: u32) -> io::Result<NetworkInterface> {
     let mut row = MIB_IF_ROW2 { InterfaceIndex: index, ..Default::default() };
-    // SAFETY: the row names the card, and is filled in.
+    // SAFETY: the row is valid and identifies the interface. The call fills in the rest.
     status(unsafe { GetIfEntry2(&mut row) })?;
     Ok(NetworkInterface {
         index,
@@ -144,7 +149,7 @@ fn nic_address(row: &MIB_UNICASTIPADDRESS_ROW) -> NicAddress {
     NicAddress { nic, addr: ip_of(&row.Address), prefix, standing }
 }
 
-/// Calls one of the two functions that take the row of an address; returns its code.
+/// Calls the IP Helper function that creates or deletes an address, and returns its error code.
 fn change(function: &CStr, address: NicAddress) -> io::Result<u32> {
     type Change = extern "system" fn(&MIB_UNICASTIPADDRESS_ROW) -> u32;
     // SAFETY: both functions have this type.
@@ -158,18 +163,19 @@ fn change(function: &CStr, address: NicAddress) -> io::Result<u32> {
         ValidLifetime: u32::MAX,
         PreferredLifetime: u32::MAX,
         SkipAsSource: true,
-        // Usable at once, instead of after the 3 s for which Windows looks for another holder.
+        // Make the address usable immediately, instead of after Windows' 3 s of duplicate address
+        // detection.
         DadState: IpDadStatePreferred,
         ..Default::default()
     }))
 }
 
-/// Asks the network for an Ethernet address, whatever Windows remembers.
+/// Resolves an Ethernet address on the network, bypassing Windows' cache.
 fn resolve(nic: u32, addr: IpAddr, from: Option<IpAddr>) -> io::Result<Receiver<String>> {
     type Resolve = extern "system" fn(&mut MIB_IPNET_ROW2, Option<&SOCKADDR_INET>) -> u32;
-    // SAFETY: this is the function's type.
+    // SAFETY: `Resolve` is the signature of this function.
     let ask: Resolve = unsafe { win32::optional(LIBRARY, c"ResolveIpNetEntry2") }?;
-    let (tell, answer) = channel();
+    let (sender, answer) = channel();
     thread::Builder::new().spawn(move || {
         let mut row = MIB_IPNET_ROW2 {
             Address: socket_address(addr),
@@ -179,8 +185,8 @@ fn resolve(nic: u32, addr: IpAddr, from: Option<IpAddr>) -> io::Result<Receiver<
         let code = ask(&mut row, from.map(socket_address).as_ref());
         let mac = row.PhysicalAddress.iter().take(row.PhysicalAddressLength as usize);
         if code == 0 && mac.clone().any(|byte| *byte != 0) {
-            // The asker may have stopped listening.
-            let _ = tell.send(Vec::from_iter(mac.map(|byte| format!("{byte:02x}"))).join("-"));
+            // The caller may have stopped waiting.
+            let _ = sender.send(Vec::from_iter(mac.map(|byte| format!("{byte:02x}"))).join("-"));
         }
     })?;
     Ok(answer)
@@ -197,7 +203,7 @@ pub(super) fn socket_address(addr: IpAddr) -> SOCKADDR_INET {
 }
 
 fn ip_of(address: &SOCKADDR_INET) -> IpAddr {
-    // SAFETY: every part of the union is plain numbers.
+    // SAFETY: every variant of the union consists of plain numbers.
     unsafe {
         match address.si_family {
             AF_INET => address.Ipv4.sin_addr.S_un.S_addr.to_ne_bytes().into(),
@@ -206,7 +212,7 @@ fn ip_of(address: &SOCKADDR_INET) -> IpAddr {
     }
 }
 
-/// Wakes its waiters whenever a card or an address changes.
+/// Returns a `Notify` that wakes its waiters whenever an interface or an address changes.
 pub(crate) fn changes() -> &'static Notify {
     static CHANGES: Notify = Notify::const_new();
     static SUBSCRIBED: Once = Once::new();
@@ -215,7 +221,8 @@ pub(crate) fn changes() -> &'static Notify {
     }
     SUBSCRIBED.call_once(|| {
         let [nics, addresses] = &mut [null_mut(); 2];
-        // SAFETY: the callback uses nothing that ever ends, so it is never cancelled.
+        // SAFETY: the callback uses only static data, so the subscription never needs to be
+        // cancelled.
         let codes = unsafe {
             [
                 NotifyIpInterfaceChange(AF_UNSPEC, Some(changed), null(), false, nics),
@@ -223,7 +230,7 @@ pub(crate) fn changes() -> &'static Notify {
             ]
         };
         if let Err(error) = codes.into_iter().try_for_each(status) {
-            warn!(%error, "changes of the network are noticed only at each checker's period");
+            warn!(%error, "network changes will be noticed only at each checker's next period");
         }
     });
     &CHANGES
@@ -234,16 +241,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_both_versions_come_back_from_the_form_of_windows() {
+    fn ipv4_and_ipv6_addresses_survive_the_conversion_to_windows_form() {
         for addr in ["192.0.2.7", "2001:db8::7"].map(|text| text.parse().expect("an address")) {
             assert_eq!(ip_of(&socket_address(addr)), addr);
         }
     }
 
     #[test]
-    fn an_address_on_a_card_that_does_not_exist_is_an_error() {
+    fn an_address_on_a_missing_interface_is_an_error() {
         let loopback = IpHelper.read().expect("read").find([127, 0, 0, 1].into()).expect("set");
         assert_eq!(loopback.prefix, 8);
-        IpHelper.add(NicAddress { nic: 0xff_fffe, ..loopback }).expect_err("no such card");
+        IpHelper.add(NicAddress { nic: 0xff_fffe, ..loopback }).expect_err("no such interface");
     }
 }

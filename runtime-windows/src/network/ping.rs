@@ -1,4 +1,4 @@
-//! Asks hosts for an echo (ICMP, both versions of IP).
+//! Pings hosts with ICMP, over IPv4 and IPv6.
 
 use std::{
     net::{IpAddr, Ipv6Addr},
@@ -19,20 +19,21 @@ use windows_sys::Win32::{
 use super::ip_helper::socket_address;
 use crate::win32::{bytes_of, milliseconds};
 
-/// A lost request is repeated after this.
+/// The interval at which requests are repeated while no reply has arrived.
 const REPEAT: Duration = Duration::from_millis(250);
-/// For one request; bounds the threads that wait for a silent host.
+/// The timeout for one request. It limits the number of threads that wait for an unresponsive host.
 const ECHO_LIMIT: Duration = Duration::from_secs(3);
 const PAYLOAD: &[u8] = b"havre-echo";
 
-/// Whether any of these hosts answers within `limit`. Blocks until one does or `limit` is over.
+/// Returns whether any of these hosts replies within `limit`. Blocks until a reply arrives or the
+/// time is up.
 pub(crate) fn any_answers(targets: &[IpAddr], limit: Duration) -> bool {
-    let (begun, (tell, answers)) = (Instant::now(), channel());
+    let (begun, (sender, answers)) = (Instant::now(), channel());
     while let Some(rest) = limit.checked_sub(begun.elapsed()).filter(|_| !targets.is_empty()) {
         for target in targets {
-            let (target, tell) = (*target, tell.clone());
-            // A request without a thread is one more that is lost.
-            let _ = thread::Builder::new().spawn(move || echoes(target).then(|| tell.send(())));
+            let (target, sender) = (*target, sender.clone());
+            // If no thread can be started, the request simply counts as lost.
+            let _ = thread::Builder::new().spawn(move || echoes(target).then(|| sender.send(())));
         }
         if answers.recv_timeout(rest.min(REPEAT)).is_ok() {
             return true;
@@ -41,13 +42,15 @@ pub(crate) fn any_answers(targets: &[IpAddr], limit: Duration) -> bool {
     false
 }
 
-/// A router's "unreachable" is a reply too: only its status tells.
+/// Sends one echo request and returns whether the target replied. The reply's status must be
+/// checked, because a router's "unreachable" also counts as a reply.
 fn echoes(target: IpAddr) -> bool {
     let mut buffer = [0u64; 64];
     let (size, reply) = (bytes_of(&buffer), buffer.as_mut_ptr().cast());
     let (data, length) = (PAYLOAD.as_ptr().cast(), PAYLOAD.len() as u16);
     let (to, limit) = (socket_address(target), milliseconds(Some(ECHO_LIMIT)));
-    // SAFETY: the calls block, their buffers have the sizes given, and the handle is closed once.
+    // SAFETY: the calls are synchronous, their buffers have the sizes that are passed, and the
+    // handle is closed exactly once.
     unsafe {
         let icmp = if target.is_ipv4() { IcmpCreateFile() } else { Icmp6CreateFile() };
         if icmp == INVALID_HANDLE_VALUE {
@@ -86,7 +89,7 @@ mod tests {
     use crate::testing::WAIT_LIMIT;
 
     #[test]
-    fn this_machine_answers_and_nobody_does_not() {
+    fn this_machine_replies_and_an_empty_list_does_not() {
         assert!(any_answers(&[[127, 0, 0, 1].into()], WAIT_LIMIT));
         assert!(!any_answers(&[], WAIT_LIMIT));
     }

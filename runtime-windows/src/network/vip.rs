@@ -1,8 +1,9 @@
-//! Virtual addresses of one module: set, kept, announced and removed.
+//! Adds, maintains, announces and removes the virtual IP addresses of one module.
 //!
-//! Before an address is set, the network is asked whether another host has it. While it is held, a
-//! thread repeats its announcements and sets it again if a restart of the card has dropped it. It
-//! does not expire: the guard removes that of a dead daemon.
+//! Before an address is added, this code checks that no other host has the address. While the
+//! address is held, a *keeper* thread announces it repeatedly. If a restart of the interface drops
+//! the address, the keeper adds it again. The address has no expiry time, so the watchdog removes
+//! it if the daemon dies.
 
 #[cfg(test)]
 mod tests;
@@ -27,19 +28,21 @@ use tracing::{info, warn};
 
 use crate::network::{AddressStanding, NetworkStack, NicAddress};
 
-/// How long another host may go on answering, and Windows may look for one.
+/// How long to wait for another host to release the address. The same limit applies to Windows'
+/// duplicate address detection.
 const WAIT_LIMIT: Duration = Duration::from_secs(4);
 const RETRY: Duration = Duration::from_millis(50);
-/// Longest time between two looks at a held address.
+/// The longest time between two checks of a held address.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
-pub(crate) struct ModuleAddresses<N: NetworkStack>(Arc<SharedAddresses<N>>);
+pub struct ModuleAddresses<N: NetworkStack>(Arc<SharedAddresses<N>>);
 
 struct SharedAddresses<N> {
     stack: N,
     settings: VipSettings,
     allowed: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Locked while an address is set or removed, so that nothing undoes a removal.
+    /// The latest command for each address. The lock is held while an address is added or removed,
+    /// so that an earlier command cannot undo a removal.
     commands: Mutex<LatestCommands>,
 }
 
@@ -48,7 +51,8 @@ type LatestCommands = BTreeMap<IpAddr, LatestCommand>;
 #[derive(Default)]
 struct LatestCommand {
     number: u64,
-    /// While the address is held: asks its thread to announce it, and ends the thread when dropped.
+    /// Present while the address is held. A message asks the keeper thread to announce the address,
+    /// and dropping the sender stops that thread.
     keeper: Option<Sender<()>>,
 }
 
@@ -60,12 +64,13 @@ fn next_command(commands: &mut LatestCommands, addr: IpAddr) -> AddTicket {
 
 fn in_use(evidence: &str) -> io::Error {
     io::Error::other(format!(
-        "another host uses it ({evidence}); stop that host or choose another virtual address"
+        "another host uses it ({evidence}); stop that host or choose another virtual IP address"
     ))
 }
 
 impl<N: NetworkStack> ModuleAddresses<N> {
-    /// `allowed` says whether the module may have its addresses at this moment.
+    /// Creates the address manager. `allowed` returns whether the module may hold its addresses at
+    /// the moment of the call.
     pub(crate) fn start(
         stack: N,
         settings: VipSettings,
@@ -87,11 +92,11 @@ impl<N: NetworkStack> ModuleAddresses<N> {
     ) -> io::Result<()> {
         self.0.set(vip, command, look)?;
         self.0.await_usable(vip.addr)?;
-        let (keeper, wishes) = channel();
+        let (keeper, announce_requests) = channel();
         self.0.still_wanted(vip.addr, command)?.entry(vip.addr).or_default().keeper = Some(keeper);
         let (shared, vip) = (Arc::clone(&self.0), vip.clone());
         let thread = thread::Builder::new().name("vip-keeper".to_owned());
-        thread.spawn(move || shared.keep(&vip, command, &wishes)).map(drop)
+        thread.spawn(move || shared.keep(&vip, command, &announce_requests)).map(drop)
     }
 }
 
@@ -100,8 +105,8 @@ impl<N: NetworkStack> ModuleAddresses<N> {
 pub enum WindowsVipError {
     #[error("{addr}: {error}")]
     Failed { addr: IpAddr, error: io::Error },
-    /// Adding the address has failed, and so has removing it again.
-    #[error("{addr}: {error}; and {second}")]
+    /// The address could not be added, and the attempt to clean up failed too.
+    #[error("{addr}: {error}; removing the address afterwards failed too: {second}")]
     NotRemoved { addr: IpAddr, error: io::Error, second: io::Error },
 }
 
@@ -125,7 +130,8 @@ impl<N: NetworkStack> AddressSet for ModuleAddresses<N> {
     ) -> Result<(), WindowsVipError> {
         let addr = vip.addr;
         let Err(error) = self.hold(vip, command, look) else { return Ok(()) };
-        // After a later order, what is set is that one's.
+        // Remove the address only if this is still the latest command. Otherwise the address
+        // belongs to a later command.
         match self.0.still_latest(addr, command).map(|_locked| self.0.unset(addr)) {
             Ok(Err(second)) => Err(WindowsVipError::NotRemoved { addr, error, second }),
             _ => Err(WindowsVipError::Failed { addr, error }),
@@ -140,7 +146,8 @@ impl<N: NetworkStack> AddressSet for ModuleAddresses<N> {
 
     fn announce(&self, addr: IpAddr) {
         if let Some(LatestCommand { keeper: Some(keeper), .. }) = self.0.commands().get(&addr) {
-            // Its thread ends only with this sender.
+            // The send cannot fail, because the keeper thread exits only when this sender is
+            // dropped.
             let _ = keeper.send(());
         }
     }
@@ -168,8 +175,10 @@ impl<N: NetworkStack> SharedAddresses<N> {
         command: AddTicket,
     ) -> io::Result<MutexGuard<'_, LatestCommands>> {
         let commands = self.commands();
-        let stands = commands.get(&addr).is_some_and(|latest| latest.number == command.0);
-        stands.then_some(commands).ok_or_else(|| io::Error::other("removed before it was set"))
+        let is_latest = commands.get(&addr).is_some_and(|latest| latest.number == command.0);
+        is_latest
+            .then_some(commands)
+            .ok_or_else(|| io::Error::other("the address was removed before it was set"))
     }
 
     fn still_wanted(
@@ -177,7 +186,7 @@ impl<N: NetworkStack> SharedAddresses<N> {
         addr: IpAddr,
         command: AddTicket,
     ) -> io::Result<MutexGuard<'_, LatestCommands>> {
-        const LATE: &str = "this daemon stood still for too long; another node may have taken over";
+        const LATE: &str = "the daemon was stalled for too long; another node may have taken over";
         let commands = self.still_latest(addr, command)?;
         (self.allowed)().then_some(commands).ok_or_else(|| io::Error::other(LATE))
     }
@@ -204,8 +213,9 @@ impl<N: NetworkStack> SharedAddresses<N> {
         Ok(())
     }
 
-    /// An application that starts earlier could not listen on the address. On a card without a
-    /// link that moment never comes, which is for a checker to tell.
+    /// Waits until Windows makes the address usable, because an application cannot listen on the
+    /// address before then. If the interface has no link, the address never becomes usable. This
+    /// function does not treat that as an error, but leaves it to a checker.
     fn await_usable(&self, addr: IpAddr) -> io::Result<()> {
         let begun = Instant::now();
         loop {
@@ -230,14 +240,15 @@ impl<N: NetworkStack> SharedAddresses<N> {
         if self.settings.tcp_reset
             && let Err(error) = self.stack.reset_connections(addr)
         {
-            info!(%addr, %error, "connections are left to their time-outs");
+            info!(%addr, %error, "cannot reset the connections; they will time out");
         }
         places.into_iter().try_for_each(|place| self.stack.remove(place))?;
         info!(%addr, "virtual address removed");
         Ok(true)
     }
 
-    /// When the next announcement is due; both times count from the first.
+    /// Returns when the next announcement is due. Both the result and `passed` are measured from
+    /// the first announcement.
     fn announcement_after(&self, addr: IpAddr, passed: Duration) -> Duration {
         let reroute = self.settings.reroute.get(&addr);
         let reroute = reroute.and_then(|r| Some(passed + r.interval).filter(|at| *at <= r.elapse));
@@ -245,8 +256,9 @@ impl<N: NetworkStack> SharedAddresses<N> {
         later.min().unwrap_or(Duration::MAX)
     }
 
-    /// Where a held address reaches the network now. One that is gone is set again.
-    fn look_after(&self, vip: &VirtualIp, command: AddTicket) -> io::Result<Option<NicAddress>> {
+    /// Checks a held address, and adds it again if it is gone. If the address works and may be
+    /// announced, returns the address together with its interface.
+    fn check_held(&self, vip: &VirtualIp, command: AddTicket) -> io::Result<Option<NicAddress>> {
         let network = self.stack.read()?;
         let Some(address) = network.find(vip.addr) else {
             return self.set(vip, command, DuplicateDetection::Thorough).map(|()| None);
@@ -255,12 +267,12 @@ impl<N: NetworkStack> SharedAddresses<N> {
         Ok((works && self.still_wanted(vip.addr, command).is_ok()).then_some(address))
     }
 
-    fn keep(&self, vip: &VirtualIp, command: AddTicket, wishes: &Receiver<()>) {
+    fn keep(&self, vip: &VirtualIp, command: AddTicket, announce_requests: &Receiver<()>) {
         let (mut first, mut due) = (Instant::now(), Duration::ZERO);
-        let (mut announced, mut trouble) = (None, None);
+        let (mut announced, mut last_error) = (None, None);
         loop {
             let done =
-                self.look_after(vip, command).inspect_err(|_| announced = None).and_then(|place| {
+                self.check_held(vip, command).inspect_err(|_| announced = None).and_then(|place| {
                     if std::mem::replace(&mut announced, place) != place {
                         (first, due) = (Instant::now(), Duration::ZERO);
                     }
@@ -271,17 +283,17 @@ impl<N: NetworkStack> SharedAddresses<N> {
                     self.stack.announce(place)
                 });
             let rest = announced.map_or(LOOK_PERIOD, |_| due.saturating_sub(first.elapsed()));
-            match wishes.recv_timeout(rest.min(LOOK_PERIOD)) {
+            match announce_requests.recv_timeout(rest.min(LOOK_PERIOD)) {
                 Ok(()) => announced = None,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            // Logged once, however often it is tried.
+            // Log an error only once, even if it repeats on every attempt.
             let error = done.err().map(|error| error.to_string());
-            if error.is_some() && error != trouble {
-                warn!(addr = %vip.addr, error, "the virtual address is not kept or not announced");
+            if error.is_some() && error != last_error {
+                warn!(addr = %vip.addr, error, "cannot keep or announce the virtual IP address");
             }
-            trouble = error;
+            last_error = error;
         }
     }
 }

@@ -1,7 +1,9 @@
-//! Job objects: Windows keeps track of all that a program starts, and kills it at one order.
+//! Windows job objects. A job tracks all processes that a program starts, and one call kills them
+//! all.
 //!
-//! A module has a job with a name, by which the guard and the next daemon find it. Each run of a
-//! script has a job inside that one, so that it can be killed alone. No job dies with the daemon.
+//! Each module has a named job. The watchdog and the next daemon open that job by its name. Each
+//! run of a script has a nested job inside the module's job, so that the script can be killed on
+//! its own. The processes in a job keep running when the daemon exits.
 
 use std::{
     fs, io,
@@ -33,9 +35,9 @@ use crate::{
     win32::{self, bytes_of, check, is_code, owned, rights::SecurityDescriptor, wide},
 };
 
-/// How long killed processes may take to end.
+/// How long killed processes may take to exit.
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
-/// Processes that are listed; more are killed all the same.
+/// The maximum number of processes that are listed. Processes beyond this number are still killed.
 const LISTED_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -43,12 +45,15 @@ pub(crate) struct Job(OwnedHandle);
 
 impl Job {
     pub(crate) fn new() -> io::Result<Self> {
-        // SAFETY: the handle is new.
+        // SAFETY: the handle is new, so nothing else owns it.
         unsafe { owned(CreateJobObjectW(null(), null())) }.map(Self)
     }
 
-    /// The job of the module with this `SAFEUSERVAR`, where its name is noted. Any user can take a
-    /// name while it is free; the module then gets another.
+    /// Opens or creates the job of a module. The job's random name is stored in a file in the
+    /// module's `SAFEUSERVAR` directory.
+    ///
+    /// While that name is not in use, any user could create a job under it. So if the job has an
+    /// untrusted owner, a new job with a new name is created.
     pub(crate) fn of_module(user_var: &Path) -> io::Result<Self> {
         let note = user_var.join("havre.job");
         let noted = match fs::read(&note) {
@@ -66,16 +71,17 @@ impl Job {
         Self::named(name)
     }
 
-    /// Opens it, or makes it.
+    /// Opens the job with this name, or creates it.
     fn named(name: [u8; 16]) -> io::Result<Self> {
         let name = wide(format!(r"Global\havre-{:032x}", u128::from_be_bytes(name)));
         let rights = SecurityDescriptor::private()?;
-        // SAFETY: name and descriptor outlive the call; the handle is new.
+        // SAFETY: the name and the security descriptor outlive the call, and the handle is new.
         unsafe { owned(CreateJobObjectW(&rights.attributes(), name.as_ptr())) }.map(Self)
     }
 
-    /// Starts a program that is in this job, and in `outer`, before it can start another. It gets
-    /// a console without a window, which a Ctrl-C for the daemon does not reach.
+    /// Starts a program in this job and in `outer`. The program joins both jobs before it can start
+    /// any other process. The program gets its own hidden console, so that it does not receive a
+    /// Ctrl-C meant for the daemon.
     pub(crate) fn spawn(&self, command: &mut Command, outer: Option<&Self>) -> io::Result<Child> {
         let mut child = command.creation_flags(CREATE_SUSPENDED | CREATE_NO_WINDOW).spawn()?;
         let joined = outer.into_iter().chain([self]).try_for_each(|job| {
@@ -84,25 +90,28 @@ impl Job {
         });
         outer.into_iter().for_each(|outer| outer.keep_name_with(&child));
         if let Err(error) = joined.and_then(|()| resume(&child)) {
-            // The first error is the one to report.
+            // Ignore a failure to kill the child, because the first error is the one to report.
             let _ = child.kill();
             return Err(error);
         }
         Ok(child)
     }
 
-    /// Lets what a script has left running keep the name of this job, its outer one.
+    /// Gives a handle to this job to each process that is still running in `inner`, the job of a
+    /// finished script. These handles keep this job's name valid.
     pub(crate) fn adopt(&self, inner: &Self) {
         let left = inner.processes().unwrap_or_default().into_iter();
         let left = left.flat_map(|pid| ProcessHandle::open_for(pid, PROCESS_DUP_HANDLE));
         left.for_each(|process| self.keep_name_with(&process));
     }
 
-    /// A name goes with the last handle, even while the job has processes. So those get a handle,
-    /// which allows them nothing. It only matters when daemon and guard are both killed.
+    /// Gives a process a handle to this job, with no useful access rights.
+    ///
+    /// A job loses its name when its last handle is closed, even if it still has processes. The
+    /// extra handle matters only if both the daemon and the watchdog are killed.
     fn keep_name_with(&self, process: &impl AsHandle) {
         let (job, process) = (self.0.as_raw_handle(), process.as_handle().as_raw_handle());
-        // SAFETY: both handles are open; the new one belongs to the other process.
+        // SAFETY: both handles are open. The new handle belongs to the other process.
         unsafe {
             DuplicateHandle(GetCurrentProcess(), job, process, &mut null_mut(), SYNCHRONIZE, 1, 0)
         };
@@ -114,23 +123,24 @@ impl Job {
         let mut words = vec![0usize; header + LISTED_MAX];
         let (job, class) = (self.0.as_raw_handle(), JobObjectBasicProcessIdList);
         let (size, place) = (bytes_of(&words[..]), words.as_mut_ptr().cast());
-        // SAFETY: the buffer has that size.
+        // SAFETY: the buffer has the size that is passed.
         match check(unsafe { QueryInformationJobObject(job, class, place, size, null_mut()) }) {
             Err(error) if !is_code(&error, ERROR_MORE_DATA) => return Err(error),
             _ => {}
         }
-        // SAFETY: the buffer is aligned for the list, and longer.
+        // SAFETY: the buffer is aligned for a `List` and is larger than one.
         let count = unsafe { (*place.cast::<List>()).NumberOfProcessIdsInList } as usize;
         Ok(words[header..].iter().take(count).flat_map(|pid| u32::try_from(*pid)).collect())
     }
 
-    /// Kills its processes; does not wait.
+    /// Kills the job's processes, without waiting for them to exit.
     pub(crate) fn terminate(&self) -> io::Result<()> {
         // SAFETY: the handle is open.
         check(unsafe { TerminateJobObject(self.0.as_raw_handle(), KILLED) })
     }
 
-    /// Kills its processes and waits until they have closed their files; says how many there were.
+    /// Kills the job's processes and waits until they have exited and closed their files. Returns
+    /// the number of processes.
     pub(crate) fn kill(&self) -> io::Result<u32> {
         let listed = self.processes();
         let all: Vec<_> =
@@ -141,18 +151,18 @@ impl Job {
         if let Some(process) = all.iter().find(|process| !ends_within(process, rest())) {
             let pid = process.pid;
             return Err(io::Error::other(format!(
-                "process {pid} cannot be killed: look with `tasklist`"
+                "process {pid} cannot be killed: check it with `tasklist`"
             )));
         }
         Ok(u32::try_from(listed?.len()).unwrap_or(u32::MAX))
     }
 }
 
-/// The standard library keeps the handle of a child's thread to itself, so `ResumeThread` is of no
-/// use.
+/// Resumes a child that was created suspended. `ResumeThread` cannot be used, because the standard
+/// library does not expose the handle of the child's thread.
 fn resume(child: &Child) -> io::Result<()> {
     type Resume = unsafe extern "system" fn(HANDLE) -> NTSTATUS;
-    // SAFETY: this is the function's type, and the handle is open.
+    // SAFETY: `Resume` is the signature of this function, and the handle is open.
     unsafe {
         let resume: Resume = win32::optional("ntdll.dll", c"NtResumeProcess")?;
         win32::status(RtlNtStatusToDosError(resume(child.as_raw_handle())))

@@ -1,4 +1,4 @@
-//! Questions and orders to Windows' service manager, about any service.
+//! Queries and controls any Windows service through the service manager.
 
 use std::{
     io,
@@ -25,20 +25,22 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_millis(50);
-/// What a service gets to stop by itself before it is killed.
+/// How long a service gets to stop cleanly before it is killed.
 const STOP_GRACE: Duration = Duration::from_millis(200);
 
-/// The library's own text for an error of Windows does not say which.
-pub(crate) fn plain(error: windows_service::Error) -> io::Error {
+/// Extracts the Windows error from a library error, because the library's own message does not say
+/// which Windows error occurred.
+pub fn plain(error: windows_service::Error) -> io::Error {
     match error {
         windows_service::Error::Winapi(error) => error,
         other => io::Error::other(other),
     }
 }
 
-/// By its name or, as `net start` allows, the name that is shown. [`io::ErrorKind::NotFound`] if
-/// there is none. Its state can always be asked for.
-pub(crate) fn open(name: &str, access: ServiceAccess) -> io::Result<Service> {
+/// Opens a service by its name or, as `net start` allows, by its display name. Fails with
+/// [`io::ErrorKind::NotFound`] if there is no such service. The handle always allows querying the
+/// service's state.
+pub fn open(name: &str, access: ServiceAccess) -> io::Result<Service> {
     let access = access | ServiceAccess::QUERY_STATUS;
     let manager = ServiceManager::local_computer(None::<&str>, ServiceManagerAccess::CONNECT);
     let manager = manager.map_err(plain)?;
@@ -53,34 +55,32 @@ pub(crate) fn open(name: &str, access: ServiceAccess) -> io::Result<Service> {
     }
 }
 
-pub(crate) fn status(name: &str) -> io::Result<ServiceStatus> {
+pub fn status(name: &str) -> io::Result<ServiceStatus> {
     open(name, ServiceAccess::QUERY_STATUS)?.query_status().map_err(plain)
 }
 
-/// Sets the start type "Manual".
+/// Sets a service's start type to "Manual".
 pub(crate) fn start_by_hand(name: &str) -> io::Result<()> {
     let service = open(name, ServiceAccess::CHANGE_CONFIG)?;
     let (handle, start) = (service.raw_handle(), SERVICE_DEMAND_START);
     let (same, no) = (SERVICE_NO_CHANGE, null());
-    // SAFETY: the service is open; what is null stays as it is.
+    // SAFETY: the service is open. A null argument leaves its setting unchanged.
     check(unsafe {
         ChangeServiceConfigW(handle, same, start, same, no, no, null_mut(), no, no, no, no)
     })
 }
 
-/// Fails at the limit, and if the service stops instead.
-pub(crate) fn await_state(
-    service: &Service,
-    wanted: ServiceState,
-    limit: Duration,
-) -> io::Result<()> {
+/// Waits until a service is in the state `wanted`. Fails after `limit`, or if the service stops
+/// instead.
+pub fn await_state(service: &Service, wanted: ServiceState, limit: Duration) -> io::Result<()> {
     let begun = Instant::now();
     loop {
         match service.query_status().map_err(plain)?.current_state {
             state if state == wanted => return Ok(()),
-            ServiceState::Stopped => return Err(io::Error::other("it has stopped")),
+            ServiceState::Stopped => return Err(io::Error::other("the service has stopped")),
             state if begun.elapsed() > limit => {
-                let text = format!("it is {state:?} after {} s", limit.as_secs());
+                let text =
+                    format!("the service is still in state {state:?} after {} s", limit.as_secs());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text));
             }
             _ => std::thread::sleep(POLL),
@@ -88,8 +88,8 @@ pub(crate) fn await_state(
     }
 }
 
-/// Stops a service, unless it is stopped, and waits for that.
-pub(crate) fn stop(name: &str, limit: Duration) -> io::Result<()> {
+/// Stops a service if it is not stopped already, and waits until it has stopped.
+pub fn stop(name: &str, limit: Duration) -> io::Result<()> {
     let service = open(name, ServiceAccess::STOP)?;
     if let Err(error) = service.stop() {
         let state = service.query_status().map_err(plain)?.current_state;
@@ -100,26 +100,27 @@ pub(crate) fn stop(name: &str, limit: Duration) -> io::Result<()> {
     await_state(&service, ServiceState::Stopped, limit)
 }
 
-/// Ends a service now, with what it has started. One that shares its process with others is only
-/// told to stop.
-pub(crate) fn kill(name: &str) -> io::Result<()> {
+/// Kills a service immediately, together with the processes that it has started. If the service
+/// shares its process with other services, it is only asked to stop.
+pub fn kill(name: &str) -> io::Result<()> {
     let pid = own_process(name)?;
     let Some(Ok(process)) = pid.map(ProcessHandle::open) else { return stop(name, STOP_GRACE) };
-    // Asked first, since Windows runs no recovery actions for one that has stopped. On a thread,
-    // since the question takes 30 s if the service hangs.
-    let ((tell, told), name) = (channel(), name.to_owned());
-    if std::thread::Builder::new().spawn(move || tell.send(stop(&name, STOP_GRACE))).is_ok() {
-        let _ = told.recv_timeout(STOP_GRACE);
+    // Ask the service to stop first, so that Windows does not run its recovery actions after the
+    // kill. Ask from a separate thread, because the request blocks for 30 s if the service hangs.
+    let ((sender, stopped), name) = (channel(), name.to_owned());
+    if std::thread::Builder::new().spawn(move || sender.send(stop(&name, STOP_GRACE))).is_ok() {
+        let _ = stopped.recv_timeout(STOP_GRACE);
     }
     process.kill_family()
 }
 
-/// Also while the service starts or stops, when [`status`] names no process.
+/// Returns the PID of a service that has its own process. Unlike [`status`], this also works while
+/// the service is starting or stopping.
 fn own_process(name: &str) -> io::Result<Option<u32>> {
     let service = open(name, ServiceAccess::QUERY_STATUS)?;
     let mut facts = SERVICE_STATUS_PROCESS::default();
     let (handle, size, place) = (service.raw_handle(), bytes_of(&facts), (&raw mut facts).cast());
-    // SAFETY: the service is open, and the buffer has that size.
+    // SAFETY: the service is open, and the buffer has the size that is passed.
     check(unsafe { QueryServiceStatusEx(handle, SC_STATUS_PROCESS_INFO, place, size, &mut 0) })?;
     let runs = facts.dwCurrentState != ServiceState::Stopped as u32;
     let is_shared = facts.dwServiceType & SERVICE_WIN32_SHARE_PROCESS != 0;

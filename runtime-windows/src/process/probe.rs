@@ -1,4 +1,5 @@
-//! Answers the questions of checkers on Windows, and watches what they watch.
+//! The probes that checkers use on Windows: they test and watch processes, services, programs,
+//! interfaces and addresses.
 
 mod processes;
 mod program;
@@ -15,7 +16,7 @@ use havre_runtime::{
     },
 };
 
-pub(crate) use self::processes::kill;
+pub use self::processes::kill;
 use self::{
     processes::WindowsProcesses,
     program::{ProgramKind, RunningPrograms},
@@ -23,7 +24,7 @@ use self::{
 use crate::network::{self, AddressStanding, IpHelper, NetworkSnapshot, NetworkStack, ping};
 
 #[derive(Debug, Default)]
-pub(crate) struct WindowsProbes(RunningPrograms);
+pub struct WindowsProbes(RunningPrograms);
 
 impl SystemProbes for WindowsProbes {
     type Programs = ScriptPlace;
@@ -86,7 +87,7 @@ impl SystemProbes for WindowsProbes {
             match near.and_then(|near| network.nic(near.nic)) {
                 Some(nic) if nic.has_link => Finding::Up,
                 Some(nic) => Finding::Down(format!("{} has no link", nic.name)),
-                None => Finding::Unable(format!("no network card has {addr} or its network")),
+                None => Finding::Unable(format!("no network interface has {addr} or its network")),
             }
         })
     }
@@ -99,7 +100,8 @@ impl SystemProbes for WindowsProbes {
         })
     }
 
-    /// Windows does not ask the network for an address of its own: only its verdict is known.
+    /// Returns the result of Windows' own duplicate address detection. No further check is
+    /// possible, because Windows refuses to send ARP requests for one of its own addresses.
     fn held(addr: IpAddr) -> Finding {
         Self::is_set(addr)
     }
@@ -108,11 +110,11 @@ impl SystemProbes for WindowsProbes {
         look: impl Fn() -> Finding + Clone + Send + 'static,
         report: impl Fn(Finding),
     ) {
-        let mut told = None;
+        let mut reported = None;
         loop {
             let changed = network::changes().notified();
             let finding = on_a_thread(look.clone()).await;
-            if told.replace(finding.clone()).as_ref() != Some(&finding) {
+            if reported.replace(finding.clone()).as_ref() != Some(&finding) {
                 report(finding);
             }
             changed.await;
@@ -121,7 +123,10 @@ impl SystemProbes for WindowsProbes {
 }
 
 fn on_network(judge: impl FnOnce(NetworkSnapshot) -> Finding) -> Finding {
-    IpHelper.read().map_or_else(|error| Finding::Unable(format!("network cards: {error}")), judge)
+    IpHelper.read().map_or_else(
+        |error| Finding::Unable(format!("cannot list the network interfaces: {error}")),
+        judge,
+    )
 }
 
 #[cfg(test)]
@@ -129,17 +134,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_loopback_is_up_and_an_address_of_no_card_is_not() {
-        let (own, nobodys) = ([127, 0, 0, 1].into(), "2001:db8::77".parse().expect("an address"));
+    fn the_loopback_is_up_and_an_address_on_no_interface_is_not() {
+        let (own, unassigned) =
+            ([127, 0, 0, 1].into(), "2001:db8::77".parse().expect("an address"));
         assert_eq!(WindowsProbes::link_of(own), Finding::Up);
         assert_eq!(WindowsProbes::held(own), Finding::Up);
-        assert!(matches!(WindowsProbes::link_of(nobodys), Finding::Unable(_)));
+        assert!(matches!(WindowsProbes::link_of(unassigned), Finding::Unable(_)));
         crate::testing::block_on(async {
-            let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-            let look = move || WindowsProbes::is_set(nobodys);
-            let report = move |finding| drop(tell.send(finding));
+            let (sender, mut findings) = tokio::sync::mpsc::unbounded_channel();
+            let look = move || WindowsProbes::is_set(unassigned);
+            let report = move |finding| drop(sender.send(finding));
             tokio::task::spawn_local(WindowsProbes::watch_network(look, report));
-            assert!(matches!(told.recv().await, Some(Finding::Down(_))));
+            assert!(matches!(findings.recv().await, Some(Finding::Down(_))));
         });
     }
 }

@@ -1,7 +1,7 @@
-//! Runs a module's scripts and kills what they left behind.
+//! Runs a module's scripts and kills the processes that they leave behind.
 //!
-//! Programs that a script leaves in the background belong to the module's job: they live on when
-//! the script ends and when this daemon is restarted.
+//! If a script leaves a program in the background, that program belongs to the module's job object.
+//! The program keeps running when the script exits and when the daemon is restarted.
 
 mod output;
 #[cfg(test)]
@@ -28,7 +28,7 @@ use crate::process::{self, job::Job};
 
 /// The scripts of one module.
 #[derive(Debug)]
-pub(crate) struct WindowsScripts {
+pub struct WindowsScripts {
     place: ScriptPlace,
     job: Job,
     output: Option<Arc<OutputFiles>>,
@@ -47,8 +47,11 @@ impl WindowsScripts {
         command.args(arguments(call)).stdout(Stdio::null()).stderr(Stdio::null());
         match self.output.as_ref().map(|output| output.open(call.name.file_name())) {
             Some(Ok(file)) => _ = command.stderr(file.try_clone()?).stdout(file),
-            // An application must be stopped even when the disk is full.
-            Some(Err(error)) => warn!(%error, path = %path.display(), "its output is not kept"),
+            // Run the script anyway, because an application must be stoppable even when the disk is
+            // full.
+            Some(Err(error)) => {
+                warn!(%error, path = %path.display(), "cannot save the script's output")
+            }
             None => {}
         }
         let run = Job::new()?;
@@ -58,7 +61,7 @@ impl WindowsScripts {
             return Ok(ScriptEnd::Exited(code));
         }
         if let Err(error) = run.kill() {
-            warn!(%error, "a script that exceeded its limit runs on");
+            warn!(%error, "a script that exceeded its time limit is still running");
         }
         Ok(ScriptEnd::TimedOut)
     }
@@ -80,7 +83,7 @@ impl ScriptRunner for WindowsScripts {
     }
 }
 
-/// Says why a program cannot be started, and what to do about it.
+/// Returns a message that says why a program cannot be started, and what to do about it.
 pub(crate) fn remedy(path: &Path, error: &io::Error) -> String {
     let advice = match error.raw_os_error().map(i32::cast_unsigned) {
         Some(ERROR_BAD_EXE_FORMAT | ERROR_EXE_MACHINE_TYPE_MISMATCH) => {

@@ -1,5 +1,5 @@
-//! The small programs that SafeKit's scripts for Windows expect in `SAFEBIN`. Each is this program
-//! under another name.
+//! The small programs that SafeKit's Windows scripts expect in `SAFEBIN`. Each of them is this
+//! executable under another name.
 
 use std::{ffi::OsString, fs::OpenOptions, path::Path, str::FromStr, time::Duration};
 
@@ -8,11 +8,11 @@ use havre_runtime::{system::script::launch, terminal};
 
 use crate::process::{self, job::Job};
 
-/// Exit code of `boundcmd` at its limit.
+/// The exit code of `boundcmd` when its time limit is reached.
 const TOO_LONG: i32 = 2;
 
-/// Does not return if this program has the name of one.
-pub(crate) fn run_if_named() {
+/// If this executable was started under the name of a tool, runs that tool and exits.
+pub fn run_if_named() {
     let program = std::env::args_os().next().unwrap_or_default();
     let name = Path::new(&program).file_stem().unwrap_or_default().to_ascii_lowercase();
     let tool = match name.to_str() {
@@ -46,7 +46,7 @@ fn exitcode(words: &[OsString]) -> Result<i32> {
     number(words).context("usage: exitcode NUMBER")
 }
 
-/// Writes out the cache of a volume.
+/// Flushes the cache of a volume.
 fn sync(words: &[OsString]) -> Result<i32> {
     let [volume] = words else { bail!(r"usage: sync \\.\D:") };
     let opened = OpenOptions::new().write(true).open(volume);
@@ -54,7 +54,7 @@ fn sync(words: &[OsString]) -> Result<i32> {
     Ok(0)
 }
 
-/// Runs a program, and kills it with its children at a limit.
+/// Runs a program, and kills it and its children if it exceeds a time limit.
 fn boundcmd(words: &[OsString]) -> Result<i32> {
     let (Some(limit), [_, program, arguments @ ..]) = (seconds(words), words) else {
         bail!("usage: boundcmd SECONDS PROGRAM [ARGUMENT...]");
@@ -74,7 +74,7 @@ mod tests {
     use crate::testing::sleeper;
 
     #[test]
-    fn boundcmd_passes_the_code_on_or_ends_the_program() {
+    fn boundcmd_returns_the_exit_code_or_kills_the_program() {
         let quick = ["600", "cmd.exe", "/c", "exit", "7"].map(OsString::from);
         assert_eq!(boundcmd(&quick).expect("it runs"), 7);
         let slow = sleeper("bound");
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_gets_the_usage() {
+    fn an_invalid_duration_prints_the_usage() {
         for wrong in ["-1", "soon", "inf", ""] {
             assert!(sleep(&[wrong.into()]).expect_err(wrong).to_string().starts_with("usage"));
         }

@@ -1,5 +1,8 @@
-//! What the guard ([`havre_runtime::system::watchdog`]) ends on Windows: addresses, processes, services,
-//! disks. It writes to the event log.
+//! The Windows part of the watchdog ([`havre_runtime::system::watchdog`]).
+//!
+//! The watchdog is the process that fences a module when the daemon dies or hangs. It removes the
+//! module's virtual IP addresses, kills the module's processes and services, and detaches the
+//! module's disks. The watchdog writes its messages to the Windows event log.
 
 use std::{
     ffi::OsString,
@@ -27,10 +30,11 @@ use crate::{
     storage::disk,
 };
 
-pub(crate) fn run(arguments: &[OsString]) -> anyhow::Result<()> {
+pub fn run(arguments: &[OsString]) -> anyhow::Result<()> {
     event_log::capture()?;
     trace::start(TraceFormat::Text);
-    // The daemon takes a line other than "ready" for the reason why it has no guard.
+    // Print the error. The daemon takes any line other than "ready" as the reason for a failed
+    // start of the watchdog.
     watchdog::run::<WindowsFence>(arguments).inspect_err(|error| println!("{error:#}"))?;
     event_log::flush();
     Ok(())
@@ -39,7 +43,8 @@ pub(crate) fn run(arguments: &[OsString]) -> anyhow::Result<()> {
 struct WindowsFence {
     state_dir: PathBuf,
     module: InstalledModule,
-    /// Open from the start, which keeps its name for the next daemon.
+    /// The module's job object. The watchdog opens it at start-up, so that the job's name stays
+    /// valid for the next daemon.
     job: Option<Job>,
 }
 
@@ -59,13 +64,13 @@ impl WatchdogModule for WindowsFence {
         let config = &self.module.config;
         let addresses = ModuleAddresses::start(IpHelper, VipSettings::of(config), || false);
         for error in virtual_addresses(config).filter_map(|addr| addresses.remove(addr).err()) {
-            warn!(error, "a virtual address could not be removed");
+            warn!(%error, "a virtual address could not be removed");
         }
     }
 
     fn end(&self) {
-        // Nothing waits for another here: a process that waits for the disk of a silent daemon
-        // dies only when the disk is gone, and the service manager may be slow.
+        // No step waits for another. If the daemon hangs, a process may be blocked on one of its
+        // disks, and dies only after that disk is detached. The service manager may be slow too.
         if let Some(Err(error)) = self.job.as_ref().map(Job::terminate) {
             warn!(%error, "the application could not be killed");
         }
@@ -75,7 +80,7 @@ impl WatchdogModule for WindowsFence {
                 let kill = move || {
                     process::raise_thread();
                     if let Err(error) = manager::kill(service) {
-                        warn!(service, %error, "a service may still run");
+                        warn!(service, %error, "cannot kill a service, so it may still be running");
                     }
                 };
                 if thread::Builder::new().spawn_scoped(threads, kill).is_err() {

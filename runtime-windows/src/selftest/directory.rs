@@ -1,4 +1,5 @@
-//! The life of a replicated directory under Windows' own initiator and NTFS, without a peer.
+//! The self-test of a replicated directory. It takes one directory through its whole life cycle,
+//! with Windows' own iSCSI initiator and NTFS but without a peer.
 
 use std::{
     fs::{self, File},
@@ -38,13 +39,13 @@ const BARRIERS: u32 = 100;
 
 type TrialStep = fn(&mut DirectoryTrial) -> Result<String>;
 
-/// Each needs those before it.
+/// The steps in order. Each step needs the steps before it.
 const STEPS: [(&str, TrialStep); 9] = [
     ("iSCSI initiator", |it| it.disks.look().map(|()| "its service answers".into())),
     ("adoption", DirectoryTrial::adopt),
     ("mount", DirectoryTrial::mount),
     ("flush", |it| it.barriers(0, File::sync_all)),
-    // As SQL Server writes its log.
+    // SQL Server writes its log in this way.
     ("write-through", |it| {
         it.barriers(FILE_FLAG_NO_BUFFERING | FILE_FLAG_WRITE_THROUGH, |_| Ok(()))
     }),
@@ -68,7 +69,7 @@ pub(super) fn check(report: &mut SelftestReport, folder: &Path, args: &SelftestO
     let mut trial = DirectoryTrial { place, disks, server: None };
     let fill: TrialStep = match args.beyond_memory {
         true => DirectoryTrial::fill,
-        false => |_| not_tried("give --beyond-memory, on a machine that may stand still"),
+        false => |_| not_tried("give --beyond-memory, but only if a hang is acceptable"),
     };
     let mut missing = None;
     for (name, step) in STEPS.into_iter().chain([("beyond memory", fill)]) {
@@ -93,7 +94,7 @@ impl DirectoryTrial {
         Ok(file)
     }
 
-    /// Past the cache.
+    /// Compares a file with its expected contents, bypassing the cache.
     fn compare(&self, name: &str, pieces: u64) -> Result<()> {
         let path = self.place.dir.join(name);
         let mut file =
@@ -115,7 +116,7 @@ impl DirectoryTrial {
         let begun = Instant::now();
         fs::create_dir(&self.place.dir)?;
         self.write("adopted", PIECES)?;
-        DiskAdoption { host: Arc::new(NativeDisks), place: &self.place, tell: &drop }
+        DiskAdoption { host: Arc::new(NativeDisks), place: &self.place, report: &drop }
             .run(Some(GIB))?;
         Ok(format!("disk made, formatted, filled and compared in {:.1?}", begun.elapsed()))
     }
@@ -127,10 +128,11 @@ impl DirectoryTrial {
         let (elapsed, [.., refused]) = (begun.elapsed(), self.counts()?);
         self.compare("adopted", PIECES)?;
         fs::canonicalize(&self.place.dir).context("programs cannot resolve the directory")?;
-        Ok(format!("after {elapsed:.1?}; the target refused {refused} commands"))
+        Ok(format!("attached after {elapsed:.1?}; the target refused {refused} commands"))
     }
 
-    /// A barrier that does not reach the target would not wait for the secondary either.
+    /// Checks that every barrier (a flush or a write-through) reaches the iSCSI target. A barrier
+    /// that does not reach the target would not wait for the secondary either.
     fn barriers(&mut self, flags: u32, after: fn(&File) -> std::io::Result<()>) -> Result<String> {
         self.write("log", 1)?.sync_all()?;
         let path = self.place.dir.join("log");
@@ -140,7 +142,9 @@ impl DirectoryTrial {
         (0..BARRIERS).try_for_each(|_| file.write_all(&block).and_then(|()| after(&file)))?;
         let (each, counts) = (begun.elapsed() / BARRIERS, self.counts()?);
         let [flushes, through] = [0, 1].map(|index| counts[index] - before[index]);
-        let seen = format!("{BARRIERS} came as {flushes} flushes and {through} writes with FUA");
+        let seen = format!(
+            "{BARRIERS} barriers arrived as {flushes} flushes and {through} writes with FUA"
+        );
         ensure!(flushes + through >= BARRIERS.into(), "{seen}: a takeover could lose commits");
         Ok(format!("{seen}, {each:.1?} each"))
     }
@@ -153,7 +157,7 @@ impl DirectoryTrial {
         file.write_all(&piece(PIECES)).and_then(|()| file.sync_all())?;
         let pause = begun.elapsed();
         self.compare("open", PIECES + 1)?;
-        Ok(format!("an open file went on after {pause:.1?}"))
+        Ok(format!("an open file was writable again after {pause:.1?}"))
     }
 
     fn fence(&mut self) -> Result<String> {
@@ -166,9 +170,11 @@ impl DirectoryTrial {
         let elapsed = begun.elapsed();
         self.mount()?;
         let late = file.write_all(&piece(0)).and_then(|()| file.sync_all());
-        ensure!(late.is_err(), "a file that was open before can still be written");
+        ensure!(late.is_err(), "a file that was opened before the fence can still be written");
         self.compare("fenced", PIECES)?;
-        Ok(format!("a dead server's disk was gone after {elapsed:.1?}; flushed data are kept"))
+        Ok(format!(
+            "the disk was gone {elapsed:.1?} after its server was killed; flushed data are kept"
+        ))
     }
 
     fn dismount(&mut self) -> Result<String> {
@@ -176,10 +182,13 @@ impl DirectoryTrial {
         let begun = Instant::now();
         self.disks.detach(DismountKind::Orderly)?;
         let elapsed = begun.elapsed();
-        ensure!(self.write("stray", 0).is_err(), "the directory takes files without its disk");
+        ensure!(
+            self.write("stray", 0).is_err(),
+            "files can be created in the directory while its disk is detached"
+        );
         self.disks.attach()?;
         self.compare("cached", PIECES)?;
-        Ok(format!("after {elapsed:.1?}; cached data are kept"))
+        Ok(format!("detached after {elapsed:.1?}; cached data are kept"))
     }
 
     fn grow(&mut self) -> Result<String> {
@@ -200,7 +209,10 @@ impl DirectoryTrial {
         let amount = machine::memory_bytes()?.next_multiple_of(GIB) + GIB;
         let (size, pieces) = (amount + 2 * GIB, amount / PIECE_BYTES as u64);
         if DriveRoom::at(&self.place.folder)?.free < size {
-            return not_tried(format!("name a --dir with {} free", bytes(size)));
+            return not_tried(format!(
+                "this test needs a --dir with {} of free space",
+                bytes(size)
+            ));
         }
         self.grow_to(size)?;
         let begun = Instant::now();
@@ -211,7 +223,7 @@ impl DirectoryTrial {
     }
 }
 
-/// Beside the report, which may go into a file.
+/// Prints progress to standard error, because the report may be redirected to a file.
 fn show_progress(verb: &str, number: u64, pieces: u64) {
     if number > 0 && number.is_multiple_of(GIB / PIECE_BYTES as u64) {
         eprintln!("  {verb} {number} of {pieces} MiB");

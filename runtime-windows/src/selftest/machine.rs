@@ -1,4 +1,5 @@
-//! The checks that need no virtual disk. Each returns what it saw.
+//! The self-test's checks that need no virtual disk. Each check returns a description of its
+//! result.
 
 use std::{
     io,
@@ -38,26 +39,26 @@ use crate::{
     win32::{bytes_of, check, codepage},
 };
 
-/// A longer pause between two ticks is taken for a sleep.
+/// If more than this time passes between two ticks, the machine is assumed to have slept.
 const SLEEP_MIN: Duration = Duration::from_secs(20);
 
 pub(super) fn memory_bytes() -> io::Result<u64> {
     let mut memory = MEMORYSTATUSEX::default();
     memory.dwLength = bytes_of(&memory);
-    // SAFETY: the structure says its size.
+    // SAFETY: the structure's size field is set.
     check(unsafe { GlobalMemoryStatusEx(&mut memory) }).map(|()| memory.ullTotalPhys)
 }
 
 pub(super) fn system() -> Result<String> {
     let mut version = OSVERSIONINFOW::default();
     version.dwOSVersionInfoSize = bytes_of(&version);
-    // SAFETY: the structure says its size.
+    // SAFETY: the structure's size field is set.
     unsafe { RtlGetVersion(&mut version) };
     let OSVERSIONINFOW {
         dwMajorVersion: major, dwMinorVersion: minor, dwBuildNumber: build, ..
     } = version;
-    let (processors, memory) = (std::thread::available_parallelism()?, bytes(memory_bytes()?));
-    Ok(format!("Windows {major}.{minor}.{build}, {processors} processors, {memory}"))
+    let (cpus, memory) = (std::thread::available_parallelism()?, bytes(memory_bytes()?));
+    Ok(format!("Windows {major}.{minor}.{build}, {cpus} CPUs, {memory}"))
 }
 
 fn output(command: &mut Command) -> Result<String> {
@@ -78,7 +79,8 @@ pub(super) fn protection() -> Result<String> {
     powershell::run(include_str!("protection.ps1"), &[]).or_else(not_tried)
 }
 
-/// What the node's clock counts of a pause, and the time of day just within and just around that.
+/// Sleeps for `pause`. Returns the duration according to the node's monotonic clock. Also returns a
+/// lower and an upper bound for that duration, measured with the wall clock.
 fn timed(pause: Duration) -> (Duration, [Duration; 2]) {
     let (around, before, within) = (SystemTime::now(), clock::now(), SystemTime::now());
     std::thread::sleep(pause);
@@ -87,7 +89,7 @@ fn timed(pause: Duration) -> (Duration, [Duration; 2]) {
 }
 
 fn agree((counted, [least, most]): (Duration, [Duration; 2])) -> Result<String> {
-    let seen = format!("it counted {counted:.2?} of {least:.2?}");
+    let seen = format!("the clock counted {counted:.2?} while {least:.2?} passed");
     let is_right = (least.mul_f32(0.9)..most.mul_f32(1.1)).contains(&counted);
     ensure!(is_right, "{seen}: this node could serve after its lease has ended");
     Ok(seen)
@@ -101,7 +103,10 @@ pub(super) fn clock_over_sleep(is_wanted: bool) -> Result<String> {
     if !is_wanted {
         return not_tried("give --sleep");
     }
-    eprintln!("  within {WAIT_LIMIT:?}, put this machine to sleep or save it, for a minute");
+    eprintln!(
+        "  within the next {WAIT_LIMIT:?}, put this machine to sleep (or save its state, if \
+        it is virtual), and resume it a minute later"
+    );
     let mut ticks = (0..WAIT_LIMIT.div_duration_f32(TICK) as u32).map(|_| timed(TICK));
     let sleep = ticks.find(|(_, [least, _])| *least > SLEEP_MIN);
     sleep.map_or_else(|| not_tried("the machine did not sleep"), agree)
@@ -114,7 +119,7 @@ pub(super) fn records(folder: &Path) -> Result<String> {
         Store::open(&folder)?.write("record", &[number])?;
         ensure!(
             Store::open(&folder)?.read("record")? == Some(vec![number]),
-            "an old one came back"
+            "an outdated record was read back"
         );
     }
     Ok(format!("written, flushed and read in {:.1?} each", begun.elapsed() / u32::from(WRITES)))
@@ -122,7 +127,7 @@ pub(super) fn records(folder: &Path) -> Result<String> {
 
 pub(super) fn jobs() -> Result<String> {
     let (job, mut script) = (Job::new()?, Command::new("cmd.exe"));
-    // The inner one waits for commands.
+    // The inner `cmd.exe` waits for input, so both processes stay alive.
     script.args(["/d", "/c", "cmd.exe", "/d"]).stdin(Stdio::piped()).stdout(Stdio::null());
     let (_child, begun) = (job.spawn(&mut script, None)?, Instant::now());
     let scripts = || -> Result<usize> {
@@ -135,18 +140,21 @@ pub(super) fn jobs() -> Result<String> {
         std::thread::sleep(TICK);
     }
     job.kill()?;
-    ensure!(scripts()? == 0, "processes outlive the end of their job");
+    ensure!(scripts()? == 0, "some processes survived although their job was killed");
     Ok("a script and its child were counted and killed".into())
 }
 
 pub(super) fn code_page() -> Result<String> {
-    // Two signs of whichever page this is, or one of two bytes.
+    // In any code page, these two bytes are two characters or one double-byte character.
     let sent = codepage::decode(b"\xe0\xe1");
-    let came = output(Command::new("cmd.exe").args(["/d", "/c", "echo", &sent]))?;
-    // SAFETY: it takes nothing and cannot fail.
+    let echoed = output(Command::new("cmd.exe").args(["/d", "/c", "echo", &sent]))?;
+    // SAFETY: the function takes no arguments and cannot fail.
     let page = unsafe { GetOEMCP() };
-    ensure!(came == sent, "{page}: a script printed {sent}, and logs would show {came}");
-    Ok(format!("{page}: a script's output beyond ASCII is understood"))
+    ensure!(
+        echoed == sent,
+        "code page {page}: a script printed {sent}, but logs would show {echoed}"
+    );
+    Ok(format!("code page {page}: non-ASCII output of scripts is decoded correctly"))
 }
 
 pub(super) fn address(addr: Option<IpAddr>) -> Result<String> {
@@ -161,7 +169,7 @@ pub(super) fn address(addr: Option<IpAddr>) -> Result<String> {
     UdpSocket::bind((addr, 0))?;
     let elapsed = begun.elapsed();
     addresses.remove(addr).map_err(Error::msg)?;
-    ensure!(!is_set()?, "{addr} stays: remove it with Remove-NetIPAddress");
+    ensure!(!is_set()?, "{addr} is still set: remove it with Remove-NetIPAddress");
     Ok(format!("usable after {elapsed:.1?}, and removed"))
 }
 
@@ -170,7 +178,8 @@ pub(super) fn announcement() -> Result<String> {
 }
 
 pub(super) fn resident() -> Result<String> {
-    Ok(ResidentMemory::reserve().map(|_| "the minimum for one mirror is granted".into())?)
+    Ok(ResidentMemory::reserve()
+        .map(|_| "Windows grants the resident memory that one mirror needs".into())?)
 }
 
 #[cfg(test)]
@@ -178,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_stands_still_during_a_sleep_fails() {
+    fn a_clock_that_stops_during_a_sleep_fails() {
         let minute = Duration::from_secs(60);
         assert!(agree((minute + TICK, [minute; 2])).is_ok());
         assert!(agree((TICK, [minute; 2])).is_err());

@@ -1,4 +1,4 @@
-# What may stand between Havre and its files or drivers. Not every Windows knows each of these.
+# Lists security features that may block Havre's files or drivers. Some editions lack some of them.
 function Show($Name, $Question) {
     $answer = try { (& $Question) -join ', ' } catch { 'unknown' }
     $Name + ': ' + $answer

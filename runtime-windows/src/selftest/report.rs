@@ -1,11 +1,12 @@
-//! The report: each line is printed when it is known, so that a machine that hangs shows where.
+//! The self-test's report. Each line is printed as soon as its result is known. If the machine
+//! hangs, the report therefore shows how far the test got.
 
 use std::{fmt, process::ExitCode};
 
 use anyhow::Result;
 use havre_runtime::terminal::say;
 
-/// The error of a check that says nothing about this machine: why, and how to try it.
+/// The error of a check that was skipped. The text says why, and how to run the check.
 #[derive(Debug)]
 struct NotTried(String);
 
@@ -26,7 +27,8 @@ pub(super) struct SelftestReport {
     not_tried: u32,
 }
 
-/// The test goes on, and clears up, when nobody reads.
+/// Prints a line and ignores errors, so that the test continues and cleans up even if its output is
+/// closed.
 fn print(line: impl fmt::Display) {
     let _ = say(line);
 }
@@ -37,7 +39,8 @@ impl SelftestReport {
         Self::default()
     }
 
-    /// `test` returns what it saw. Says whether it passed.
+    /// Runs a check and prints its line. Returns whether the check passed. `test` performs the
+    /// check and returns a description of the result.
     pub(super) fn check(&mut self, name: &str, test: impl FnOnce() -> Result<String>) -> bool {
         let result = test();
         print(self.line(name, &result));

@@ -1,5 +1,6 @@
-//! A process that serves a disk as a daemon does, to be killed; and the checks of disks that need
-//! no initiator of Windows.
+//! A child process that serves a disk as a daemon does. It is a separate process so that the
+//! self-test can kill it. This file also holds the disk checks that do not need Windows' iSCSI
+//! initiator.
 
 use std::{
     fs,
@@ -25,7 +26,7 @@ use crate::storage::{
 
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 
-/// Bytes that differ for each number, and that nothing can compress.
+/// Returns incompressible bytes that differ for each number.
 pub(super) fn piece(number: u64) -> Vec<u8> {
     let mut bytes = vec![0; PIECE_BYTES];
     blake3::Hasher::new().update(&number.to_le_bytes()).finalize_xof().fill(&mut bytes);
@@ -41,13 +42,14 @@ pub(super) fn settings(place: &DiskPlace) -> BlockSettings {
     )
 }
 
-/// The child's side: answers each line with its counts, and ends with its parent.
+/// Runs the child process. It serves the disk, replies to each input line with its counters, and
+/// exits when its parent does.
 pub(super) fn serve(dir: &Path) -> Result<()> {
     let mut settings = settings(&DiskPlace::of(dir, &[]));
-    // Only the self-test makes this folder: a module's image is never served here.
-    ensure!(settings.notes.is_dir(), "{} is no directory of a self-test", dir.display());
+    // Only the self-test creates this folder, so a module's image can never be served by mistake.
+    ensure!(settings.notes.is_dir(), "{} is not a directory of a self-test", dir.display());
     settings.iscsi_port = DiskAccess::read(&settings.notes)?.map_or(0, |it| it.portal.port());
-    // The port of a killed process may outlive it.
+    // Wait for the port, which may stay bound for a while after the previous process was killed.
     let (begun, portal) = (Instant::now(), (Ipv4Addr::LOCALHOST, settings.iscsi_port));
     while TcpListener::bind(portal).is_err() && begun.elapsed() < WAIT_LIMIT {
         std::thread::sleep(TICK);
@@ -59,14 +61,14 @@ pub(super) fn serve(dir: &Path) -> Result<()> {
     })
 }
 
-/// It is killed when it is dropped.
+/// The child process that serves the disk. It is killed when this value is dropped.
 pub(super) struct DiskServer {
     child: Child,
     answers: BufReader<ChildStdout>,
 }
 
 impl DiskServer {
-    /// Returns when the disk is served.
+    /// Starts the child process, and returns when it serves the disk.
     pub(super) fn start(place: &DiskPlace) -> Result<Self> {
         fs::create_dir_all(settings(place).notes)?;
         let mut command = Command::new(std::env::current_exe()?);
@@ -77,12 +79,13 @@ impl DiskServer {
         server.counts().map(|_| server)
     }
 
-    /// Flushes, writes with FUA and refused commands since its start.
+    /// Returns three counts since the server started: flushes, writes with FUA (force unit access)
+    /// and refused commands.
     pub(super) fn counts(&mut self) -> Result<[u64; 3]> {
         let mut line = String::new();
         writeln!(self.child.stdin.as_mut().expect("it is piped"))?;
         self.answers.read_line(&mut line)?;
-        serde_json::from_str(&line).ok().context("the process that serves the disk has ended")
+        serde_json::from_str(&line).ok().context("the process that serves the disk has exited")
     }
 }
 
@@ -98,15 +101,17 @@ pub(super) fn holes(folder: &Path) -> Result<String> {
     let file = (SYSTEM.open)(&path)?;
     file.extend_to(3 * len)?;
     file.write(&BlockBuffer::new(PIECE_BYTES), len)?;
-    ensure!(!file.is_hole(len, len), "written blocks are taken for a hole");
+    ensure!(!file.is_hole(len, len), "written blocks are reported as a hole");
     match file.punch(len, len) {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            return not_tried("this file system makes none: images will not give room back");
+            return not_tried(
+                "this file system cannot punch holes: images will not release free space",
+            );
         }
         punched => punched.and_then(|()| file.flush())?,
     }
-    ensure!(file.is_hole(len, len), "freed blocks still take room: use a drive with NTFS");
-    Ok("freed blocks take no room".into())
+    ensure!(file.is_hole(len, len), "freed blocks still take space: use a drive with NTFS");
+    Ok("freed blocks take no space".into())
 }
 
 pub(super) fn whole_disk(folder: &Path) -> Result<String> {
@@ -117,13 +122,14 @@ pub(super) fn whole_disk(folder: &Path) -> Result<String> {
     let server = DiskServer::start(&place)?;
     let notes = settings(&place).notes;
     let connect = || -> Result<_> {
-        let access = DiskAccess::read(&notes)?.context("it is not served")?;
+        let access = DiskAccess::read(&notes)?.context("the disk is not served")?;
         Ok(IscsiInitiator::connect(&access, 0)?)
     };
     let mut disk = connect()?;
     (0..PIECES).try_for_each(|number| disk.write_through(at(number), &piece(number)))?;
     drop((disk, server));
-    // The next server takes a new port, because Wine may keep that of a killed process for good.
+    // Make the next server use a new port, because Wine may never release the port of a killed
+    // process.
     DiskAccess::withdraw(&notes)?;
     let _server = DiskServer::start(&place)?;
     let (mut disk, mut bytes) = (connect()?, vec![0; PIECE_BYTES]);
@@ -131,5 +137,6 @@ pub(super) fn whole_disk(folder: &Path) -> Result<String> {
         disk.read(at(number), &mut bytes)?;
         ensure!(bytes == piece(number), "an acknowledged write is lost");
     }
-    Ok("written by Havre's own initiator, server killed and restarted, contents equal".into())
+    Ok("data written by Havre's own initiator are intact after the server was killed and restarted"
+        .into())
 }

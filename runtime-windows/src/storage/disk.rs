@@ -1,12 +1,13 @@
-//! Replicated directories: NTFS on the virtual disks of a block volume.
+//! Replicated directories on Windows: NTFS on the virtual disks of a block volume. The daemon
+//! serves the disks over iSCSI, and Windows' own initiator attaches them.
 //!
 //! ```text
-//! volume (orders of the daemon) --.
-//!                                 attachment (sequences) - place (folders) - host - native
-//! adoption (one command) - copy --'
+//! volume (daemon's requests) ------.
+//!                                  attachment (sequences) - place (folders) - host - native
+//! adoption (one command) - copy ---'
 //! ```
 //! Everything that needs an initiator or a real disk is behind [`host::DiskHost`], so that the
-//! sequences are tested against a model. See docs/user/windows/disks.md.
+//! sequences can be tested against a model. See docs/user/windows/disks.md.
 
 pub(crate) mod adoption;
 pub(crate) mod attachment;
@@ -52,13 +53,14 @@ pub(crate) fn opener(context: &DaemonContext) -> DataPathOpener<WindowsVolume> {
         }
         let settings = BlockSettings::of(&state_dir, module, links.of(module)?, image::SYSTEM);
         let (inbox, id) = (inbox.clone(), module.id);
-        let tell = move |event| inbox.volume_event(id, event);
-        settings.map(|it| WindowsVolume::start(it, Arc::new(NativeDisks), tell)).transpose()
+        let report = move |event| inbox.volume_event(id, event);
+        settings.map(|it| WindowsVolume::start(it, Arc::new(NativeDisks), report)).transpose()
     };
-    Box::new(move |module| open(module).map_err(|error| format!("{error:#}")))
+    Box::new(open)
 }
 
-/// Takes away the disks of a dead daemon. Blocks for as long as the initiator holds requests.
+/// Detaches the disks of a dead daemon by force. Blocks until the initiator has no more pending
+/// requests.
 pub(crate) fn fence(state_dir: &Path, module: &InstalledModule) {
     let notes = BlockSettings::notes_of(state_dir, &module.name);
     let places = module.config.rfs.as_ref().map(DiskPlace::all).unwrap_or_default();
@@ -67,18 +69,24 @@ pub(crate) fn fence(state_dir: &Path, module: &InstalledModule) {
     {
         let disks = DiskAttachment::new(Arc::new(NativeDisks), access.target, &notes, places);
         if let Err(error) = disks.detach(DismountKind::Forced) {
-            tracing::warn!(module = module.name, error = format!("{error:#}"), "disks stay");
+            tracing::warn!(
+                module = module.name,
+                error = format!("{error:#}"),
+                "cannot detach the disks"
+            );
         }
     }
 }
 
-/// `havre volume adopt`.
-pub(crate) fn adopt(_state_dir: &Path, disk: &ConfiguredDisk, size: Option<u64>) -> Result<()> {
+/// Implements `havre volume adopt`.
+pub fn adopt(_state_dir: &Path, disk: &ConfiguredDisk, size: Option<u64>) -> Result<()> {
     let places = disk.module.config.rfs.as_ref().map(DiskPlace::all).unwrap_or_default();
-    let place = places.get(usize::from(disk.number)).context("it is no replicated directory")?;
-    // The copy goes on when nobody reads about it.
-    let tell = &|line| drop(say(line));
-    DiskAdoption { host: Arc::new(NativeDisks), place, tell }.run(size)?;
+    let place = places
+        .get(usize::from(disk.number))
+        .context("the disk does not belong to a replicated directory")?;
+    // Ignore output errors, so that the copy continues even if the output is closed.
+    let report = &|line| drop(say(line));
+    DiskAdoption { host: Arc::new(NativeDisks), place, report }.run(size)?;
     let (dir, name) = (place.dir.display(), &disk.module.name);
     say(format!("{dir} shows its files while this node is primary. Next: havre prim -m {name}"))
 }

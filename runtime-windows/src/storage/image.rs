@@ -1,7 +1,8 @@
-//! The image of a virtual disk: a sparse file that is read and written past Windows' cache.
+//! The image of a virtual disk: a sparse file that is read and written without Windows' cache.
 //!
-//! When too much is unwritten, Windows holds back whoever writes into its cache. If that were this
-//! process, the file system above could never get rid of its pages, and the machine would stand.
+//! When the cache holds too many dirty pages, Windows throttles every process that writes into it.
+//! If the daemon were throttled, the NTFS on the virtual disk could never write out its own dirty
+//! pages, and the machine would deadlock.
 
 pub(crate) mod control;
 pub(crate) mod resident;
@@ -33,44 +34,45 @@ use windows_sys::Win32::{
     System::Ioctl::{FSCTL_QUERY_ALLOCATED_RANGES, FSCTL_SET_SPARSE, FSCTL_SET_ZERO_DATA},
 };
 
-use self::control::{completed, control, tell};
+use self::control::{completed, control, send_control};
 use crate::win32::{
     bytes_of, check, is_code,
     rights::{self, SecurityDescriptor},
 };
 
-pub(crate) const SYSTEM: BlockSystem =
-    BlockSystem { open, clock: crate::daemon::clock::now, free_bytes };
+pub const SYSTEM: BlockSystem = BlockSystem { open, clock: crate::daemon::clock::now, free_bytes };
 
 fn free_bytes(folder: &Path) -> Option<u64> {
     crate::storage::disk::native::DriveRoom::at(folder).ok().map(|room| room.free)
 }
 
-/// A virus scanner looks at a file that was just closed, and has it open for a moment.
+/// The maximum number of attempts to open an image. Several may be needed, because a virus scanner
+/// briefly opens a file that has just been closed.
 const OPEN_TRIES: u32 = 10;
 const OPEN_PAUSE: Duration = Duration::from_millis(100);
 
 struct UnbufferedFile(File);
 
 fn open(path: &Path) -> io::Result<Box<dyn ImageFile>> {
-    let file = open_alone(path)?;
+    let file = open_exclusively(path)?;
     let facts = file.metadata()?;
     if facts.len() == 0 {
-        // A new file has the rights of its folder, and on most drives every user may read those.
+        // Make a new image private. Otherwise it would inherit the permissions of its folder, and
+        // on most drives every user could read it.
         rights::assign(path, &SecurityDescriptor::private()?)?;
     }
     if facts.file_attributes() & FILE_ATTRIBUTE_COMPRESSED != 0 {
         let text = "Windows always caches a compressed file: run `compact /u /s` in its folder";
         return Err(io::Error::other(text));
     }
-    match tell(&file, FSCTL_SET_SPARSE, &()).map_err(classified) {
+    match send_control(&file, FSCTL_SET_SPARSE, &()).map_err(classified) {
         Err(error) if error.kind() != io::ErrorKind::Unsupported => Err(error),
         _ => Ok(Box::new(UnbufferedFile(file))),
     }
 }
 
-fn open_alone(path: &Path) -> io::Result<File> {
-    // On a handle that is not overlapped, Windows lets one thread work at a time.
+fn open_exclusively(path: &Path) -> io::Result<File> {
+    // Use an overlapped handle, because Windows serialises all requests on any other handle.
     let flags = FILE_FLAG_NO_BUFFERING | FILE_FLAG_OVERLAPPED;
     for _ in 0..OPEN_TRIES {
         match File::options().read(true).write(true).share_mode(0).custom_flags(flags).open(path) {
@@ -96,7 +98,8 @@ fn classified(error: io::Error) -> io::Error {
 
 impl ImageFile for UnbufferedFile {
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        // SAFETY: the buffer has that length, and is borrowed until the request has ended.
+        // SAFETY: the buffer has the length that is passed, and stays borrowed until the request
+        // has completed.
         let read = completed(&self.0, offset, |file, request| unsafe {
             ReadFile(file, buffer.as_mut_ptr(), bytes_of(buffer), null_mut(), request)
         })?;
@@ -104,7 +107,8 @@ impl ImageFile for UnbufferedFile {
     }
 
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        // SAFETY: the bytes have that length, and are borrowed until the request has ended.
+        // SAFETY: the slice has the length that is passed, and stays borrowed until the request has
+        // completed.
         let written = completed(&self.0, offset, |file, request| unsafe {
             WriteFile(file, bytes.as_ptr(), bytes_of(bytes), null_mut(), request)
         });
@@ -113,7 +117,7 @@ impl ImageFile for UnbufferedFile {
     }
 
     fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
-        tell(&self.0, FSCTL_SET_ZERO_DATA, &[offset, offset + len]).map_err(classified)
+        send_control(&self.0, FSCTL_SET_ZERO_DATA, &[offset, offset + len]).map_err(classified)
     }
 
     fn is_hole(&self, offset: u64, len: u64) -> bool {
@@ -135,7 +139,7 @@ impl ImageFile for UnbufferedFile {
 
     fn identity(&self) -> io::Result<u64> {
         let mut facts = BY_HANDLE_FILE_INFORMATION::default();
-        // SAFETY: the handle is open, and the structure is the one that is filled.
+        // SAFETY: the handle is open, and the structure has the type that the function fills in.
         check(unsafe { GetFileInformationByHandle(self.0.as_raw_handle(), &mut facts) })?;
         Ok(u64::from(facts.nFileIndexHigh) << 32 | u64::from(facts.nFileIndexLow))
     }

@@ -1,10 +1,11 @@
-//! What programs print, as text. Those of Windows use the console's code page, which for a new
-//! console is the machine's OEM page; most others use UTF-8.
+//! Decodes the output of programs. Windows' own programs use the console's code page, which for a
+//! new console is the machine's OEM code page. Most other programs use UTF-8.
 
 use windows_sys::Win32::Globalization::{CP_OEMCP, MultiByteToWideChar};
 
-/// Text of a code page is hardly ever valid UTF-8, so each line tells by itself which it is.
-pub(crate) fn decode(bytes: &[u8]) -> String {
+/// Decodes each line as UTF-8 if it is valid UTF-8, and otherwise with the OEM code page. This
+/// works because text in a code page is hardly ever valid UTF-8.
+pub fn decode(bytes: &[u8]) -> String {
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     lines.map(|line| decode_line(line, CP_OEMCP)).collect()
 }
@@ -12,7 +13,7 @@ pub(crate) fn decode(bytes: &[u8]) -> String {
 fn decode_line(line: &[u8], page: u32) -> String {
     let line = line.strip_prefix(b"\xff\xfe").unwrap_or(line);
     let text = str::from_utf8(line).map_or_else(|_| convert(line, page), str::to_owned);
-    // Without its zeros, the UTF-16 that a few tools print is readable as far as it is ASCII.
+    // A few tools print UTF-16. Removing the zeros makes its ASCII characters readable.
     text.replace(['\0', '\u{feff}'], "")
 }
 

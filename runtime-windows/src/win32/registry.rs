@@ -1,4 +1,4 @@
-//! Values under `HKEY_LOCAL_MACHINE`.
+//! Reads and writes registry values under `HKEY_LOCAL_MACHINE`.
 
 use std::{
     io,
@@ -16,11 +16,11 @@ use crate::win32::{bytes_of, status, wide};
 pub(crate) struct RegistryKey(HKEY);
 
 impl RegistryKey {
-    /// Opens a key, or makes it with these options.
+    /// Opens a key, or creates it with these options.
     pub(crate) fn create(path: &str, options: REG_OPEN_CREATE_OPTIONS) -> io::Result<Self> {
         let (path, mut key) = (wide(path), null_mut());
         let (root, access) = (HKEY_LOCAL_MACHINE, KEY_READ | KEY_WRITE);
-        // SAFETY: the path ends in a zero, and what is null is optional.
+        // SAFETY: the path is zero-terminated, and every null argument is optional.
         status(unsafe {
             RegCreateKeyExW(
                 root,
@@ -38,14 +38,14 @@ impl RegistryKey {
     }
 
     pub(crate) fn delete(path: &str) -> io::Result<()> {
-        // SAFETY: the path ends in a zero.
+        // SAFETY: the path is zero-terminated.
         status(unsafe { RegDeleteKeyW(HKEY_LOCAL_MACHINE, wide(path).as_ptr()) })
     }
 
     pub(crate) fn number(&self, name: &str) -> io::Result<u64> {
         let (name, mut number) = (wide(name), 0u64);
         let (mut size, place) = (bytes_of(&number), (&raw mut number).cast());
-        // SAFETY: the key is open, and `place` has room for `size` bytes.
+        // SAFETY: the key is open, and `place` points to `size` writable bytes.
         status(unsafe {
             RegGetValueW(
                 self.0,
@@ -68,14 +68,14 @@ impl RegistryKey {
         self.set(name, REG_DWORD, &[flags])
     }
 
-    /// The path may hold `%VARIABLES%`.
+    /// Sets a path, which may contain `%VARIABLES%`.
     pub(crate) fn set_path(&self, name: &str, path: &str) -> io::Result<()> {
         self.set(name, REG_EXPAND_SZ, &wide(path))
     }
 
     fn set<T>(&self, name: &str, kind: REG_VALUE_TYPE, value: &[T]) -> io::Result<()> {
         let (name, size) = (wide(name), bytes_of(value));
-        // SAFETY: the key is open, and `value` has that size.
+        // SAFETY: the key is open, and `value` has the size that is passed.
         status(unsafe {
             RegSetValueExW(self.0, name.as_ptr(), 0, kind, value.as_ptr().cast(), size)
         })

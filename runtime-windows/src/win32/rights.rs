@@ -1,8 +1,9 @@
-//! Who may use the state directory, the pipe and the jobs: SYSTEM and administrators.
+//! Restricts the state directory, the daemon's named pipe and the job objects to SYSTEM and
+//! administrators.
 //!
-//! Every user may make folders in `ProgramData` and read what is there. The state directory holds
-//! keys, and scripts that run as SYSTEM: so it inherits nothing, and one that a user owns is
-//! refused.
+//! Every user may create folders in `ProgramData` and read what is there. The state directory holds
+//! keys, and scripts that run as SYSTEM. The state directory therefore inherits no permissions.
+//! Havre also refuses a state directory that belongs to an ordinary user.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -38,15 +39,16 @@ use crate::{
     win32::{bytes_of, check, from_wide, status, wide},
 };
 
-/// In SDDL: the administrators own it, they and SYSTEM may do all, nothing is inherited from above.
+/// A security descriptor in SDDL. The owner is the Administrators group. That group and SYSTEM have
+/// full access, and nothing is inherited from the parent.
 const PRIVATE: &str = "O:BAD:P(A;;GA;;;SY)(A;;GA;;;BA)";
-/// The same, passed on to all that is made inside.
+/// Like [`PRIVATE`], but everything that is created inside the folder inherits the permissions.
 const PRIVATE_FOLDER: &str = "O:BAD:P(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)";
-/// Everyone, Users, Authenticated Users, Interactive.
-const CROWDS: [&str; 4] = [";WD", ";BU", ";AU", ";IU"];
+/// The groups that include ordinary users: Everyone, Users, Authenticated Users and Interactive.
+const USER_GROUPS: [&str; 4] = [";WD", ";BU", ";AU", ";IU"];
 const OWNER_AND_LIST: u32 = OWNER_SECURITY_INFORMATION | DACL_SECURITY_INFORMATION;
 
-/// An owner and an access list, in memory that Windows gave.
+/// An owner and an access control list, in memory that Windows has allocated.
 pub(crate) struct SecurityDescriptor(PSECURITY_DESCRIPTOR);
 
 impl SecurityDescriptor {
@@ -56,7 +58,7 @@ impl SecurityDescriptor {
 
     pub(crate) fn parse(sddl: &str) -> io::Result<Self> {
         let mut made = null_mut();
-        // SAFETY: the text ends in a zero; the size is optional.
+        // SAFETY: the text is zero-terminated, and the pointer for the size may be null.
         check(unsafe {
             ConvertStringSecurityDescriptorToSecurityDescriptorW(
                 wide(sddl).as_ptr(),
@@ -71,7 +73,7 @@ impl SecurityDescriptor {
     pub(crate) fn of(object: &impl AsRawHandle) -> io::Result<Self> {
         let (object, mut made) = (object.as_raw_handle(), null_mut());
         let (sid, list) = (null_mut(), null_mut());
-        // SAFETY: the handle is open; pointers to the parts are optional.
+        // SAFETY: the handle is open, and the pointers for the individual parts may be null.
         status(unsafe {
             GetSecurityInfo(
                 object,
@@ -87,13 +89,14 @@ impl SecurityDescriptor {
         Ok(Self(made))
     }
 
-    /// Valid while `self` lives.
+    /// Returns security attributes that point to this descriptor. They are valid only while `self`
+    /// lives.
     pub(crate) fn attributes(&self) -> SECURITY_ATTRIBUTES {
         let empty = SECURITY_ATTRIBUTES::default();
         SECURITY_ATTRIBUTES { nLength: bytes_of(&empty), lpSecurityDescriptor: self.0, ..empty }
     }
 
-    /// Valid while `self` lives; null if there is none.
+    /// Returns the owner, or null if there is none. The pointer is valid only while `self` lives.
     fn owner(&self) -> PSID {
         let mut owner = null_mut();
         // SAFETY: the descriptor is valid.
@@ -101,11 +104,12 @@ impl SecurityDescriptor {
         owner
     }
 
-    /// Whether SYSTEM, the administrators or the user of this process own it.
+    /// Returns whether the owner is SYSTEM, the administrators or the user of this process.
     pub(crate) fn has_trusted_owner(&self) -> bool {
         let owner = self.owner();
         let user = ProcessHandle::open(std::process::id()).and_then(|own| own.token(TokenUser));
-        // SAFETY: the owner is valid, and a TOKEN_USER begins with a pointer into its own buffer.
+        // SAFETY: the owner is a valid SID. A TOKEN_USER begins with a pointer to a SID inside its
+        // own buffer.
         !owner.is_null()
             && unsafe {
                 IsWellKnownSid(owner, WinBuiltinAdministratorsSid) != 0
@@ -116,7 +120,8 @@ impl SecurityDescriptor {
 
     fn admits_users(&self) -> io::Result<bool> {
         let (mut text, mut length) = (null_mut(), 0);
-        // SAFETY: the descriptor is valid; the text has that length, and is freed once.
+        // SAFETY: the descriptor is valid. The text has the reported length and is freed exactly
+        // once.
         let list = unsafe {
             check(ConvertSecurityDescriptorToStringSecurityDescriptorW(
                 self.0,
@@ -130,13 +135,13 @@ impl SecurityDescriptor {
             list
         };
         let mut allowed = list.split(['(', ')']).filter(|entry| entry.starts_with("A;"));
-        Ok(allowed.any(|entry| CROWDS.iter().any(|crowd| entry.ends_with(crowd))))
+        Ok(allowed.any(|entry| USER_GROUPS.iter().any(|group| entry.ends_with(group))))
     }
 }
 
 impl Drop for SecurityDescriptor {
     fn drop(&mut self) {
-        // SAFETY: Windows allocated it, and it is not used again.
+        // SAFETY: Windows allocated the descriptor, and it is not used again.
         unsafe { LocalFree(self.0) };
     }
 }
@@ -148,9 +153,9 @@ pub(crate) fn private_pipe(options: &ServerOptions, name: &str) -> io::Result<Na
     unsafe { options.create_with_security_attributes_raw(name, (&raw mut attributes).cast()) }
 }
 
-pub(crate) fn require_administrator() -> Result<()> {
+pub fn require_administrator() -> Result<()> {
     let (administrators, mut member) = (SecurityDescriptor::private()?, 0);
-    // SAFETY: the owner is valid; no token means that of this thread.
+    // SAFETY: the owner is a valid SID. A null token means the token of this thread.
     check(unsafe { CheckTokenMembership(null_mut(), administrators.owner(), &mut member) })?;
     ensure!(
         member != 0,
@@ -159,13 +164,13 @@ pub(crate) fn require_administrator() -> Result<()> {
     Ok(())
 }
 
-/// Makes a private folder, or makes an empty one private. What somebody chose for a folder with
-/// content stays.
+/// Creates a private folder, or makes an existing empty folder private. A folder that already has
+/// contents keeps its permissions.
 pub(crate) fn protect(folder: &Path) -> io::Result<()> {
     let (rights, name) = (SecurityDescriptor::parse(PRIVATE_FOLDER)?, wide(folder));
     if !folder.exists() {
         folder.parent().map_or(Ok(()), fs::create_dir_all)?;
-        // SAFETY: the name ends in a zero, and the descriptor outlives the call.
+        // SAFETY: the name is zero-terminated, and the descriptor outlives the call.
         match check(unsafe { CreateDirectoryW(name.as_ptr(), &rights.attributes()) }) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
@@ -173,8 +178,8 @@ pub(crate) fn protect(folder: &Path) -> io::Result<()> {
     }
     if !SecurityDescriptor::of(&open_folder(folder)?)?.has_trusted_owner() {
         return Err(io::Error::other(
-            "it belongs to a user, who could put programs there that Havre would run; remove it, \
-             or if you trust all that is in it, run `takeown /A /R /F` on it",
+            "the folder belongs to a user, who could add programs that Havre would run. Remove \
+             the folder, or, if you trust its contents, run `takeown /A /R /F` on the folder",
         ));
     }
     if fs::read_dir(folder)?.next().is_some() {
@@ -183,7 +188,8 @@ pub(crate) fn protect(folder: &Path) -> io::Result<()> {
     assign(folder, &rights)
 }
 
-/// Replaces owner and access list of one file or folder, and of nothing inside.
+/// Replaces the owner and the access control list of one file or folder. The folder's contents are
+/// not changed.
 pub(crate) fn assign(path: &Path, rights: &SecurityDescriptor) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.access_mode(WRITE_DAC | WRITE_OWNER).custom_flags(FILE_FLAG_BACKUP_SEMANTICS);
@@ -192,20 +198,22 @@ pub(crate) fn assign(path: &Path, rights: &SecurityDescriptor) -> io::Result<()>
     check(unsafe { SetKernelObjectSecurity(file.as_raw_handle(), OWNER_AND_LIST, rights.0) })
 }
 
-/// Of a junction, the junction itself: whoever made it decides where it leads.
+/// Opens a folder to read its permissions. If the folder is a junction, opens the junction itself,
+/// because the junction's owner controls where it leads.
 fn open_folder(folder: &Path) -> io::Result<File> {
     let flags = FILE_FLAG_BACKUP_SEMANTICS | FILE_FLAG_OPEN_REPARSE_POINT;
     OpenOptions::new().access_mode(READ_CONTROL).custom_flags(flags).open(folder)
 }
 
-pub(crate) fn prepare_state(state_dir: &Path) -> Result<()> {
+pub fn prepare_state(state_dir: &Path) -> Result<()> {
     require_administrator()?;
     let name = state_dir.display();
     protect(state_dir).with_context(|| format!("state directory {name}"))?;
     if SecurityDescriptor::of(&open_folder(state_dir)?)?.admits_users()? {
         eprintln!(
-            "havre: every user can open {name}, which holds keys and scripts: leave only SYSTEM \
-             and Administrators under Properties, Security"
+            "havre: every user can open {name}, which holds keys and scripts. Open the folder's \
+             Properties, select the Security tab, and remove every entry except SYSTEM and \
+             Administrators"
         );
     }
     Ok(())
@@ -220,7 +228,7 @@ mod tests {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let open = SecurityDescriptor::parse("D:P(A;OICI;FA;;;WD)").expect("SDDL");
         let [new, empty] = ["a/new", "empty"].map(|name| parent.path().join(name));
-        // SAFETY: the name ends in a zero, and the descriptor outlives the call.
+        // SAFETY: the name is zero-terminated, and the descriptor outlives the call.
         check(unsafe { CreateDirectoryW(wide(&empty).as_ptr(), &open.attributes()) })
             .expect("made");
         let admits = |path: &Path| SecurityDescriptor::of(&open_folder(path)?)?.admits_users();

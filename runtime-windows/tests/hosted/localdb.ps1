@@ -1,8 +1,9 @@
-# Two nodes on one machine replicate a database of SQL Server LocalDB. For a machine that is thrown
-# away afterwards: it takes the letter R:, a scheduled task and an instance of LocalDB.
+# Two nodes on one machine replicate a SQL Server LocalDB database. Run this only on a disposable
+# machine, because it takes over the drive letter R:, a scheduled task and an instance of LocalDB.
 #
-# Both nodes replicate R:\data. The first runs in this session and the second as SYSTEM, and `subst`
-# gives each an R: of its own. They share one initiator, so the failover waits for our word.
+# Both nodes replicate R:\data. The first node runs in this session and the second runs as SYSTEM,
+# and `subst` gives each its own R:. The nodes share one iSCSI initiator, so automatic failover is
+# off and this script starts each takeover.
 param([Parameter(Mandatory)] [string] $Root)
 $ErrorActionPreference = 'Stop'
 $havre = (Get-Command havre).Source
@@ -41,13 +42,13 @@ function Open-Database([int] $Node, [int] $Rows) {
     Invoke-Program $localDb create havre '-s'
     Invoke-Sql "CREATE DATABASE shop ON (FILENAME = '$Root\drive$Node\data\shop.mdf'),
         (FILENAME = '$Root\drive$Node\data\shop_log.ldf') FOR ATTACH"
-    # Else the end of each connection would write everything out, and no recovery be needed.
+    # With AUTO_CLOSE, closing a connection would flush everything and leave recovery untested.
     Invoke-Sql 'ALTER DATABASE shop SET AUTO_CLOSE OFF'
     Invoke-Sql 'DBCC CHECKDB (shop) WITH NO_INFOMSGS'
-    $found = Invoke-Sql 'SELECT COUNT(*) FROM shop.dbo.orders'
+    $found = Invoke-Sql 'SELECT COUNT(*) FROM shop.dbo.orders' # Stored name.
     if ($found -ne $Rows) { throw "node$Node has $found of $Rows committed rows" }
     "node$Node has all $Rows rows"
-    1..500 | ForEach-Object { Invoke-Sql 'INSERT shop.dbo.orders VALUES (NEWID())' }
+    1..500 | ForEach-Object { Invoke-Sql 'INSERT shop.dbo.orders VALUES (NEWID())' } # Stored name.
 }
 
 function Stop-Database {
@@ -80,7 +81,7 @@ foreach ($node in 1, 2) {
 Invoke-Program $localDb create havre '-s'
 Invoke-Sql "CREATE DATABASE shop ON (NAME = shop, FILENAME = '$Root\drive1\data\shop.mdf')
     LOG ON (NAME = shop_log, FILENAME = '$Root\drive1\data\shop_log.ldf')"
-Invoke-Sql 'CREATE TABLE shop.dbo.orders (id uniqueidentifier PRIMARY KEY)'
+Invoke-Sql 'CREATE TABLE shop.dbo.orders (id uniqueidentifier PRIMARY KEY)' # Stored name.
 Stop-Database
 Invoke-Node 1 'volume adopt -m shop --size 1G'
 
@@ -95,9 +96,9 @@ try {
     Invoke-Node 1 'waitstate -m shop PRIM --timeout 300'
     Open-Database 1 0
 
-    'The primary dies, with the database open. Its guard takes the disk away.'
+    'The primary dies while the database is open. Its watchdog detaches the disk.'
     Stop-Process -Id $first.Id -Force
-    Wait-Until { if (Get-IscsiSession) { throw 'the disk of the dead node stays' } }
+    Wait-Until { if (Get-IscsiSession) { throw 'the dead node still has its disk attached' } }
     Stop-Database
     Invoke-Node 2 'shutdown'
     Invoke-Node 2 'prim -m shop'
@@ -105,7 +106,7 @@ try {
     Open-Database 2 500
     Stop-Database
 
-    'It returns. It clears up while no disk is attached, which it would take for its own.'
+    'Node 1 returns. No disk may be attached while it cleans up, or it would detach that disk.'
     Invoke-Node 2 'shutdown'
     $first = Start-FirstNode node1-again
     Wait-Until { Invoke-Node 1 'shutdown' }

@@ -1,7 +1,7 @@
-# Runs the script that formats and extends against stand-ins for the Storage commands, so it
-# touches no disk, and runs wherever there is a PowerShell.
+# Tests the script that formats and extends disks, using stubs for the Storage commands. The test
+# touches no disk, and runs on any system that has PowerShell.
 $ErrorActionPreference = 'Stop'
-$source = Join-Path $PSScriptRoot '../../src/disk/native/partition.ps1'
+$source = Join-Path $PSScriptRoot '../../src/storage/disk/native/partition.ps1'
 if ((Get-Content -Raw $source).Contains('"')) { throw 'double quotes do not survive the call' }
 $done = New-Object Collections.Generic.List[string]
 function Update-HostStorageCache {}

@@ -1,4 +1,4 @@
-//! What a node is: machine, operating system, version.
+//! Describes a node for the API: its host name, operating system and Havre version.
 
 use std::fs;
 
@@ -9,11 +9,11 @@ use crate::system::host::HostSystem;
 
 const WINDOWS: &str = "Windows";
 
-/// Host name, operating system and version of a node, as `havre level` shows them.
+/// The host name, operating system and Havre version of a node, as `havre level` shows them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeDescription {
     pub host: String,
-    /// With the processor architecture, as `Debian GNU/Linux 12 (bookworm) x86_64`.
+    /// The operating system and CPU architecture, such as `Debian GNU/Linux 12 (bookworm) x86_64`.
     pub system: String,
     pub version: String,
 }
@@ -35,7 +35,8 @@ impl NodeDescription {
     }
 }
 
-/// The distribution's own name, or that of the operating system where it has none.
+/// Returns the name of the Linux distribution, followed by the CPU architecture. If there is no
+/// distribution name, the name of the operating system is used.
 fn system() -> String {
     if cfg!(windows) {
         return format!("{WINDOWS} {}", std::env::consts::ARCH);

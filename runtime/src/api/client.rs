@@ -1,4 +1,4 @@
-//! The client of the daemon's interface that the command line uses.
+//! The HTTP client with which the command line calls the daemon's API.
 
 mod checks;
 
@@ -36,14 +36,14 @@ use crate::{
 };
 
 const PREFIX: &str = "/api/v1/";
-/// Longest time for a request that runs no scripts.
+/// The timeout for a request that runs no scripts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Error)]
 pub enum ClientError {
     #[error(
-        "the havre daemon is not running ({}): start it with `{START_DAEMON}`, or give \
-         the right --state-dir", .0.display()
+        "the havre daemon is not running ({}): start it with `{START_DAEMON}`, or give the right \
+         --state-dir", .0.display()
     )]
     NotRunning(PathBuf),
     #[error("this machine is a witness and runs no modules: ask a node")]
@@ -54,38 +54,41 @@ pub enum ClientError {
     Refused(Refusal),
     #[error("the havre daemon does not answer: see `{}`", SHOW_TRACE)]
     Silent,
-    #[error("the havre daemon answers something else ({0}): update it, if its release is older")]
+    #[error(
+        "unexpected reply from the havre daemon ({0}): update the daemon if its release is older"
+    )]
     Unusable(String),
 }
 
 impl ClientError {
-    /// The code, if the daemon has refused the request.
+    /// Returns the refusal code, or `None` if this error is not a refusal by the daemon.
     pub const fn code(&self) -> Option<RefusalCode> {
         if let Self::Refused(refusal) = self { Some(refusal.code) } else { None }
     }
 }
 
-/// Why a node is sent a configuration.
+/// The reason for sending a configuration to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StagePurpose {
     Apply,
-    /// To learn whether it would take it if the module were stopped.
+    /// The node only checks whether it would accept the configuration for a stopped module.
     Trial,
 }
 
-/// Talks to the daemon of one state directory.
+/// An API client for the daemon that uses a given state directory.
 #[derive(Debug, Clone)]
 pub struct AdminClient {
     state_dir: PathBuf,
     socket: PathBuf,
-    /// The node to which the daemon passes requests on; `None`: the daemon answers itself.
+    /// The node to which the local daemon forwards requests. If `None`, the local daemon handles
+    /// them.
     node: Option<String>,
-    /// For whom it asks, as the command log shall say; `None`: for root.
+    /// The user to whom the command log attributes the requests. If `None`, that user is root.
     person: Option<String>,
 }
 
 impl AdminClient {
-    /// The client of a state directory's daemon.
+    /// Creates a client for the daemon that uses `state_dir`.
     pub fn of(state_dir: &Path) -> Self {
         Self {
             state_dir: state_dir.to_owned(),
@@ -95,24 +98,24 @@ impl AdminClient {
         }
     }
 
-    /// The client of another node, by way of this one's daemon.
+    /// Returns a client whose requests the local daemon forwards to `node`.
     #[must_use]
     pub fn on_node(self, node: &str) -> Self {
         Self { node: Some(node.to_owned()), ..self }
     }
 
-    /// The same client, whose orders the command log ascribes to that person.
+    /// Returns a client whose commands the command log attributes to `person`.
     #[must_use]
     pub fn on_behalf(self, person: &str) -> Self {
         Self { person: Some(person.to_owned()), ..self }
     }
 
-    /// Asks any route that answers JSON.
+    /// Sends a GET request to `path` and parses the JSON reply.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         read(&self.request(Method::GET, path).await?)
     }
 
-    /// Sends JSON to any route that answers JSON.
+    /// Posts `body` as JSON to `path` and parses the JSON reply.
     pub async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -138,7 +141,8 @@ impl AdminClient {
         })
     }
 
-    /// The verdicts that the daemon holds ready; it asks no other node for them.
+    /// Returns the daemon's current verdict on how well each module is protected. The daemon
+    /// replies without querying other nodes.
     pub async fn verdicts(&self) -> Result<Vec<ModuleVerdict>, ClientError> {
         #[derive(serde::Deserialize)]
         struct Cluster {
@@ -147,8 +151,9 @@ impl AdminClient {
         Ok(read::<Cluster>(&self.request(Method::GET, "/api/v1/cluster").await?)?.modules)
     }
 
-    /// Gives an order; `by` names the detector that gives it, so that the loop guard counts it
-    /// (`None`: an administrator).
+    /// Sends a command to a module. If a checker issues the command, `by` names the checker, and
+    /// the command counts towards the restart limit. For an administrator's command, `by` is
+    /// `None`.
     pub async fn give(
         &self,
         module: &str,
@@ -160,7 +165,7 @@ impl AdminClient {
         self.request(Method::POST, &path).await.map(drop)
     }
 
-    /// The last entries of a module's log, or of the node's.
+    /// Returns the last entries of a module's log, or of the node's log if `module` is `None`.
     pub async fn log(
         &self,
         module: Option<&str>,
@@ -170,7 +175,7 @@ impl AdminClient {
         self.some_of_log(module, &format!("count={count}&all={all}")).await
     }
 
-    /// As [`log`](Self::log), without what scripts and people wrote.
+    /// Like [`log`](Self::log), but omits the entries that scripts and users wrote.
     pub async fn events(
         &self,
         module: Option<&str>,
@@ -189,18 +194,18 @@ impl AdminClient {
         read(&self.request(Method::GET, &format!("/api/v1/{log}?{query}")).await?)
     }
 
-    /// The last entries of the command log.
+    /// Returns the last entries of the command log.
     pub async fn commands(&self, count: usize) -> Result<LogReply, ClientError> {
         read(&self.request(Method::GET, &format!("/api/v1/commands?count={count}")).await?)
     }
 
-    /// Writes a text into a module's log; `level` is `I`, `E` or `W`.
+    /// Writes `text` to a module's log. `level` is `I`, `E` or `W`.
     pub async fn print(&self, module: &str, level: char, text: &str) -> Result<(), ClientError> {
         let path = format!("/api/v1/modules/{module}/log?level={level}");
         self.send(Method::POST, &path, Bytes::from(text.to_owned())).await.map(drop)
     }
 
-    /// Which node of a farm takes a client's new connections.
+    /// Asks which node of a farm accepts new connections from a given client.
     pub async fn explain(
         &self,
         module: &str,
@@ -216,13 +221,14 @@ impl AdminClient {
         read(&self.request(Method::GET, &path).await?)
     }
 
-    /// Makes the daemon read the active modules again.
+    /// Makes the daemon reload the active modules.
     pub async fn reload(&self) -> Result<(), ClientError> {
         self.request(Method::POST, "/api/v1/reload").await.map(drop)
     }
 
-    /// Sends a configuration to the node as a package. Nothing changes there before
-    /// [`apply_staged`](Self::apply_staged); a package that could not be applied is refused now.
+    /// Sends a configuration package to the node, which checks and stores it. The configuration
+    /// takes effect only with [`apply_staged`](Self::apply_staged). This request already fails if
+    /// the node would be unable to apply the package.
     pub async fn stage(
         &self,
         module: &str,
@@ -235,21 +241,22 @@ impl AdminClient {
         read(&self.send(Method::POST, &path, package.into()).await?)
     }
 
-    /// Applies the staged configuration; returns the output of the module's configuration scripts.
+    /// Applies the staged configuration and returns the output of the module's configuration
+    /// scripts.
     pub async fn apply_staged(&self, module: &str) -> Result<SetupReport, ClientError> {
         let path = format!("/api/v1/configurations/{module}/apply");
         let answer = self.request(Method::POST, &path).await?;
-        // A daemon of an earlier release answers with an empty body.
+        // Daemons of earlier releases reply with an empty body.
         if answer.is_empty() { Ok(SetupReport::default()) } else { read(&answer) }
     }
 
-    /// Makes the node run a stopped module no longer; returns the output of its `deconfig` script.
+    /// Deactivates a stopped module on the node and returns the output of its `deconfig` script.
     pub async fn deconfigure(&self, module: &str) -> Result<SetupReport, ClientError> {
         let path = format!("/api/v1/configurations/{module}/deconfig");
         read(&self.request(Method::POST, &path).await?)
     }
 
-    /// Removes an installed module that the node does not run.
+    /// Removes an installed module that is not active on the node.
     pub async fn uninstall(&self, module: &str) -> Result<RemovedModule, ClientError> {
         let path = format!("/api/v1/configurations/{module}/uninstall");
         read(&self.request(Method::POST, &path).await?)
@@ -273,7 +280,7 @@ impl AdminClient {
         self.send(method, path, Bytes::new()).await
     }
 
-    /// Any request; returns the body of the answer.
+    /// Sends an arbitrary request and returns the body of the reply.
     pub async fn send(
         &self,
         method: Method,
@@ -297,7 +304,7 @@ impl AdminClient {
             .method(method)
             .uri(path + &named(key, self.person.as_deref()))
             .header("host", "havre")
-            // Routes that take something else do not look at it.
+            // Routes that expect a body other than JSON ignore this header.
             .header("content-type", "application/json")
             .body(Full::new(body))
             .map_err(|e| unusable(&e))?;

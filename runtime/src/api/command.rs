@@ -1,8 +1,9 @@
-//! Orders to modules in the words of the interface: `.../modules/NAME/ORDER?full=&force=&by=`.
+//! Converts module commands to and from their form in API paths:
+//! `.../modules/NAME/COMMAND?full=&force=&by=`.
 
 use havre_core::effect::ModuleCommand;
 
-/// The order's word: in paths, on the command line and in the command log.
+/// Returns the name that the command has in API paths, on the command line and in the command log.
 pub const fn word_of(command: ModuleCommand) -> &'static str {
     match command {
         ModuleCommand::Start => "start",
@@ -20,7 +21,7 @@ pub const fn word_of(command: ModuleCommand) -> &'static str {
     }
 }
 
-/// The flags `full` and `force` of an order.
+/// Returns the `full` and `force` flags of a command.
 pub const fn flags_of(command: ModuleCommand) -> (bool, bool) {
     match command {
         ModuleCommand::Prim { full_resync, force } => (full_resync, force),
@@ -29,7 +30,8 @@ pub const fn flags_of(command: ModuleCommand) -> (bool, bool) {
     }
 }
 
-/// The order that a word and its flags mean; flags that it does not have are ignored.
+/// Returns the command named `word`, or `None` if there is no such command. Flags that the command
+/// does not take are ignored.
 pub fn command_named(word: &str, full_resync: bool, force: bool) -> Option<ModuleCommand> {
     Some(match word {
         "start" => ModuleCommand::Start,
@@ -53,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_and_flags_of_an_order_name_it_again() {
+    fn a_command_round_trips_through_its_name_and_flags() {
         for command in [
             ModuleCommand::Start,
             ModuleCommand::Prim { full_resync: true, force: false },

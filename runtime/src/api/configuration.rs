@@ -1,16 +1,17 @@
-//! Configurations over the interface: staged on every node first, then applied on each.
+//! The API routes that change a module's configuration. A configuration is first *staged* (checked
+//! and stored) on every node, and then applied on each node.
 //!
-//! | request | answer |
+//! | request | reply |
 //! |---|---|
 //! | `POST /api/v1/configurations/NAME/stage?id=` and a package | [`StagedConfiguration`], or 409 |
-//! | `POST /api/v1/configurations/NAME/apply` | [`SetupReport`] once it is in force, or 409 |
+//! | `POST /api/v1/configurations/NAME/apply` | [`SetupReport`] once applied, or 409 |
 //! | `POST /api/v1/configurations/NAME/unstage` | 202 |
-//! | `POST /api/v1/configurations/NAME/deconfig` | [`SetupReport`] once it is gone, or 409 |
+//! | `POST /api/v1/configurations/NAME/deconfig` | [`SetupReport`] once deactivated, or 409 |
 //! | `POST /api/v1/configurations/NAME/uninstall` | [`RemovedModule`], or 409 |
-//! | `GET /api/v1/configurations` | the [`InstalledEntry`] modules |
+//! | `GET /api/v1/configurations` | an [`InstalledEntry`] for each module |
 //!
-//! The module's configuration scripts ([`setup`]) run here; their output goes into the module's
-//! log.
+//! These routes also run the module's configuration scripts ([`setup`]) and write their output to
+//! the module's log.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -39,11 +40,11 @@ use crate::{
     },
 };
 
-/// Longest time that the scripts of one request take: `apply` runs two.
+/// The longest time that the scripts of one request can take. `apply` runs two scripts.
 pub(super) const SCRIPTS_LIMIT: Duration = SETUP_LIMIT.saturating_mul(2);
 
-/// How long to wait for an answer: `usual`, and longer for the requests of this file, which may run
-/// scripts first.
+/// Returns the timeout for a request to `path`. The routes of this file get more time than `usual`,
+/// because they may run scripts before they reply.
 pub(super) fn grace_period(path: &str, usual: Duration) -> Duration {
     if path.starts_with("/api/v1/configurations/") { usual + SCRIPTS_LIMIT } else { usual }
 }
@@ -62,12 +63,14 @@ pub(super) fn routes() -> Router<Arc<Api>> {
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct StageQuery {
     id: u16,
-    /// Only check it, whatever state the module is in, and keep nothing.
+    /// If true, the node only checks the package, regardless of the module's state, and does not
+    /// keep it.
     #[serde(default)]
     trial: bool,
 }
 
-/// Runs `work` on a blocking thread: here, file access would hold up the agent.
+/// Runs `work` on a blocking thread, because file access on the calling thread would stall the
+/// agent (the node's event loop).
 async fn with_modules<T, W>(state_dir: PathBuf, work: W) -> Result<T, RefusedRequest>
 where
     T: Send + 'static,
@@ -93,18 +96,19 @@ async fn stage(
     body: Bytes,
 ) -> Result<Json<StagedConfiguration>, RefusedRequest> {
     let own = name.clone();
-    let outlook = with_modules(api.state_dir.clone(), move |modules, membership| {
+    let preview = with_modules(api.state_dir.clone(), move |modules, membership| {
         let package = Package::read(&body)?;
         modules.stage(&own, query.id, &package, membership.config())
     });
-    let outlook = outlook.await?;
+    let preview = preview.await?;
     let status = api.inbox.status().await?;
     let running = status.modules.iter().find(|m| m.name == name && m.state != ModuleState::Stop);
-    let untimely = running.filter(|_| !query.trial).and_then(|now| untimely(&outlook, now));
-    let checked = match untimely {
+    let refusal =
+        running.filter(|_| !query.trial).and_then(|now| refusal_while_running(&preview, now));
+    let checked = match refusal {
         Some(refusal) => Err(refusal),
         None => {
-            let report = run_scripts(&api, &outlook.module, &[SetupScript::Confcheck]).await?;
+            let report = run_scripts(&api, &preview.module, &[SetupScript::Confcheck]).await?;
             let refusal = report.complaint().map(|text| Refusal::new(RefusalCode::Conflict, text));
             refusal.map_or(Ok(report.lines), Err)
         }
@@ -114,20 +118,24 @@ async fn stage(
     }
     Ok(Json(StagedConfiguration {
         findings: checked?,
-        signature: outlook.module.signature,
-        revision: outlook.module.revision,
-        active: outlook.active,
-        needs_stop: outlook.needs_stop,
+        signature: preview.module.signature,
+        revision: preview.module.revision,
+        active: preview.active,
+        needs_stop: preview.needs_stop,
         running: running.is_some(),
-        changes: outlook.changes,
+        changes: preview.changes,
     }))
 }
 
-/// Why a module that runs cannot take the configuration now.
-fn untimely(outlook: &ConfigurationPreview, running: &ModuleStatus) -> Option<Refusal> {
+/// Returns the reason why a running module cannot accept the configuration now, or `None` if it
+/// can.
+fn refusal_while_running(
+    preview: &ConfigurationPreview,
+    running: &ModuleStatus,
+) -> Option<Refusal> {
     let ModuleStatus { name, state, phase, .. } = running;
-    if outlook.needs_stop {
-        let changes = outlook.changes.iter().filter(|change| !change.live);
+    if preview.needs_stop {
+        let changes = preview.changes.iter().filter(|change| !change.live);
         let changes: String = changes.map(|change| format!("\n    {change}")).collect();
         let how = format!("havre -H \"*\" shutdown -m {name}");
         let text = format!("such a change needs a stop; stop first: {name} ({how}){changes}");
@@ -154,14 +162,14 @@ async fn apply(
         }
         Err(refused) => refused,
     };
-    // The daemon refused, for example because the module was started after staging. Put the old
-    // folder back, so that it matches what the node runs.
+    // The daemon refused the configuration, for example because the module was started after
+    // staging. Restore the previous folder, so that the files match the running configuration.
     with_modules(api.state_dir.clone(), move |modules, _| modules.take_back(&name, replaced))
         .await?;
     Err(refused)
 }
 
-/// Runs scripts of a configuration, and writes what they print into the module's log.
+/// Runs configuration scripts and writes their output to the module's log.
 async fn run_scripts(
     api: &Api,
     module: &InstalledModule,
@@ -180,14 +188,14 @@ async fn run_scripts(
     Ok(report)
 }
 
-/// Makes this node run a stopped module no longer; it stays installed.
+/// Deactivates a stopped module on this node. The module stays installed.
 async fn deconfig(
     State(api): State<Arc<Api>>,
     Segments(name): Segments<String>,
 ) -> Result<Json<SetupReport>, RefusedRequest> {
     let status = api.inbox.status().await?;
     if status.modules.iter().any(|m| m.name == name && m.state != ModuleState::Stop) {
-        let text = format!("stop it first: havre stop -m {name}");
+        let text = format!("the module is not stopped; stop it first: havre stop -m {name}");
         return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
     }
     let own = name.clone();
@@ -203,7 +211,7 @@ async fn deconfig(
     Ok(Json(report))
 }
 
-/// Removes a module that the node does not run.
+/// Removes a module that is not active on this node.
 async fn uninstall(
     State(api): State<Arc<Api>>,
     Segments(name): Segments<String>,
@@ -234,7 +242,7 @@ mod tests {
     fn only_requests_that_may_run_scripts_have_more_time() {
         let usual = Duration::from_secs(1);
         assert!(grace_period("/api/v1/configurations/db/apply", usual) > SCRIPTS_LIMIT);
-        let of_a_module_of_that_name = "/api/v1/modules/configurations/log";
-        assert_eq!(grace_period(of_a_module_of_that_name, usual), usual);
+        let module_named_configurations = "/api/v1/modules/configurations/log";
+        assert_eq!(grace_period(module_named_configurations, usual), usual);
     }
 }

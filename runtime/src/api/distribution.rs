@@ -1,8 +1,12 @@
-//! One configuration on all nodes of a module, or on none.
+//! Distributes a configuration to all nodes of a module, or to none of them.
 //!
-//! First every node checks the package and stores it durably; only when all have accepted it does
-//! each node apply it, which is a rename. A node that dies in between keeps the old signature: it
-//! reports that, takes no part, and gets the configuration when it is distributed again.
+//! Distribution has two phases. First, every node checks the package and stores it durably
+//! (staging). Once all nodes have accepted the package, each node applies it by renaming a
+//! directory.
+//!
+//! A node that crashes between the two phases keeps its old configuration. Its signature (a digest
+//! of the shared settings) then differs from that of the other nodes. The node reports the mismatch
+//! and does not join the module until the configuration is distributed again.
 
 mod same;
 
@@ -15,22 +19,22 @@ use super::{
 };
 use crate::{packages::setup::SetupReport, system::host::HostSystem};
 
-/// A package, and the nodes that shall run it.
+/// A configuration package and the nodes that are to run it.
 #[derive(Clone, Copy)]
 pub struct PackageDistribution<'a> {
     pub module: &'a str,
     pub id: ModuleId,
-    /// As [`Package::to_zip`](crate::packages::archive::Package::to_zip) makes it.
+    /// The package, as encoded by [`Package::to_zip`](crate::packages::archive::Package::to_zip).
     pub package: &'a [u8],
-    /// Name and client of each node, in the order in which they are asked.
+    /// The name and API client of each node, in the order in which the nodes are contacted.
     pub nodes: &'a [(String, AdminClient)],
 }
 
-/// The configuration is in force on one node at least.
+/// The result of a distribution in which at least one node applied the configuration.
 #[derive(Debug, Default)]
 pub struct DistributionReport {
     pub configured: Vec<ConfiguredNode>,
-    /// Nodes that had accepted the package and then could not apply it.
+    /// The nodes that accepted the package but then failed to apply it.
     pub left_behind: Vec<NodeObjection>,
 }
 
@@ -38,11 +42,12 @@ pub struct DistributionReport {
 pub struct ConfiguredNode {
     pub node: String,
     pub staged: StagedConfiguration,
-    /// Of `config` and `postconfig`; their failure does not take the configuration back.
+    /// The output of the `config` and `postconfig` scripts. If they fail, the configuration still
+    /// stays applied.
     pub scripts: SetupReport,
 }
 
-/// Why one node does not take a configuration.
+/// The reason why a node does not accept a configuration.
 #[derive(Debug, Error)]
 #[error("{node}: {cause}")]
 pub struct NodeObjection {
@@ -52,18 +57,24 @@ pub struct NodeObjection {
 
 #[derive(Debug, Error)]
 pub enum ObjectionCause {
-    /// It refuses, or does not answer.
+    /// The node refused the request or did not reply.
     #[error(transparent)]
     Request(#[from] ClientError),
-    #[error("reads it differently (revision {revision:016x}): is cluster.xml the same there?")]
+    #[error(
+        "interprets the configuration differently (revision {revision:016x}): is cluster.xml \
+        the same on that node?"
+    )]
     OtherReading { revision: u64 },
     #[error(
         "runs {here}, but {other} runs {there}: all nodes of a module need the same system; only \
-         the witness may have another"
+         the witness may run a different one"
     )]
     OtherSystem { here: HostSystem, other: String, there: HostSystem },
-    /// A line `same:` of the module's `confcheck` differs.
-    #[error("{what} is \"{here}\", but \"{there}\" on {other}: make it the same on all nodes")]
+    /// A `same:` line in the output of the module's `confcheck` script differs between nodes.
+    #[error(
+        "{what} is \"{here}\" on this node but \"{there}\" on {other}: make it the same on all \
+         nodes"
+    )]
     NotTheSame { what: String, here: String, other: String, there: String },
 }
 
@@ -76,28 +87,31 @@ impl NodeObjection {
         Self { node: node.to_owned(), cause: cause.into() }
     }
 
-    fn ends_with_a_stop(&self) -> bool {
+    fn is_resolved_by_a_stop(&self) -> bool {
         matches!(&self.cause, ObjectionCause::Request(error)
             if matches!(error.code(), Some(RefusalCode::NeedsStop | RefusalCode::NotReady)))
     }
 
-    /// Each on a new, indented line.
+    /// Formats the objections, each on a new, indented line.
     pub fn list(all: &[Self]) -> String {
         all.iter().map(|one| format!("\n  {one}")).collect()
     }
 }
 
 impl<'a> PackageDistribution<'a> {
-    /// Stages everywhere, then applies. Dropping the future can leave nodes behind: a request
-    /// handler runs it in a task of its own.
+    /// Stages the package on every node, then applies it. If the future is dropped halfway, some
+    /// nodes may keep the old configuration. A request handler must therefore run this future in a
+    /// separate task.
     ///
     /// # Errors
-    /// A node refuses or is silent before the first has applied it.
+    /// Fails if a node refuses or does not reply. After the first node has applied the package,
+    /// such failures are only listed in the report.
     pub async fn run(self) -> Result<DistributionReport, DistributionRefused> {
         let done = match self.stage(StagePurpose::Apply).await {
             Ok(staged) => self.apply(staged).await,
-            // Nobody shall stop an application for a package that is refused afterwards.
-            Err(refused) if refused.0.iter().any(NodeObjection::ends_with_a_stop) => {
+            // A node requires the module to be stopped. Look for other objections first, so that
+            // the user does not stop the application for a package that would be refused anyway.
+            Err(refused) if refused.0.iter().any(NodeObjection::is_resolved_by_a_stop) => {
                 return self.check().await.and(Err(refused));
             }
             Err(refused) => Err(refused),
@@ -108,16 +122,17 @@ impl<'a> PackageDistribution<'a> {
         done
     }
 
-    /// Asks whether every node would take it once the module is stopped. Changes nothing.
+    /// Checks that every node would accept the package once the module is stopped. Changes nothing.
     ///
     /// # Errors
-    /// A node refuses for another reason than the module's state, or is silent.
+    /// Fails if a node does not reply, or refuses for a reason other than the module's state.
     pub async fn check(self) -> Result<(), DistributionRefused> {
         let tried = self.stage(StagePurpose::Trial).await;
-        // A daemon of an earlier release knows no trial: it keeps the package, or asks for a stop.
+        // Daemons of earlier releases ignore the trial flag. Such a daemon may keep the package, so
+        // discard it. The daemon may also ask for a stop, which is not an objection here.
         self.unstage().await;
         let mut objections = tried.err().map_or(Vec::new(), |refused| refused.0);
-        objections.retain(|objection| !objection.ends_with_a_stop());
+        objections.retain(|objection| !objection.is_resolved_by_a_stop());
         if objections.is_empty() { Ok(()) } else { Err(DistributionRefused(objections)) }
     }
 
@@ -127,7 +142,7 @@ impl<'a> PackageDistribution<'a> {
     ) -> Result<Vec<StagedConfiguration>, DistributionRefused> {
         let mut staged: Vec<(&str, StagedConfiguration)> = Vec::new();
         let (mut objections, mut other_reading) = (Vec::new(), None);
-        for (node, client) in self.of_one_system(&mut objections).await {
+        for (node, client) in self.nodes_with_same_system(&mut objections).await {
             match client.stage(self.module, self.id.0, self.package.to_vec(), purpose).await {
                 Ok(answer) if staged.iter().any(|(_, other)| other.revision != answer.revision) => {
                     let cause = ObjectionCause::OtherReading { revision: answer.revision };
@@ -146,8 +161,9 @@ impl<'a> PackageDistribution<'a> {
         Ok(staged.into_iter().map(|(_, answer)| answer).collect())
     }
 
-    /// The nodes that have the system of the first; each other one objects.
-    async fn of_one_system(
+    /// Returns the nodes that run the same operating system as the first node. Adds an objection
+    /// for every other node.
+    async fn nodes_with_same_system(
         self,
         objections: &mut Vec<NodeObjection>,
     ) -> Vec<(&'a str, &'a AdminClient)> {
@@ -173,7 +189,8 @@ impl<'a> PackageDistribution<'a> {
 
     async fn unstage(self) {
         for (_, client) in self.nodes {
-            // A node that cannot be reached keeps the staged package, which nobody will apply.
+            // An unreachable node keeps the staged package, which is harmless because it is never
+            // applied.
             let _ = client.unstage(self.module).await;
         }
     }

@@ -1,20 +1,21 @@
-//! The health check: may a load balancer send clients to this node?
+//! The HTTP health check, which load balancers poll to decide whether to send clients to this node.
 //!
-//! | request | answer |
+//! | request | reply |
 //! |---|---|
 //! | `GET /health/NAME` | 200 if the module is PRIM, ALONE or UP, and Ready; otherwise 404 |
 //! | `GET /var/modules/NAME/ready.txt` | the same |
-//! | `HEAD` of the same | the same without a body |
-//! | `GET /` | leads a browser to the console |
+//! | `HEAD` on either path | the same, without a body |
+//! | `GET /` | redirects a browser to the console |
 //! | anything else | 404, or 405 for other methods |
 //!
-//! There is no authentication: load balancers cannot log in, and the answer only tells the module's
-//! state. The answer is never 503: some balancers take it as a reason to ask again instead of going
-//! elsewhere.
+//! There is no authentication, because load balancers cannot log in and the reply reveals only the
+//! module's state. The status is never 503, because some load balancers react to 503 by retrying
+//! instead of choosing another node.
 //!
-//! The server has its own thread and port. It reads the [`HealthBoard`], which the daemon's loop
-//! updates after each change ([`keep`]), so requests never hold up that loop. If the loop has not
-//! confirmed the board lately, the answer is 404: a daemon that hangs is not healthy.
+//! The server has its own thread and port. It reads the module states from the [`HealthBoard`], so
+//! requests never stall the daemon's event loop. That loop updates the board after each change
+//! ([`keep`]). If the loop has not refreshed the board recently, the reply is 404, because a hung
+//! daemon is not healthy.
 //!
 //! Source of paths and codes: SafeKit 8.2 User's Guide, "health check" of load balancers.
 
@@ -44,23 +45,24 @@ use tokio::{
 use super::{port, thread::ServiceThread};
 use crate::node::agent::Inbox;
 
-/// TCP port unless the daemon is told otherwise. Source: SafeKit's web port.
+/// The default TCP port. Source: SafeKit's web port.
 pub const HEALTH_PORT_DEFAULT: u16 = 9010;
 
-/// Connections at once; a further one ends the oldest.
+/// The maximum number of open connections. At the limit, a new connection closes the oldest one.
 const CONNECTIONS_MAX: usize = 256;
-/// Longest request that is read, in bytes of its line and headers.
+/// The maximum size of the request line and headers, in bytes.
 const HEADER_BYTES_MAX: usize = 8 * 1024;
-/// Headers of a request at most.
+/// The maximum number of headers in a request.
 const HEADERS_MAX: usize = 64;
-/// Time for a client to send its request, counted from its connection or from the last answer.
+/// A client must send its request within this time after it connects, or after the previous reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between two confirmations of the board.
+/// The interval at which the daemon's event loop confirms that the board is current.
 const CONFIRM_PERIOD: Duration = Duration::from_millis(500);
-/// Age of the last confirmation from which on the board is not trusted.
+/// The board is not trusted if its last confirmation is older than this.
 const STALE: Duration = Duration::from_secs(3);
 
-/// The state of each module, and when the daemon's loop last confirmed it.
+/// The state of each module, and the time at which the daemon's event loop last confirmed these
+/// states.
 #[derive(Debug, Clone, Default)]
 pub struct HealthBoard {
     cluster_status: Arc<Mutex<Option<HealthStates>>>,
@@ -79,12 +81,12 @@ pub enum ModuleHealth {
     Ready(State),
     NotReady(State, Phase),
     Unknown,
-    /// The daemon is starting or ending, or its loop hangs.
+    /// The daemon is starting or shutting down, or its event loop is hung.
     Silent,
 }
 
 impl HealthBoard {
-    /// An empty board of a daemon whose console has that port.
+    /// Creates an empty board. Browsers are redirected to the console on `console_port`.
     pub fn beside(console_port: Option<u16>) -> Self {
         Self { console_port, ..Self::default() }
     }
@@ -96,14 +98,14 @@ impl HealthBoard {
         *self.cluster_status() = Some(HealthStates { confirmed: Instant::now(), modules });
     }
 
-    /// Notes that the states on the board are still current.
+    /// Records that the states on the board are still current.
     pub fn confirm(&self) {
         if let Some(cluster_status) = self.cluster_status().as_mut() {
             cluster_status.confirmed = Instant::now();
         }
     }
 
-    /// Makes every answer [`ModuleHealth::Silent`] until the next [`show`](Self::show).
+    /// Makes every module report [`ModuleHealth::Silent`] until the next [`show`](Self::show).
     pub fn clear(&self) {
         *self.cluster_status() = None;
     }
@@ -122,25 +124,25 @@ impl HealthBoard {
     }
 
     fn cluster_status(&self) -> std::sync::MutexGuard<'_, Option<HealthStates>> {
-        // Use a poisoned lock: the picture is replaced as a whole, so a panic cannot leave half of
-        // one.
+        // A poisoned lock is safe to use: the states are replaced as a whole, so a panic cannot
+        // leave them partly updated.
         self.cluster_status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Whether the application of a module runs in this state, or is about to.
+/// Returns whether a module in this state runs its application, or is about to.
 pub const fn serves(state: State) -> bool {
     matches!(state, State::Prim | State::Alone | State::Up)
 }
 
-/// Whether a module in this state serves clients.
+/// Returns whether a module in this state and phase is ready for clients.
 pub(crate) const fn takes_clients(state: State, phase: Phase) -> bool {
     serves(state) && matches!(phase, Phase::Ready)
 }
 
-/// Keeps the board up to date while the agent runs: writes it after each event of the node, and
-/// confirms it in between. It must run on the agent's thread, so that a hanging agent confirms
-/// nothing.
+/// Keeps the board up to date while the agent (the daemon's event loop) runs. It updates the board
+/// after each event of the node, and confirms the board periodically in between. This future must
+/// run on the agent's thread, so that the confirmations stop if the agent hangs.
 pub async fn keep(board: HealthBoard, mut inbox: Inbox) {
     loop {
         let Ok(status) = inbox.status().await else { break };
@@ -159,36 +161,36 @@ pub async fn keep(board: HealthBoard, mut inbox: Inbox) {
     board.clear();
 }
 
-/// Serves `port` on every address of this machine until the result is dropped. If another program
-/// has the port, this logs a warning and tries again until the port is free.
+/// Serves the health check on `port`, on all addresses of this machine, until the returned thread
+/// is dropped. If the port is in use, logs a warning and retries until the port is free.
 pub fn start(port: u16, board: HealthBoard) -> io::Result<ServiceThread> {
     ServiceThread::start("health", async move { serve(port, &board).await })
 }
 
 async fn serve(port: u16, board: &HealthBoard) {
-    let complaint = "health check not served: load balancers see this node as down; free the \
-                     port, or choose another with `havre daemon --health-port`";
-    let listener = port::open(port, "health check", complaint).await;
+    let warning = "health check not served, so load balancers see this node as down: free the \
+        port, or choose another with `havre daemon --health-port`";
+    let listener = port::open(port, "health check", warning).await;
     answer_all(listener, board).await;
 }
 
 async fn answer_all(listener: TcpListener, board: &HealthBoard) {
     let mut open: VecDeque<AbortHandle> = VecDeque::new();
     loop {
-        let complaint = "health check: a connection was not accepted";
-        let (stream, _) = port::accept(&listener, complaint).await;
+        let warning = "health check: cannot accept a connection";
+        let (stream, _) = port::accept(&listener, warning).await;
         open.retain(|connection| !connection.is_finished());
         if open.len() >= CONNECTIONS_MAX
             && let Some(oldest) = open.pop_front()
         {
             oldest.abort();
         }
-        open.push_back(tokio::spawn(converse(stream, board.clone())).abort_handle());
+        open.push_back(tokio::spawn(serve_connection(stream, board.clone())).abort_handle());
     }
 }
 
-async fn converse(stream: TcpStream, board: HealthBoard) {
-    // Without it, answers are slower but arrive.
+async fn serve_connection(stream: TcpStream, board: HealthBoard) {
+    // If this option cannot be set, replies are only slower.
     let _ = stream.set_nodelay(true);
     let service = service_fn(|request| {
         let response = answer(&board, &request);
@@ -197,11 +199,11 @@ async fn converse(stream: TcpStream, board: HealthBoard) {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
     builder.max_buf_size(HEADER_BYTES_MAX).max_headers(HEADERS_MAX);
-    // An error of the client ends its connection only.
+    // A client's error affects only that client's connection.
     let _ = builder.serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// The module that a path asks about.
+/// Extracts the module name from a health check path.
 fn module_of(path: &str) -> Option<&str> {
     let name = match path.strip_prefix("/health/") {
         Some(name) => name,
@@ -210,8 +212,8 @@ fn module_of(path: &str) -> Option<&str> {
     (!name.is_empty() && !name.contains('/')).then_some(name)
 }
 
-/// Where a browser that asks for `/` finds the console. Load balancers get none: some count a
-/// redirection as healthy.
+/// Returns the console's URL if the request is a browser's request for `/`. Other clients are not
+/// redirected, because some load balancers treat a redirect as healthy.
 fn console_for(board: &HealthBoard, request: &Request<Incoming>) -> Option<HeaderValue> {
     let header = |name| request.headers().get(name)?.to_str().ok();
     let is_browser = header(ACCEPT)?.contains("text/html");
@@ -221,7 +223,7 @@ fn console_for(board: &HealthBoard, request: &Request<Incoming>) -> Option<Heade
 }
 
 fn answer(board: &HealthBoard, request: &Request<Incoming>) -> Response<Full<Bytes>> {
-    let (status, words) = if request.method() != Method::GET && request.method() != Method::HEAD {
+    let (status, body) = if request.method() != Method::GET && request.method() != Method::HEAD {
         (StatusCode::METHOD_NOT_ALLOWED, "GET or HEAD\n".to_owned())
     } else {
         match module_of(request.uri().path()) {
@@ -236,7 +238,7 @@ fn answer(board: &HealthBoard, request: &Request<Incoming>) -> Response<Full<Byt
             },
         }
     };
-    let mut response = Response::new(Full::new(Bytes::from(words)));
+    let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));

@@ -1,7 +1,8 @@
-//! The daemon's interface on its own machine: a socket in the state directory that only its owner
-//! may open.
+//! The local endpoint of the daemon's API. It is a Unix socket in the state directory, and only the
+//! socket's owner may open it.
 //!
-//! On Windows it is a named pipe, and the file of the socket holds the pipe's name.
+//! On Windows the endpoint is a named pipe, and the socket file is a plain file that identifies the
+//! pipe.
 
 #[cfg(windows)]
 mod pipe;
@@ -18,13 +19,13 @@ pub use self::pipe::PipeMaker;
 #[cfg(windows)]
 pub(crate) use self::pipe::{connect, listen};
 
-/// Where the socket of a state directory is.
+/// Returns the path of the socket in a state directory.
 pub fn socket(state_dir: &Path) -> PathBuf {
     state_dir.join("havre.sock")
 }
 
-/// Opens the socket with mode 0600. The caller must hold the lock of the state directory: only then
-/// is a socket that exists a leftover, which may be removed.
+/// Listens on the socket, with mode 0600. The caller must hold the lock on the state directory,
+/// because only that lock proves that an existing socket is stale and may be removed.
 #[cfg(unix)]
 pub(crate) fn listen(socket: &Path) -> io::Result<Listener> {
     use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! The answers of the interface, as JSON. Within version 1, fields are added but never changed.
+//! The JSON replies of the API. Within API version 1, fields may be added but never changed.
 
 use std::collections::BTreeMap;
 
@@ -17,22 +17,22 @@ use crate::{events::log::LogEntry, system::filter::FilterStatus};
 /// The state of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeSnapshot {
-    /// On the node's own clock.
+    /// The current time on the node's own clock.
     pub now: Instant,
     pub node: NodeStatus,
-    /// For each module that waits: why, and what to do.
+    /// For each waiting module, the reason why it waits and what to do about it.
     pub waits: BTreeMap<String, String>,
-    /// For each farm with packet filters: what they counted.
+    /// For each farm that has packet filters, the counters of those filters.
     #[serde(default)]
     pub filters: BTreeMap<String, Vec<FilterStatus>>,
-    /// The modules whose resync waits for `havre quarantine confirm` on this node. A daemon of 0.2.0
-    /// or earlier does not send it.
+    /// The modules whose resync is paused until `havre quarantine confirm` is run on this node.
+    /// Daemons of release 0.2.0 or earlier do not send this field.
     #[serde(default)]
     pub paused_resyncs: Option<Vec<String>>,
 }
 
 impl NodeSnapshot {
-    /// Adds to the state of a node why its modules wait, in words.
+    /// Builds a snapshot from the node's status, adding a readable reason for each waiting module.
     pub fn of(now: Instant, node: NodeStatus) -> Self {
         let words = |module: &havre_core::status::ModuleStatus| {
             let text = match module.wait.as_ref()? {
@@ -40,8 +40,8 @@ impl NodeSnapshot {
                     let peer = module.peers.iter().find(|peer| peer.node == *id);
                     let name = peer.map_or(&node.name, |peer| &peer.name);
                     format!(
-                        "the witness says that {name} may still be primary: look there, or wait \
-                         until it is heard"
+                        "the witness reports that {name} may still be primary: check that node, \
+                         or wait until its heartbeats resume"
                     )
                 }
                 reason => reason.to_string(),
@@ -52,12 +52,13 @@ impl NodeSnapshot {
         Self { now, node, waits, filters: BTreeMap::new(), paused_resyncs: None }
     }
 
-    /// Whether the resync of this module waits for a confirmation on this node.
+    /// Returns whether the resync of module `name` waits for a confirmation on this node.
     pub fn is_resync_paused(&self, name: &str) -> bool {
         let Some(module) = self.node.modules.iter().find(|module| module.name == name) else {
             return false;
         };
-        // The secondary of a virtual disk waits, while that of a directory reports a problem.
+        // For a virtual disk, the secondary reports a paused resync in the field `wait`. For a
+        // directory, it uses the field `problem`.
         let ((Some(WaitReason::Volume(text)), _) | (_, Some(text))) =
             (&module.wait, &module.problem)
         else {
@@ -70,11 +71,11 @@ impl NodeSnapshot {
     }
 }
 
-/// Which node of a farm takes a client.
+/// Explains which node of a farm serves a given client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ExplainReply {
     pub explanation: Explanation,
-    /// The explanation in words.
+    /// The explanation as readable text.
     pub words: String,
 }
 
@@ -87,27 +88,28 @@ pub struct LogReply {
 /// The nodes of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeNames {
-    /// The node that answers.
+    /// The name of the node that replies.
     pub own: String,
-    /// All of them, the one that answers included, in the order of `cluster.xml`.
+    /// The names of all nodes, including the node that replies, in the order of `cluster.xml`.
     pub nodes: Vec<String>,
 }
 
 /// A configuration that a node has checked and stored, and can apply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StagedConfiguration {
-    /// Digest of what the nodes must agree about.
+    /// A digest of the settings that must be equal on all nodes.
     pub signature: u64,
-    /// Digest of the whole configuration.
+    /// A digest of the whole configuration.
     pub revision: u64,
     /// Whether a configuration of the module is active now.
     pub active: bool,
-    /// Whether the module must be stopped for it.
+    /// Whether the module must be stopped before the configuration can be applied.
     pub needs_stop: bool,
     pub running: bool,
-    /// What differs from the active one.
+    /// The differences from the active configuration.
     pub changes: Vec<ConfigurationChange>,
-    /// What the module's `confcheck` printed; empty if the node's release does not tell.
+    /// The output of the module's `confcheck` script. It is empty if the node runs an older release
+    /// that does not send it.
     #[serde(default)]
     pub findings: Vec<String>,
 }
@@ -117,22 +119,22 @@ pub struct StagedConfiguration {
 pub struct InstalledEntry {
     pub id: u16,
     pub name: String,
-    /// Whether the node runs it as it is installed.
+    /// Whether the active configuration is the same as the installed one.
     pub applied: bool,
 }
 
 /// A module that was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RemovedModule {
-    /// The package in which the node keeps it.
+    /// The path of the package file that holds the node's backup of the removed module.
     pub kept: String,
 }
 
-/// Why a request was not carried out, and what to do.
+/// The reason why a request failed, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorReply {
     pub error: String,
-    /// A stable code for programs. A daemon of 0.2.0 or earlier does not send it.
+    /// A stable error code for programs. Daemons of release 0.2.0 or earlier do not send it.
     #[serde(default)]
     pub code: Option<RefusalCode>,
 }
@@ -144,29 +146,32 @@ impl From<ErrorReply> for Refusal {
     }
 }
 
-/// A verdict in words for people.
+/// A verdict as readable text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VerdictSentences {
-    /// Without a full stop.
+    /// A short summary, without a final full stop.
     pub headline: String,
     pub cause: String,
-    /// Empty if there is nothing to do.
+    /// What to do. It is empty if no action is needed.
     pub remedy: String,
 }
 
-/// Whether the application of a module is safe, by what all its nodes say.
+/// The verdict on a module, which says whether its application would survive a failure now. It is
+/// based on the reports of all the module's nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModuleVerdict {
     pub name: String,
-    /// Names of its nodes.
+    /// The names of the module's nodes.
     pub members: Vec<String>,
-    /// Its virtual IP addresses, if the answering node runs it.
+    /// The module's virtual IP addresses. The list is empty unless the module is configured on the
+    /// node that replies.
     #[serde(default)]
     pub addresses: Vec<std::net::IpAddr>,
     pub verdict: Verdict,
-    /// Since when the answering node has seen this protection, in milliseconds since 1970.
+    /// The time at which the replying node first saw the current level of protection, in
+    /// milliseconds since 1970.
     pub since_ms: u64,
     pub sentences: VerdictSentences,
-    /// The verdict's advice in words.
+    /// The verdict's advice as readable text.
     pub advice: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! TCP ports that the daemon serves on every address of this machine.
+//! Opens the TCP ports that the daemon serves on all addresses of this machine.
 
 use std::{
     io,
@@ -12,20 +12,21 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-/// Connections that may wait to be accepted.
+/// The maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
-/// Pause before the port is tried again when another program has it.
+/// The delay before retrying a port that is in use.
 const RETRY: Duration = Duration::from_secs(10);
-/// Pause after a connection that could not be accepted, for example for want of descriptors.
+/// The delay after a failed accept, for example because the process has run out of file
+/// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Opens a port for what `service` names. If another program has the port, this logs `complaint`
-/// and tries again until the port is free.
-pub async fn open(port: u16, service: &str, complaint: &str) -> TcpListener {
+/// Listens on `port` for the named `service`. If the port is in use, logs `warning` and retries
+/// until the port is free.
+pub async fn open(port: u16, service: &str, warning: &str) -> TcpListener {
     let listener = loop {
         match listen(port) {
             Ok(listener) => break listener,
-            Err(error) => warn!(port, %error, "{complaint}"),
+            Err(error) => warn!(port, %error, "{warning}"),
         }
         sleep(RETRY).await;
     };
@@ -35,18 +36,18 @@ pub async fn open(port: u16, service: &str, complaint: &str) -> TcpListener {
     listener
 }
 
-/// The next connection. Logs `complaint` for those that could not be accepted.
-pub async fn accept(listener: &TcpListener, complaint: &str) -> (TcpStream, SocketAddr) {
+/// Accepts the next connection. Logs `warning` for each failed attempt.
+pub async fn accept(listener: &TcpListener, warning: &str) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
-            Err(error) => warn!(%error, "{complaint}"),
+            Err(error) => warn!(%error, "{warning}"),
         }
         sleep(ACCEPT_PAUSE).await;
     }
 }
 
-/// Opens the port for IPv6 and IPv4, or for IPv4 alone where there is no IPv6.
+/// Listens on IPv6 and IPv4, or only on IPv4 if IPv6 is unavailable.
 fn listen(port: u16) -> io::Result<TcpListener> {
     let both = bind((Ipv6Addr::UNSPECIFIED, port).into());
     match both {

@@ -1,8 +1,8 @@
-//! The interface between nodes: each daemon serves its own to the members of its cluster over TLS,
-//! and passes requests for `/api/v1/nodes/NODE/...` on to that node.
+//! The API between nodes. Each daemon serves its API to the other members of the cluster over TLS,
+//! and forwards requests for `/api/v1/nodes/NODE/...` to the named node.
 //!
-//! Both sides show a certificate of the cluster's authority. Every member may give every order:
-//! root of one node commands the whole cluster, as with SafeKit's `-H`.
+//! Both sides present a certificate issued by the cluster's CA (certificate authority). Any member
+//! may send any command, so root on one node controls the whole cluster, as with SafeKit's `-H`.
 
 mod door;
 
@@ -38,43 +38,43 @@ use crate::{
     system::probe::names,
 };
 
-/// TCP port unless the daemon is told otherwise. Source: SafeKit's HTTPS port.
+/// The default TCP port. Source: SafeKit's HTTPS port.
 pub const ADMIN_PORT_DEFAULT: u16 = 9453;
 
-/// Largest answer that is read, in bytes.
+/// The maximum size of a reply, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Longest time from a connection to its request.
+/// The timeout for the TLS handshake. The server allows the same time for the request's headers.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time until one address of a node answers.
+/// The timeout for connecting to one address of a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest time until a node has answered a request. Shorter than the client's own time-out, so
-/// that the user learns which node is silent.
+/// The timeout for another node's reply. It is shorter than the client's own timeout, so that the
+/// user gets an error that names the unresponsive node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Why another node did not answer.
+/// The reason why a request to another node got no reply.
 #[derive(Debug, Error)]
 pub enum RemoteError {
     #[error("\"{name}\" is not a node of this cluster ({})", .known.join(", "))]
     UnknownNode {
         name: String,
-        /// Every node of the cluster, this one included.
+        /// All nodes of the cluster, including this node.
         known: Vec<String>,
     },
     #[error("{node} cannot be reached ({tried}): is its daemon running, and TCP port {port} open?")]
     Unreachable {
         node: String,
         port: u16,
-        /// Each address with its error.
+        /// Each address that was tried, with its error.
         tried: String,
     },
-    /// The TLS handshake failed, for example because another node has that address.
+    /// The TLS handshake failed, for example because a different node has that address.
     #[error("{0}")]
     Untrusted(#[from] TlsError),
-    /// The connection ended or timed out before the whole answer had come.
+    /// The connection was closed or timed out before the whole reply arrived.
     #[error("{node} does not answer: {error}")]
     Silent {
         node: String,
-        /// What the connection reported, or the time-out that passed.
+        /// The connection's error, or the timeout that expired.
         error: String,
     },
 }
@@ -96,12 +96,13 @@ pub struct RemoteNodes {
 }
 
 impl RemoteNodes {
-    /// The neighbours of `own`, whose daemons serve `port`.
+    /// Creates a client with which node `own` reaches the other nodes, whose daemons listen on
+    /// `port`.
     pub fn new(config: ClusterConfig, own: NodeId, security: StreamSecurity, port: u16) -> Self {
         Self { config, own, security, port }
     }
 
-    /// Includes this node.
+    /// Returns the names of all nodes, including this node.
     pub fn names(&self) -> &[String] {
         &self.config.nodes
     }
@@ -110,7 +111,8 @@ impl RemoteNodes {
         self.config.name_of(self.own)
     }
 
-    /// The node with this name or address; `None` if none of the cluster has it.
+    /// Returns the name of the node that has `addr` as its name or address, or `None` if the
+    /// cluster has no such node.
     pub fn node_at(&self, addr: &str) -> Option<&str> {
         let has = |node: &NodeId| {
             self.config.name_of(*node) == addr || addresses(&self.config, *node).contains(&addr)
@@ -118,7 +120,7 @@ impl RemoteNodes {
         self.config.node_ids().find(has).map(|node| self.config.name_of(node))
     }
 
-    /// Sends a request to a node and returns its answer; `path` begins with `/api/`.
+    /// Sends a request to a node and returns the reply. `path` must begin with `/api/`.
     pub async fn ask(
         &self,
         node: &str,
@@ -160,12 +162,12 @@ impl RemoteNodes {
             };
             match timeout(CONNECT_TIMEOUT, attempt).await {
                 Ok(Ok(stream)) => {
-                    // Without it, answers are slower but arrive.
+                    // If this option cannot be set, replies are only slower.
                     let _ = stream.set_nodelay(true);
                     return Ok(stream);
                 }
                 Ok(Err(error)) => tried.push(format!("{name}: {error}")),
-                Err(_) => tried.push(format!("{name}: silent")),
+                Err(_) => tried.push(format!("{name}: timed out")),
             }
         }
         let (node, tried) = (node.to_owned(), tried.join(", "));
@@ -177,7 +179,7 @@ fn silent(node: &str, error: &dyn fmt::Display) -> RemoteError {
     RemoteError::Silent { node: node.to_owned(), error: error.to_string() }
 }
 
-/// The addresses of a node; those in networks with `command="on"` come first.
+/// Returns the addresses of a node. Addresses in networks with `command="on"` come first.
 fn addresses(config: &ClusterConfig, node: NodeId) -> Vec<&str> {
     let on = |lan: &&Lan| lan.command;
     let lans = config.lans.iter().filter(on).chain(config.lans.iter().filter(|lan| !lan.command));
@@ -192,18 +194,18 @@ fn addresses(config: &ClusterConfig, node: NodeId) -> Vec<&str> {
     found
 }
 
-/// Why a request has no answer.
+/// The reason why a request got no usable reply.
 #[derive(Debug, Error)]
 pub enum ExchangeError {
-    /// The connection ended before an answer had begun.
+    /// The connection was closed before the reply began.
     #[error(transparent)]
     Unanswered(#[from] hyper::Error),
-    /// The answer is too long, or was cut.
+    /// The reply is too long or truncated.
     #[error(transparent)]
     Unreadable(#[from] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Sends the only request of a connection, and reads the answer.
+/// Sends a single request on the connection and reads the reply.
 pub async fn exchange<S>(
     stream: S,
     request: Request<Full<Bytes>>,
@@ -225,12 +227,12 @@ where
     answer
 }
 
-/// Serves `router` to the members of the cluster, on `port` of every address of this machine. If
-/// another program has the port, this logs a warning and tries again until the port is free.
+/// Serves `router` to the members of the cluster on `port`, on all addresses of this machine. If
+/// the port is in use, logs a warning and retries until the port is free.
 pub async fn serve(port: u16, security: StreamSecurity, router: Router) {
-    let complaint = "commands of other nodes are not served: free the port, or choose another on \
-                     every node with `havre daemon --admin-port`";
-    let listener = port::open(port, "commands of other nodes", complaint).await;
+    let warning = "cannot accept commands from other nodes: free the port, or choose another on \
+        every node with `havre daemon --admin-port`";
+    let listener = port::open(port, "commands of other nodes", warning).await;
     MemberListener::new(security, router).attend(&listener).await;
 }
 

@@ -1,26 +1,26 @@
-//! The interface of a daemon, version 1:
+//! The routes of the daemon's API, version 1:
 //!
-//! | request | answer |
+//! | request | reply |
 //! |---|---|
 //! | `GET /api/v1/status` | [`NodeSnapshot`] |
-//! | `POST /api/v1/modules/NAME/ORDER?full=&force=&by=` | 202, or 409 with a [`ErrorReply`] |
+//! | `POST /api/v1/modules/NAME/COMMAND?full=&force=&by=` | 202, or 409 with an [`ErrorReply`] |
 //! | `POST /api/v1/modules/NAME/resource`, `switch`, `class`, `loop` | see [`checks`] |
 //! | `/api/v1/modules/NAME/quarantine`, and below it | see [`quarantine`] |
 //! | `/api/v1/modules/NAME/verification` | see [`verification`] |
 //! | `GET /api/v1/modules/NAME/log?count=&all=&events=&after=&before=&search=` | [`LogReply`] |
 //! | `GET /api/v1/modules/NAME/explain?client=&client_port=&to=&protocol=&port=` | `ExplainReply` |
-//! | `GET /api/v1/log?count=&all=` | [`LogReply`] of the node itself |
-//! | `POST /api/v1/modules/NAME/log?level=I\|E\|W` with a text | 202: the text is in the log |
+//! | `GET /api/v1/log?count=&all=` | [`LogReply`] with the node's own log |
+//! | `POST /api/v1/modules/NAME/log?level=I\|E\|W` with a text | 202 once the text is logged |
 //! | `GET /api/v1/about` | [`NodeDescription`] |
-//! | `GET /api/v1/commands?count=` | [`LogReply`]: the orders given to this node |
-//! | `POST /api/v1/reload` | 202 once the active modules were read again |
+//! | `GET /api/v1/commands?count=` | [`LogReply`] with the commands that this node received |
+//! | `POST /api/v1/reload` | 202 once the active modules have been reloaded |
 //! | `POST /api/v1/configurations/NAME/...` | see [`super::configuration`] |
 //! | `GET /api/v1/nodes` | [`NodeNames`] |
-//! | any of `/api/v1/nodes/NODE/...` | what node NODE answers to `/api/v1/...` |
+//! | any request to `/api/v1/nodes/NODE/...` | the reply of node NODE to `/api/v1/...` |
 //!
-//! Only root of this machine can open the socket ([`super::local`]), so nothing further is checked.
-//! The other nodes get the same interface without the last two rows ([`super::remote`]): a request
-//! is passed on once at most.
+//! These routes do not authenticate the caller, because only root on this machine can open the
+//! socket ([`super::local`]). Other nodes get the same API without the last two rows
+//! ([`super::remote`]), so a request is forwarded at most once.
 
 pub mod checks;
 pub mod quarantine;
@@ -76,30 +76,31 @@ use crate::{
     volume::quarantine::QuarantineRecords,
 };
 
-/// Entries of a log that are returned unless the request says otherwise.
+/// The number of log entries that are returned by default.
 pub const LOG_COUNT_DEFAULT: usize = 300;
-/// Entries of a log that are returned at most.
+/// The maximum number of log entries in a reply.
 pub const LOG_COUNT_MAX: usize = 100_000;
 
-/// Largest request that is passed on to another node, in bytes.
+/// The maximum size of a request that is forwarded to another node, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Lines of one printed text that are kept.
+/// The maximum number of lines that one request can write to a log. Further lines are dropped.
 const PRINT_LINES_MAX: usize = 100;
-/// Characters of one printed line that are kept.
+/// The maximum number of characters in each of those lines. Longer lines are truncated.
 const PRINT_LINE_CHARS_MAX: usize = 2_000;
 
-/// A request to read the active modules again.
+/// A request to reload the active modules. It consists only of the channel on which the result is
+/// sent.
 pub type Reload = oneshot::Sender<Result<(), ReloadError>>;
 
-/// Why the active modules are not in force after they were read again.
+/// The reason why a reload of the active modules did not take effect.
 #[derive(Debug, Error)]
 pub enum ReloadError {
     #[error(transparent)]
     Modules(#[from] ModuleError),
     #[error(transparent)]
     Records(#[from] StoreError),
-    /// These run; nothing has changed.
+    /// The listed modules are running and must be stopped first. Nothing was changed.
     #[error("such a change needs a stop; stop first: {}", .0.join(", "))]
     NeedsStop(Vec<String>),
     /// The operating system cannot set the module up.
@@ -119,23 +120,23 @@ pub enum ReloadError {
 pub struct Api {
     pub inbox: Inbox,
     pub state_dir: PathBuf,
-    /// The clock of the node: it counts from the machine's boot.
+    /// Reads the node's clock, which counts from the machine's boot.
     pub clock: fn() -> Instant,
     pub reload: mpsc::UnboundedSender<Reload>,
     pub log: LogHandle,
-    /// Reads what packet filters counted.
+    /// Reads the counters of the packet filters.
     pub filters: FilterReader,
-    /// `None` if the daemon runs with `--admin-port off`.
+    /// The client for the other nodes. It is `None` if the daemon runs with `--admin-port off`.
     pub neighbours: Option<Arc<RemoteNodes>>,
     /// The routes that the console adds.
     pub console: Router,
 }
 
-/// Who gives an order, as the command log shows it: `root`, `root@NODE`, or a person.
+/// The author of a command, as the command log shows it: `root`, `root@NODE`, or a user's name.
 #[derive(Debug, Clone)]
 pub struct Caller(pub String);
 
-/// A refused request, with the HTTP status of the answer.
+/// A refused request, with the HTTP status of the reply.
 #[derive(Debug)]
 pub struct RefusedRequest {
     pub status: StatusCode,
@@ -143,7 +144,7 @@ pub struct RefusedRequest {
 }
 
 impl RefusedRequest {
-    /// A refusal with the general code for this status.
+    /// Creates a refusal whose code is the generic code for the HTTP `status`.
     pub fn new(status: StatusCode, text: impl Into<String>) -> Self {
         let code = match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RefusalCode::Forbidden,
@@ -177,17 +178,17 @@ impl IntoResponse for RefusedRequest {
     }
 }
 
-/// The interface's routes for this machine.
+/// Returns all routes, for callers on this machine.
 pub fn routes(api: Api) -> Router {
     let nodes = Router::new()
         .route("/api/v1/nodes", get(nodes))
-        .route("/api/v1/nodes/{node}/{*rest}", any(passed_on))
+        .route("/api/v1/nodes/{node}/{*rest}", any(forward))
         .with_state(Arc::new(api.clone()));
     node_routes(api).merge(nodes).layer(Extension(Caller("root".to_owned())))
 }
 
-/// The routes that concern this node only; the other nodes may use them. The server must add a
-/// [`Caller`] to each request, or the handlers of orders fail.
+/// Returns the routes that concern only this node. Other nodes may use these routes too. The server
+/// must add a [`Caller`] to each request, because the command handlers fail without one.
 pub fn node_routes(api: Api) -> Router {
     let console = api.console.clone();
     Router::new()
@@ -213,7 +214,8 @@ struct PersonQuery {
     person: String,
 }
 
-/// Root and the other nodes may say with `person=` for whom they ask.
+/// Replaces the [`Caller`] with the value of the `person=` parameter. Root and the other nodes use
+/// this parameter to name the user on whose behalf they act.
 async fn on_behalf(mut request: Request) -> Request {
     if let Ok(Query(PersonQuery { person })) = Query::try_from_uri(request.uri()) {
         request.extensions_mut().insert(Caller(person));
@@ -222,10 +224,10 @@ async fn on_behalf(mut request: Request) -> Request {
 }
 
 impl Caller {
-    /// Writes what was asked for, and the outcome, into the command log.
+    /// Writes a command and its outcome to the command log.
     pub fn note(&self, log: &LogHandle, command: &str, outcome: &str) {
         let text = format!("{command} | {} | {outcome}", self.0);
-        // The order stands even if its log entry is lost.
+        // The command remains valid even if its log entry is lost.
         log.write(COMMAND_LOG, LogEntry::of_text(EventLevel::Event, "command", &text));
     }
 }
@@ -246,7 +248,8 @@ async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, Refus
     Ok(Json(NodeSnapshot { filters, paused_resyncs, ..NodeSnapshot::of((api.clock)(), node) }))
 }
 
-/// What the packet filters of farms counted. One that cannot be read is left out, with a warning.
+/// Reads the counters of the farms' packet filters. If a farm's counters cannot be read, logs a
+/// warning and omits that farm.
 async fn filters(api: &Api, node: &NodeStatus) -> BTreeMap<String, Vec<FilterStatus>> {
     let farms = node.modules.iter().filter(|module| module.farm.is_some());
     let farms: Vec<_> = farms.map(|module| (module.module, module.name.clone())).collect();
@@ -262,7 +265,9 @@ async fn filters(api: &Api, node: &NodeStatus) -> BTreeMap<String, Vec<FilterSta
                 Ok(filters) => {
                     all.insert(name, filters);
                 }
-                Err(error) => warn!(module = name, %error, "packets cannot be counted"),
+                Err(error) => {
+                    warn!(module = name, %error, "cannot read the counters of the packet filter")
+                }
             }
         }
         all
@@ -290,7 +295,7 @@ pub struct CommandQuery {
     full: bool,
     #[serde(default)]
     force: bool,
-    /// The detector in whose name the order is given; `None`: an administrator.
+    /// The checker that issues the command. It is absent if an administrator issues the command.
     by: Option<String>,
 }
 
@@ -309,7 +314,7 @@ async fn command(
     done
 }
 
-/// Writes an order and its outcome into the command log.
+/// Writes a command and its outcome to the command log.
 fn note_command(api: &Api, caller: &Caller, command: &str, refused: Option<&RefusedRequest>) {
     caller.note(
         &api.log,
@@ -326,7 +331,7 @@ async fn give_command(
 ) -> Result<StatusCode, RefusedRequest> {
     let module = module_named(api, name).await?;
     let Some(module_command) = command_named(module_command, query.full, query.force) else {
-        let text = format!("\"{module_command}\" is not an order");
+        let text = format!("\"{module_command}\" is not an order"); // Stored name.
         return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
     };
     let command = match &query.by {
@@ -336,7 +341,7 @@ async fn give_command(
     give(api, command).await
 }
 
-/// Gives a command that can only be accepted or refused.
+/// Sends a command that the node can only accept or refuse, and that returns no data.
 async fn give(api: &Api, command: Command) -> Result<StatusCode, RefusedRequest> {
     match api.inbox.ask(command).await? {
         Answer::Refused(refusal) => Err(refusal.into()),
@@ -375,7 +380,7 @@ async fn explain(
         Answer::Explained { explanation, words } => Ok(Json(ExplainReply { explanation, words })),
         Answer::Refused(refusal) => Err(refusal.into()),
         _ => {
-            let text = "the node did not explain it".to_owned();
+            let text = "the node did not reply with an explanation".to_owned();
             Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, text))
         }
     }
@@ -386,14 +391,14 @@ pub struct LogQuery {
     count: Option<usize>,
     #[serde(default)]
     all: bool,
-    /// Leaves out what scripts and people wrote.
+    /// Omits the entries that scripts and users wrote.
     #[serde(default)]
     events: bool,
-    /// Only entries from this moment on, in milliseconds since 1970 on that node's clock.
+    /// Selects entries at or after this time, in milliseconds since 1970 on the node's clock.
     after: Option<u64>,
-    /// Only entries before this moment.
+    /// Selects entries before this time.
     before: Option<u64>,
-    /// Only entries whose text contains this, in any case.
+    /// Selects entries whose text contains this string, ignoring case.
     search: Option<String>,
 }
 
@@ -425,7 +430,7 @@ pub struct PrintQuery {
     level: char,
 }
 
-/// Writes a text of a script or an operator into a module's log, line by line.
+/// Writes a script's or operator's text to a module's log, with one entry for each line.
 async fn print(
     State(api): State<Arc<Api>>,
     Segments(name): Segments<String>,
@@ -438,21 +443,23 @@ async fn print(
         'E' => EventLevel::Event,
         'W' => EventLevel::Warning,
         _ => {
-            let text = "the level of a text is I, E or W".to_owned();
+            let text = "the log level must be I, E or W".to_owned();
             return Err(RefusedRequest::new(StatusCode::BAD_REQUEST, text));
         }
     };
     for line in text.lines().take(PRINT_LINES_MAX) {
         let line: String = line.chars().take(PRINT_LINE_CHARS_MAX).collect();
         if !api.log.write(&name, LogEntry::of_text(level, USER, &line)) {
-            let text = "the log cannot take the text now: its disk is too slow".to_owned();
+            let text =
+                "cannot write the text to the log now: the log's disk is too slow".to_owned();
             return Err(RefusedRequest::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
     }
     Ok(StatusCode::ACCEPTED)
 }
 
-/// Reads a log on a blocking thread: here, its megabytes would hold up the agent.
+/// Reads a log on a blocking thread, because reading megabytes on the calling thread would stall
+/// the agent (the node's event loop).
 async fn read_log(
     api: &Api,
     name: &str,
@@ -485,8 +492,8 @@ async fn nodes(State(api): State<Arc<Api>>) -> Result<Json<NodeNames>, RefusedRe
     Ok(Json(NodeNames { own, nodes: neighbours.names().to_vec() }))
 }
 
-/// Passes a request on to the node that it names; this node may be named too.
-async fn passed_on(
+/// Forwards a request to the node named in its path, which may be this node.
+async fn forward(
     State(api): State<Arc<Api>>,
     Segments((node, rest)): Segments<(String, String)>,
     Extension(caller): Extension<Caller>,
@@ -497,7 +504,7 @@ async fn passed_on(
     let path = format!("/api/v1/{rest}{query}");
     let (head, body) = request.into_parts();
     if node == neighbours.own_name() {
-        // Build a new request: this one carries the outer route's path parameters.
+        // Build a new request, because the original carries the path parameters of the outer route.
         let mut own = Request::new(body);
         *own.method_mut() = head.method;
         *own.headers_mut() = head.headers;
@@ -523,7 +530,7 @@ async fn passed_on(
 }
 
 fn no_such_path(path: &str) -> RefusedRequest {
-    RefusedRequest::new(StatusCode::NOT_FOUND, format!("{path} is no path of this interface"))
+    RefusedRequest::new(StatusCode::NOT_FOUND, format!("{path} is not a path of the API"))
 }
 
 fn status_for(error: &RemoteError) -> StatusCode {
@@ -539,7 +546,7 @@ async fn reload(State(api): State<Arc<Api>>) -> Result<StatusCode, RefusedReques
     reload_now(&api).await
 }
 
-/// Makes the daemon read the active modules again.
+/// Makes the daemon reload the active modules, and waits for the result.
 pub(super) async fn reload_now(api: &Api) -> Result<StatusCode, RefusedRequest> {
     let stopping = || {
         RefusedRequest::new(StatusCode::SERVICE_UNAVAILABLE, "the daemon is stopping".to_owned())

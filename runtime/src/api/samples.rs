@@ -8,7 +8,7 @@ use havre_core::{
     time::Instant,
 };
 
-/// A node with modules of these names, all primary.
+/// Returns the status of a node that is primary for each of the named modules.
 pub fn node_status(modules: &[&str]) -> NodeStatus {
     NodeStatus {
         node: NodeId(0),
@@ -20,7 +20,7 @@ pub fn node_status(modules: &[&str]) -> NodeStatus {
     }
 }
 
-/// A primary with its secondary.
+/// Returns the status of a primary whose secondary is in sync.
 pub fn module_status(name: &str) -> ModuleStatus {
     ModuleStatus {
         module: ModuleId(1),

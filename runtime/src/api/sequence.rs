@@ -1,8 +1,11 @@
-//! The sequence in which several nodes get one order, so that data and service stay safe:
+//! Decides the order in which several nodes receive the same command, so that no data is lost and
+//! the service stays available:
 //!
-//! - An order that stops goes to the primary first, so that its secondary gets every last write.
-//! - `stopstart`, and `restart` of a farm, go to one node after the other, to the primary last.
-//! - `swap` is given once, whichever nodes were named.
+//! - A command that stops a module goes to the primary first, so that the secondary receives the
+//!   primary's last writes.
+//! - `stopstart` goes to one node at a time, and to the primary last. For a farm, `restart` also
+//!   goes to one node at a time.
+//! - `swap` is sent only once, even if several nodes were named.
 
 use std::time::{Duration, Instant};
 
@@ -14,20 +17,21 @@ use havre_core::{
 
 use super::{client::AdminClient, health::serves};
 
-/// Pause between two requests for the state.
+/// The interval between status requests.
 const POLL: Duration = Duration::from_millis(100);
-/// How long a node may take to begin an order.
+/// How long a node may take to begin executing a command.
 const BEGIN_LIMIT: Duration = Duration::from_secs(5);
 /// How long a module may stay NotReady before its restart counts as failed.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Whether a node must be ready again before the next one gets the order.
+/// Returns whether each node must be ready again before the next node receives the command.
 pub fn one_by_one(command: ModuleCommand, module: &ModuleStatus) -> bool {
     command == ModuleCommand::StopStart
         || command == ModuleCommand::Restart && module.farm.is_some()
 }
 
-/// Puts places, each a module on a node, into the sequence in which they get the order.
+/// Sorts `places` into the order in which they receive the command. Each place is one module on one
+/// node.
 pub fn sorted<T>(
     command: ModuleCommand,
     mut places: Vec<T>,
@@ -43,7 +47,7 @@ pub fn sorted<T>(
     places
 }
 
-/// Waits until a module that was restarted is ready again.
+/// Waits until a restarted module is ready again.
 pub async fn back(client: &AdminClient, before: &ModuleStatus) -> Result<()> {
     let begun = Instant::now();
     let mut blocked: Option<Instant> = None;
@@ -51,16 +55,16 @@ pub async fn back(client: &AdminClient, before: &ModuleStatus) -> Result<()> {
         tokio::time::sleep(POLL).await;
         let snapshot = client.status().await?;
         let Some(now) = snapshot.node.modules.iter().find(|now| now.name == before.name) else {
-            bail!("module \"{}\" is configured no more", before.name);
+            bail!("module \"{}\" is no longer configured", before.name);
         };
-        let begins = now.since == before.since && begun.elapsed() < BEGIN_LIMIT;
-        if now.phase == Phase::Ready && !begins {
+        let has_not_begun = now.since == before.since && begun.elapsed() < BEGIN_LIMIT;
+        if now.phase == Phase::Ready && !has_not_begun {
             return Ok(());
         }
         if now.phase != Phase::NotReady {
             blocked = None;
         } else if blocked.get_or_insert_with(Instant::now).elapsed() > WAIT_LIMIT
-            || now.state == State::Stop && !begins
+            || now.state == State::Stop && !has_not_begun
         {
             let waits = snapshot.waits.get(&now.name).cloned();
             let waits = waits.unwrap_or_else(|| now.reason.to_string());

@@ -1,8 +1,10 @@
-//! Snapshots for support: what is known about a node and its modules, in one zip archive.
+//! Builds support snapshots: zip archives with the configuration, logs and system information of a
+//! node and its modules.
 //!
-//! Secrets never get in: of the cluster only `cluster.xml`, of the modules no private keys, and
-//! what scripts are given is masked in every file (`secrets`). On request, names and addresses are
-//! replaced too ([`anonymous`]).
+//! A snapshot must not contain secrets. From the cluster's folder it takes only `cluster.xml`.
+//! Private keys are removed from the modules' files, and the values that modules pass to their
+//! scripts are masked (`secrets`). On request, names and addresses are replaced as well
+//! ([`anonymous`]).
 
 pub mod anonymous;
 mod secrets;
@@ -22,20 +24,20 @@ use zip::{CompressionMethod, ZipWriter, write::SimpleFileOptions};
 use self::anonymous::Replacer;
 use crate::{node::journal::JOURNAL_NAME, packages::setup, system::store::write_new_private};
 
-/// Folder of a snapshot in which the input journal is.
+/// The folder of a snapshot that contains the input journal.
 pub(crate) const JOURNAL_FOLDER: &str = "journal";
 
-/// Most that is kept of one file, in bytes, counted from its end; of a command's output, from its
-/// beginning.
+/// The size limit for one file or command output, in bytes. A longer file loses its beginning, and
+/// a longer command output loses its end.
 const TEXT_BYTES_MAX: u64 = 8 << 20;
 /// How long a command may run.
 const COMMAND_LIMIT: Duration = Duration::from_secs(10);
-/// Most levels of folders that are looked into.
+/// The maximum depth to which folders are searched.
 const DEPTH_MAX: usize = 8;
-/// Most files of one folder tree.
+/// The maximum number of files taken from one folder tree.
 const FILES_MAX: usize = 2_000;
 
-/// What Linux tells about itself: file in the archive, and where to read it.
+/// The Linux system files to include. Each pair is a name in the archive and a source path.
 const SYSTEM_FILES: [(&str, &str); 6] = [
     ("system/os-release", "/etc/os-release"),
     ("system/version", "/proc/version"),
@@ -44,7 +46,8 @@ const SYSTEM_FILES: [(&str, &str); 6] = [
     ("system/mounts", "/proc/mounts"),
     ("system/uptime", "/proc/uptime"),
 ];
-/// Commands whose output goes in: file in the archive, and the command line.
+/// The commands whose output is included. Each pair is a file name in the archive and a command
+/// line.
 #[cfg(unix)]
 const SYSTEM_COMMANDS: [(&str, &[&str]); 3] = [
     ("system/addresses", &["ip", "-d", "address"]),
@@ -60,21 +63,21 @@ const SYSTEM_COMMANDS: [(&str, &[&str]); 5] = [
     ("system/neighbours", &["arp", "-a"]),
 ];
 
-/// What goes into a snapshot.
+/// Selects the contents of a snapshot.
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotOptions {
-    /// The module; `None`: all of them.
+    /// The module to include. If `None`, all modules are included.
     pub module: Option<String>,
-    /// Whether the working files of modules go in (`SAFEUSERVAR`): nobody knows what is in them.
+    /// Whether to include the modules' working files (`SAFEUSERVAR`), which may contain anything.
     pub working_files: bool,
-    /// Whether the input journal goes in, which `havre-sim replay` repeats.
+    /// Whether to include the input journal, which `havre-sim replay` can replay.
     pub journal: bool,
-    /// Whether names and addresses are replaced. Leaves the journal out.
+    /// Whether to replace names and addresses. An anonymous snapshot never includes the journal.
     pub anonymous: bool,
 }
 
-/// The files of a snapshot by their paths in it. `more` are added: what only the caller knows.
-/// What cannot be read is named in `missing.txt` instead.
+/// Collects the files of a snapshot, keyed by their path in the archive. `more` contains additional
+/// files from the caller. Files that cannot be read are listed in `missing.txt`.
 pub fn collect(
     state_dir: &Path,
     wanted: &SnapshotOptions,
@@ -91,7 +94,7 @@ pub fn collect(
     let folders = ["modules", "active", "log", "var"];
     for folder in &folders[..if wanted.working_files { 4 } else { 3 }] {
         for (name, path) in tree(&state_dir.join(folder)) {
-            if is_of(wanted.module.as_deref(), folder, &name) {
+            if belongs_to_module(wanted.module.as_deref(), folder, &name) {
                 take(format!("{folder}/{name}"), &path);
             }
         }
@@ -99,16 +102,17 @@ pub fn collect(
     for (name, path) in SYSTEM_FILES.into_iter().filter(|_| cfg!(unix)) {
         take(name.to_owned(), Path::new(path));
     }
-    for (name, words) in SYSTEM_COMMANDS {
-        if let Some(output) = output_of(words, COMMAND_LIMIT) {
-            // Windows prints in a code page, and what is no text would be left out.
+    for (name, command_line) in SYSTEM_COMMANDS {
+        if let Some(output) = output_of(command_line, COMMAND_LIMIT) {
+            // Convert the output to UTF-8. Windows prints in a code page, and the snapshot would
+            // omit such output because it does not count as text.
             files.insert(name.to_owned(), String::from_utf8_lossy(&output).into_owned().into());
         }
     }
     files.retain(|name, content| {
         let left_out = secrets::is_left_out(name, content);
         if left_out {
-            missing += &format!("{name}: left out, it is no text or may be secret\n");
+            missing += &format!("{name}: left out because it is not text or may contain secrets\n");
         }
         !left_out
     });
@@ -130,8 +134,9 @@ pub fn collect(
     files
 }
 
-/// Whether a file of a folder of the state directory concerns the module.
-fn is_of(module: Option<&str>, folder: &str, name: &str) -> bool {
+/// Returns whether a file belongs in a snapshot of `module`. The file is `name`, in the subfolder
+/// `folder` of the state directory.
+fn belongs_to_module(module: Option<&str>, folder: &str, name: &str) -> bool {
     let Some(module) = module else { return true };
     let first = name.split('/').next().unwrap_or(name);
     match folder {
@@ -146,7 +151,8 @@ fn is_of(module: Option<&str>, folder: &str, name: &str) -> bool {
     }
 }
 
-/// The plain files under a folder, with their paths in it. Links are not followed.
+/// Lists the regular files under `folder`, each with its relative name and its full path. Symbolic
+/// links are not followed.
 fn tree(folder: &Path) -> Vec<(String, PathBuf)> {
     let mut found = Vec::new();
     let mut open = vec![(String::new(), folder.to_owned(), 0)];
@@ -165,7 +171,7 @@ fn tree(folder: &Path) -> Vec<(String, PathBuf)> {
     found
 }
 
-/// The end of a file.
+/// Reads the last [`TEXT_BYTES_MAX`] bytes of a file.
 fn tail(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = fs::File::open(path)?;
     let length = file.metadata()?.len();
@@ -177,39 +183,41 @@ fn tail(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// What a command prints; `None` if it fails or does not end in time.
-fn output_of(words: &[&str], limit: Duration) -> Option<Vec<u8>> {
-    let (program, arguments) = words.split_first()?;
+/// Runs a command and returns its output. Returns `None` if the command fails or times out.
+fn output_of(command_line: &[&str], limit: Duration) -> Option<Vec<u8>> {
+    let (program, arguments) = command_line.split_first()?;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    // What it has started ends with it at the limit.
+    // Use a new process group, so that a timeout also kills the command's children.
     #[cfg(unix)]
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     let mut child = command.spawn().ok()?;
     let mut output = child.stdout.take()?.take(TEXT_BYTES_MAX);
-    // Read while it runs: it cannot end while its pipe is full.
+    // Read while the command runs, because the command cannot exit while its pipe is full.
     let reader = thread::spawn(move || {
         let mut bytes = Vec::new();
         output.read_to_end(&mut bytes).map(|_| bytes)
     });
     let status = setup::wait(&mut child, limit).ok()??;
     let bytes = reader.join().ok()?.ok()?;
-    // One that has more to say fails when the reader has gone.
+    // If the output exceeds the limit, the pipe is closed and the command fails. The truncated
+    // output is still useful.
     (status.success() || bytes.len() as u64 == TEXT_BYTES_MAX).then_some(bytes)
 }
 
-/// Writes files as a zip archive that only its owner can read. One of that name stays as it is.
+/// Writes `files` to a new zip archive that only its owner can read. An existing file is never
+/// overwritten.
 ///
 /// # Errors
-/// There is such a file already, or the disk refuses; nothing is left behind then.
+/// The file already exists, or the write fails. No partial archive is left behind.
 pub fn write(path: &Path, files: &BTreeMap<String, Vec<u8>>) -> io::Result<()> {
     write_new_private(path, &archive(files)?)
 }
 
-/// The files as a zip archive.
+/// Encodes `files` as a zip archive.
 ///
 /// # Errors
-/// A file is too large for the format.
+/// A file is too large for the zip format.
 pub fn archive(files: &BTreeMap<String, Vec<u8>>) -> io::Result<Vec<u8>> {
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
     let options = SimpleFileOptions::default().compression_method(CompressionMethod::Deflated);

@@ -1,13 +1,14 @@
-//! A thread with an event loop of its own, for a server whose clients must not hold up the agent.
+//! Runs a server on a separate thread with its own event loop, so that the server's clients cannot
+//! stall the agent (the node's main event loop).
 
 use std::{io, thread::JoinHandle};
 
 use tokio::{runtime::Runtime, sync::oneshot};
 
-/// Threads for the blocking work of one service; further work waits.
+/// The maximum number of threads for one service's blocking work. Further work is queued.
 const BLOCKING_THREADS_MAX: usize = 32;
 
-/// A running service. Ends when dropped.
+/// A running service, which stops when this value is dropped.
 #[derive(Debug)]
 pub struct ServiceThread {
     stop: Option<oneshot::Sender<()>>,
@@ -19,7 +20,8 @@ impl ServiceThread {
         Self::start_on(Self::runtime()?, name, work)
     }
 
-    /// An event loop for [`start_on`](Self::start_on), in which sockets can be opened before.
+    /// Builds a runtime for [`start_on`](Self::start_on), so that the caller can open sockets in it
+    /// before the thread starts.
     pub(crate) fn runtime() -> io::Result<Runtime> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_all().max_blocking_threads(BLOCKING_THREADS_MAX).build()
@@ -35,12 +37,12 @@ impl ServiceThread {
             runtime.block_on(async {
                 tokio::select! {
                     biased;
-                    // A dropped sender also means stop.
+                    // Dropping the sender also stops the service.
                     _ = stopped => {}
                     () = work => {}
                 }
             });
-            // Blocking work, as a name that does not resolve, must not delay the daemon's end.
+            // Blocking work, such as a hung DNS lookup, must not delay the daemon's shutdown.
             runtime.shutdown_background();
         })?;
         Ok(Self { stop: Some(stop), thread: Some(thread) })
@@ -51,7 +53,7 @@ impl Drop for ServiceThread {
     fn drop(&mut self) {
         self.stop = None;
         if let Some(thread) = self.thread.take() {
-            // A service that panicked has already said so.
+            // If the service panicked, the panic message has already been printed.
             drop(thread.join());
         }
     }

@@ -1,10 +1,14 @@
-//! Module logs, in `STATE/log`: JSON lines, bounded, in two files per module. `NAME.jsonl` holds
-//! the events, `NAME.output.jsonl` what scripts and people wrote: an application that prints much
-//! must not push the record of a failover out. Readers see one log, in the order of time.
+//! Writes and reads the module logs in `STATE/log`. The logs are JSON lines, and their size is
+//! bounded.
 //!
-//! An entry is written with one call and not synced: the log tells people what happened, nothing
-//! depends on it. When a file is full it becomes `NAME.jsonl.1`, and the one before is dropped. One
-//! that somebody else moved, removed or emptied is made anew with the next entry.
+//! Each module has two files. `NAME.jsonl` contains the events, and `NAME.output.jsonl` contains
+//! the text that scripts and users wrote. The files are separate so that a verbose application
+//! cannot push the record of a failover out of the log. Readers see both files merged by time.
+//!
+//! Each entry is written with a single call and is not synced, because the log is only informative
+//! and no decision depends on it. A full file is rotated to `NAME.jsonl.1`, which replaces the
+//! previous rotated file. If another process moves, removes or empties a file, the next entry
+//! starts a new one.
 
 use std::{
     collections::BTreeMap,
@@ -24,39 +28,41 @@ use super::{
 };
 use crate::{system::store::create_private_dir, terminal};
 
-/// Size at which a log file is put aside, in bytes.
+/// The size at which a log file is rotated, in bytes.
 const LOG_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Suffix of the name under which a log keeps what scripts and people wrote.
+/// The suffix of the log that contains the text of scripts and users.
 const OUTPUT: &str = ".output";
 
-/// The log of events that concern no module.
+/// The name of the log for events that concern no module.
 pub const NODE_LOG: &str = "node";
-/// The log of commands that were given to this node. No module can have such a name.
+/// The name of the log of the commands that this node received. It is not a valid module name, so
+/// it cannot collide with a module's log.
 pub const COMMAND_LOG: &str = "commands.log";
 
-/// Source of what scripts print.
+/// The `source` of entries that contain script output.
 const SCRIPT: &str = "script";
-/// Source of texts that `havre printi` and its like write.
+/// The `source` of entries written by `havre printi` and similar commands.
 pub const USER: &str = "user";
 
 /// One entry of a log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogEntry {
-    /// When, UTC.
+    /// The time of the entry, in UTC.
     pub time: String,
-    /// Letter of the level.
+    /// The log level, as one letter.
     pub level: char,
-    /// The part of Havre that wrote it, in SafeKit's words.
+    /// The component that wrote the entry, under its SafeKit name.
     pub source: String,
     pub text: String,
-    /// What happened, for programs; absent for lines of scripts.
+    /// The event in machine-readable form. It is absent from plain-text entries such as script
+    /// output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<Event>,
 }
 
 impl LogEntry {
-    /// The entry of an event that happens now.
+    /// Creates the entry for an event, with the current time.
     pub fn of(event: &Event, names: &EventNames) -> Self {
         Self {
             time: time::stamp(SystemTime::now()),
@@ -67,17 +73,18 @@ impl LogEntry {
         }
     }
 
-    /// The entry of a line that a script printed.
+    /// Creates the entry for a line that a script printed.
     pub fn of_script(line: &str) -> Self {
         Self::of_text(EventLevel::Script, SCRIPT, line)
     }
 
-    /// Whether a script or a person wrote it: it is kept apart from events.
+    /// Returns whether a script or a user wrote this entry. Such entries are stored apart from
+    /// events.
     pub fn is_output(&self) -> bool {
         self.source == SCRIPT || self.source == USER
     }
 
-    /// The entry of a text that `source` says.
+    /// Creates a plain-text entry from `source`.
     pub fn of_text(level: EventLevel, source: &str, text: &str) -> Self {
         Self {
             time: time::stamp(SystemTime::now()),
@@ -88,12 +95,12 @@ impl LogEntry {
         }
     }
 
-    /// Whether the entry is shown without `-A`.
+    /// Returns whether the entry is shown even without the `-A` option.
     pub fn is_notable(&self) -> bool {
         !matches!(self.level, 'D' | 'I')
     }
 
-    /// The line for people: `| 2021-08-06 08:40:20.909224 | reintegre | E | text`.
+    /// Formats the entry for display: `| 2021-08-06 08:40:20.909224 | reintegre | E | text`.
     pub fn line(&self) -> String {
         let (time, source) = (terminal::line(&self.time), terminal::line(&self.source));
         format!("| {time} | {source} | {} | {}", self.level, terminal::line(&self.text))
@@ -118,23 +125,24 @@ impl LogWriter {
         Ok(Self { dir, files: BTreeMap::new() })
     }
 
-    /// Appends an entry to the log of that name: a module's, or [`NODE_LOG`].
+    /// Appends an entry to `log`, which is a module's name or [`NODE_LOG`].
     ///
     /// # Errors
-    /// The disk is full or failing; the entry is lost.
+    /// The disk is full or failing. The entry is then lost.
     pub fn write(&mut self, log: &str, entry: &LogEntry) -> io::Result<()> {
         let mut line = serde_json::to_vec(entry).map_err(io::Error::other)?;
         line.push(b'\n');
         let log = if entry.is_output() { format!("{log}{OUTPUT}") } else { log.to_owned() };
         let path = self.dir.join(format!("{log}.jsonl"));
-        // People and programs move logs away, to make room or to keep them.
-        let there = fs::metadata(&path).ok();
+        // A user or program may have moved the file, to free space or to archive it. In that case,
+        // reopen it.
+        let on_disk = fs::metadata(&path).ok();
         let own =
-            |(_, own): &(File, FileIdentity)| there.as_ref().is_some_and(|t| identity(t) == *own);
+            |(_, own): &(File, FileIdentity)| on_disk.as_ref().is_some_and(|t| identity(t) == *own);
         if !self.files.get(&log).is_some_and(own) {
             self.files.remove(&log);
         }
-        if there.is_some_and(|there| there.len() + line.len() as u64 > LOG_BYTES_MAX) {
+        if on_disk.is_some_and(|on_disk| on_disk.len() + line.len() as u64 > LOG_BYTES_MAX) {
             self.files.remove(&log);
             crate::system::store::rename(&path, path.with_extension("jsonl.1"))?;
         }
@@ -149,7 +157,7 @@ impl LogWriter {
     }
 }
 
-/// Device and inode: they tell a file from a later one of the same name.
+/// The device and inode numbers, which distinguish a file from a later file of the same name.
 type FileIdentity = (u64, u64);
 
 #[cfg(unix)]
@@ -158,23 +166,24 @@ fn identity(file: &fs::Metadata) -> FileIdentity {
     (file.dev(), file.ino())
 }
 
-/// Elsewhere only a file that is gone is noticed.
+/// Returns a constant. Systems other than Unix therefore notice when a log file is missing, but not
+/// when it was replaced.
 #[cfg(not(unix))]
 fn identity(_: &fs::Metadata) -> FileIdentity {
     (0, 0)
 }
 
-/// Which entries of a log are wanted: the last `count` of those that fit.
+/// A filter for log entries. Of the entries that match, the last `count` are selected.
 #[derive(Debug, Clone, Default)]
 pub struct LogSelection {
     pub count: usize,
-    /// Includes the levels I and D.
+    /// Whether to include levels I and D.
     pub all: bool,
-    /// From this moment on, in milliseconds since 1970.
+    /// The start of the time range (inclusive), in milliseconds since 1970.
     pub after: Option<u64>,
-    /// Up to this moment, without it.
+    /// The end of the time range (exclusive).
     pub before: Option<u64>,
-    /// Part of the text, in any case.
+    /// A string that the text must contain, ignoring case.
     pub search: Option<String>,
 }
 
@@ -193,24 +202,25 @@ impl LogSelection {
     }
 }
 
-/// The time of an entry, without the cost of reading the rest of its line.
+/// Extracts the timestamp from an entry's line without parsing the rest of the line.
 fn stamp_of(line: &[u8]) -> Option<&str> {
     let rest = line.strip_prefix(br#"{"time":""#)?;
     std::str::from_utf8(rest.split(|byte| *byte == b'"').next()?).ok()
 }
 
-/// The last `count` entries of a log, oldest first; `all` includes those of levels I and D.
+/// Returns the last `count` entries of a log, oldest first. If `all` is true, levels I and D are
+/// included. A log that does not exist is treated as empty.
 ///
 /// # Errors
-/// The files cannot be read. A log that does not exist is empty.
+/// The files cannot be read.
 pub fn read(state_dir: &Path, log: &str, count: usize, all: bool) -> io::Result<Vec<LogEntry>> {
     select(state_dir, log, &LogSelection { count, all, ..LogSelection::default() })
 }
 
-/// The wanted entries of a log, oldest first.
+/// Returns the entries of a log that match `wanted`, oldest first.
 ///
 /// # Errors
-/// As [`read`].
+/// The same as for [`read`].
 pub fn select(state_dir: &Path, log: &str, wanted: &LogSelection) -> io::Result<Vec<LogEntry>> {
     let events = select_events(state_dir, log, wanted)?;
     let output = select_events(state_dir, &format!("{log}{OUTPUT}"), wanted)?;
@@ -218,7 +228,8 @@ pub fn select(state_dir: &Path, log: &str, wanted: &LogSelection) -> io::Result<
     Ok(merged.split_off(merged.len().saturating_sub(wanted.count)))
 }
 
-/// Merges both by time. Each keeps its own order, even if the clock was set back.
+/// Merges events and output by time. Each list keeps its internal order, even if the clock was set
+/// back.
 fn merged(events: Vec<LogEntry>, output: Vec<LogEntry>) -> Vec<LogEntry> {
     let mut all = Vec::with_capacity(events.len() + output.len());
     let mut output = output.into_iter().peekable();
@@ -232,10 +243,10 @@ fn merged(events: Vec<LogEntry>, output: Vec<LogEntry>) -> Vec<LogEntry> {
     all
 }
 
-/// As [`select`], without what scripts and people wrote.
+/// Like [`select`], but omits the entries that scripts and users wrote.
 ///
 /// # Errors
-/// As `read`.
+/// The same as for `read`.
 pub fn select_events(
     state_dir: &Path,
     log: &str,
@@ -254,7 +265,7 @@ pub fn select_events(
             if stamp_of(&line).is_some_and(|stamp| !wanted.covers(stamp)) {
                 continue;
             }
-            // A line cut by a crash is skipped.
+            // Skip a line that was truncated by a crash.
             let Ok(entry) = serde_json::from_slice::<LogEntry>(&line) else { continue };
             if wanted.takes(&entry) {
                 if entries.len() == wanted.count {
@@ -319,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_log_is_put_aside_and_both_files_are_read() {
+    fn a_full_log_is_rotated_and_both_files_are_read() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut writer = LogWriter::open(dir.path()).expect("opens");
         let long = "x".repeat(64 * 1024);
@@ -356,28 +367,28 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_was_moved_removed_or_emptied_goes_on() {
+    fn logging_continues_after_the_file_is_moved_removed_or_emptied() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut writer = LogWriter::open(dir.path()).expect("opens");
         let path = dir.path().join("log/db.output.jsonl");
-        let mut goes_on = |text: &str| {
+        let mut write_and_read = |text: &str| {
             writer.write("db", &LogEntry::of_script(text)).expect("writes");
             let all = read(dir.path(), "db", 9, true).expect("reads");
             all.into_iter().map(|entry| entry.text).collect::<Vec<_>>()
         };
-        assert_eq!(goes_on("first"), ["first"]);
+        assert_eq!(write_and_read("first"), ["first"]);
         fs::rename(&path, dir.path().join("kept")).expect("moves");
-        assert_eq!(goes_on("moved"), ["moved"]);
+        assert_eq!(write_and_read("moved"), ["moved"]);
         fs::remove_file(&path).expect("removes");
-        assert_eq!(goes_on("removed"), ["removed"]);
+        assert_eq!(write_and_read("removed"), ["removed"]);
         File::options().write(true).open(&path).and_then(|f| f.set_len(0)).expect("empties");
-        assert_eq!(goes_on("emptied"), ["emptied"]);
+        assert_eq!(write_and_read("emptied"), ["emptied"]);
         fs::remove_dir_all(dir.path().join("log")).expect("removes");
-        assert_eq!(goes_on("all gone"), ["all gone"]);
+        assert_eq!(write_and_read("all gone"), ["all gone"]);
     }
 
     #[test]
-    fn an_entry_looks_like_one_line_and_steers_no_terminal() {
+    fn control_characters_in_an_entry_are_escaped() {
         let entry = LogEntry { time: "T".into(), ..LogEntry::of_script("a\n| b\u{1b}[2J") };
         assert_eq!(entry.line(), r"| T | script | S | a\u000a| b\u001b[2J");
     }

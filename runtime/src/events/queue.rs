@@ -1,7 +1,7 @@
-//! A bounded queue in front of an output that may block, such as a pipe that nobody reads.
+//! A bounded queue in front of an output that may block, such as a pipe that is not being read.
 //!
-//! Whoever adds a line never waits for the output. A thread writes the lines in their order. When
-//! the queue is full, lines are dropped and counted.
+//! Adding a line never waits for the output, because a separate thread writes the lines, in order.
+//! When the queue is full, new lines are dropped and counted.
 
 use std::{
     io::{self, Write},
@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
-/// Bytes that may wait for the output, besides those that are being written.
+/// The capacity of the queue in bytes, not counting the bytes that are being written.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
-/// The lines that wait for one output. Clones add to the same queue.
+/// The queue of lines for one output. Clones share the same queue.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LineQueue(Arc<SharedLines>);
 
@@ -37,8 +37,8 @@ impl WaitingLines {
 }
 
 impl LineQueue {
-    /// Starts the thread, which runs until the process ends. It calls `report` with the number of
-    /// dropped lines once there is room again.
+    /// Starts the writer thread, which runs until the process exits. If lines are dropped, the
+    /// thread calls `report` with the count as soon as the queue has free space again.
     pub(super) fn start(
         mut output: impl Write + Send + 'static,
         report: impl Fn(u64) + Send + 'static,
@@ -51,8 +51,9 @@ impl LineQueue {
                 if dropped > 0 {
                     report(dropped);
                 }
-                // One call for each line, because other processes write to the same pipe, and only
-                // short writes are atomic. A failure cannot be reported anywhere.
+                // Write each line with a separate call, because other processes write to the same
+                // pipe and only short writes are atomic. Errors are ignored, because there is
+                // nowhere to report them.
                 for line in bytes.split_inclusive(|byte| *byte == b'\n') {
                     let _ = output.write_all(line);
                 }
@@ -63,7 +64,7 @@ impl LineQueue {
         Ok(queue)
     }
 
-    /// Adds whole lines, or drops them if the queue is full. Returns at once.
+    /// Adds whole lines, or drops them if the queue is full. Never waits for the output.
     pub(super) fn push(&self, lines: &[u8]) {
         let mut waiting = self.lock();
         if waiting.dropped > 0 || waiting.bytes.len() + lines.len() > WAITING_BYTES_MAX {
@@ -75,7 +76,7 @@ impl LineQueue {
         self.0.added.notify_one();
     }
 
-    /// Waits at most `limit` until everything is written, and returns whether it is.
+    /// Waits up to `limit` for the queue to be written out. Returns `false` on timeout.
     pub(super) fn flush(&self, limit: Duration) -> bool {
         let is_busy = |waiting: &mut WaitingLines| waiting.is_writing || !waiting.is_empty();
         let waited = self.0.written.wait_timeout_while(self.lock(), limit, is_busy);
@@ -93,7 +94,7 @@ impl LineQueue {
     }
 }
 
-/// The tracing library writes each event with one call.
+/// Each `write` receives whole lines, because the tracing library writes each event with one call.
 impl Write for LineQueue {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         self.push(lines);
@@ -115,14 +116,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_nobody_reads_are_dropped_and_counted_and_the_others_keep_their_order() {
+    fn a_full_queue_drops_and_counts_lines_and_keeps_the_rest_in_order() {
         const LINES: u64 = 50_000;
         let (reader, writer) = io::pipe().expect("a pipe");
         let (report, reports) = channel();
         let report = move |dropped| report.send(dropped).expect("the test waits");
         let queue = LineQueue::start(writer, report).expect("a thread");
         (0..LINES).for_each(|number| queue.push(format!("{number:099}\n").as_bytes()));
-        assert!(!queue.flush(Duration::from_millis(20)), "nobody reads yet");
+        assert!(!queue.flush(Duration::from_millis(20)), "the pipe is not being read yet");
         let reading = std::thread::spawn(move || -> Vec<u64> {
             let lines = BufReader::new(reader).lines().map_while(Result::ok);
             lines.map_while(|line| line.parse().ok()).collect()

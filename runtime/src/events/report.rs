@@ -1,7 +1,7 @@
-//! Passes the events of a node to the module logs and the trace.
+//! Passes the events of a node to the module logs and to the tracing output.
 //!
-//! Files are written by a thread of its own: a slow disk must not hold the loop. If it falls too
-//! far behind, entries are counted and dropped.
+//! A separate thread writes the log files, so that a slow disk cannot stall the node's event loop.
+//! If that thread falls too far behind, new entries are dropped and counted.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::system::host::HostSystem;
 
-/// Entries that may wait for the disk.
+/// The maximum number of entries that wait to be written.
 const WAITING_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Begins to write into the logs of a state directory.
+    /// Starts the thread that writes the logs of a state directory.
     ///
     /// # Errors
     /// The directory cannot be created.
@@ -60,13 +60,14 @@ impl Reporter {
         Ok(Self { names, modules, sender, dropped: AtomicU64::new(0), writer })
     }
 
-    /// Passes an event on; returns at once.
+    /// Logs an event without blocking.
     pub fn report(&self, event: &Event) {
         let entry = LogEntry::of(event, &self.names);
         let module = self.log_of(event.module);
         let module = module.as_str();
         match event.kind.level() {
-            // The log's thread traces it, once it knows whether the module has this script.
+            // The writer thread traces this event, after it has checked whether the module has the
+            // script.
             _ if script_of(event).is_some() => {}
             EventLevel::Critical => error!(module, "{}", entry.text),
             EventLevel::Warning => warn!(module, "{}", entry.text),
@@ -75,17 +76,17 @@ impl Reporter {
         self.pass(module, entry);
     }
 
-    /// Passes a line on that a script of a module printed; returns at once.
+    /// Logs a line of output from a module's script, without blocking.
     pub fn script_line(&self, module: ModuleId, line: &str) {
         self.pass(&self.log_of(Some(module)), LogEntry::of_script(line));
     }
 
-    /// Lets others write into the same logs.
+    /// Returns a handle with which other code can write to the same logs.
     pub fn handle(&self) -> LogHandle {
         LogHandle { sender: self.sender.as_ref().map_or_else(Weak::new, Arc::downgrade) }
     }
 
-    /// Gives a module a name, or another one.
+    /// Sets or changes the name of a module, which is also the name of its log.
     pub fn name(&self, module: ModuleId, name: &str) {
         let mut modules = self.modules.lock().unwrap_or_else(PoisonError::into_inner);
         modules.insert(module, name.to_owned());
@@ -104,21 +105,21 @@ impl Reporter {
         } else {
             let dropped = self.dropped.swap(0, Ordering::Relaxed);
             if dropped > 0 {
-                warn!(dropped, "entries of logs were dropped: the disk is too slow");
+                warn!(dropped, "log entries were dropped because the disk is too slow");
             }
         }
     }
 }
 
-/// Writes entries beside those of a [`Reporter`], for as long as that exists.
+/// Writes to the logs of a [`Reporter`], for as long as that reporter exists.
 #[derive(Debug, Clone, Default)]
 pub struct LogHandle {
     sender: Weak<SyncSender<(String, LogEntry)>>,
 }
 
 impl LogHandle {
-    /// Passes an entry on to a log; returns at once. False: the log is closed, or the disk is too
-    /// slow, and the entry is lost.
+    /// Queues an entry for a log without blocking. Returns `false` if the entry is lost because the
+    /// log is closed or the disk is too slow.
     pub fn write(&self, log: &str, entry: LogEntry) -> bool {
         let Some(sender) = self.sender.upgrade() else { return false };
         sender.try_send((log.to_owned(), entry)).is_ok()
@@ -129,13 +130,13 @@ impl Drop for Reporter {
     fn drop(&mut self) {
         self.sender = None;
         if let Some(writer) = self.writer.take() {
-            // A writer that panicked has already said so.
+            // If the writer panicked, the panic message has already been printed.
             drop(writer.join());
         }
     }
 }
 
-/// The script that begins or ends with an event.
+/// Returns the script's name if the event reports that a script started or succeeded.
 fn script_of(event: &Event) -> Option<&str> {
     match &event.kind {
         EventKind::ScriptStarted { script } => script.split(' ').next(),
@@ -144,8 +145,8 @@ fn script_of(event: &Event) -> Option<&str> {
     }
 }
 
-/// Whether a module has a script of that name. Most modules have only some of the scripts that are
-/// called, and a call of a missing one is a detail.
+/// Returns whether a module has a script of that name. Most modules provide only some of the
+/// scripts that Havre calls, so a call to a missing script is logged only at debug level.
 fn exists(modules_dir: &Path, module: &str, script: &str) -> bool {
     HostSystem::OWN.find_program(&modules_dir.join(module).join("bin"), script).is_some()
 }
@@ -165,7 +166,7 @@ fn write_all(mut log: LogWriter, modules_dir: &Path, entries: &Receiver<(String,
             Ok(()) => failing = false,
             Err(error) if !failing => {
                 failing = true;
-                warn!(%error, log = name, "entries of logs are lost");
+                warn!(%error, log = name, "cannot write to the log; entries are being lost");
             }
             Err(_) => {}
         }
@@ -180,7 +181,7 @@ mod tests {
     use crate::events::log;
 
     #[test]
-    fn scripts_that_a_module_does_not_have_are_details() {
+    fn calls_to_missing_scripts_are_logged_at_debug_level() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let bin = dir.path().join("active/db/bin");
         std::fs::create_dir_all(&bin).expect("creates");
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn news_of_a_module_reach_its_log_and_others_the_nodes() {
+    fn module_events_go_to_the_module_log_and_other_events_to_the_node_log() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let modules = BTreeMap::from([(ModuleId(1), "db".to_owned())]);
         let reporter = Reporter::start(dir.path(), EventNames::default(), modules).expect("starts");

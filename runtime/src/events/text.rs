@@ -1,4 +1,5 @@
-//! The texts of events in the module log: SafeKit's own, where it has such an event.
+//! Formats events as messages for the module log. If SafeKit has an equivalent event, the message
+//! is SafeKit's own text.
 
 use std::borrow::Cow;
 
@@ -7,10 +8,10 @@ use havre_core::{
     status::WaitReason,
 };
 
-/// Names that texts need and events do not carry.
+/// The names that log messages need but that events do not carry.
 #[derive(Debug, Clone, Default)]
 pub struct EventNames {
-    /// Names of the nodes, in the order of their ids.
+    /// The names of the nodes, indexed by node id.
     pub nodes: Vec<String>,
 }
 
@@ -34,7 +35,7 @@ pub const fn letter(level: EventLevel) -> char {
     }
 }
 
-/// The part of Havre that an event comes from, in the words of the log.
+/// Returns the name of the component that produced the event, as the log shows it.
 pub const fn source(event: &Event) -> &'static str {
     match &event.kind {
         EventKind::LinkChanged { .. } | EventKind::RemoteChanged { .. } => "heart",
@@ -73,7 +74,7 @@ const fn action_word(action: ModuleAction) -> &'static str {
     }
 }
 
-/// Who ordered an action, with the words before it: `called by root`.
+/// Returns the phrase that says who requested an action, such as `called by root`.
 fn commanded_by(actor: &Actor) -> Cow<'static, str> {
     let words = match actor {
         Actor::Administrator => "called by root",
@@ -82,7 +83,7 @@ fn commanded_by(actor: &Actor) -> Cow<'static, str> {
         Actor::RemoteStop => "called by heart: remote stop",
         Actor::FailoverOff => "called by failover-off",
         Actor::DefaultPrimary => "called by defaultprim",
-        Actor::Fencing => "called by quorum: right to run lost",
+        Actor::Fencing => "called by quorum: lease lost",
         Actor::SplitBrain => "called by heart: split brain",
         Actor::Automatic => "called automatically",
         Actor::Retry => "called automatically by maxloop_retry",
@@ -106,17 +107,18 @@ fn commanded_by(actor: &Actor) -> Cow<'static, str> {
     words.into()
 }
 
-/// What decided, who found it, and how often something was found so far.
+/// Formats the details of a cause: the resources that triggered the action, the checker that
+/// detected the failure, and the number of detections so far.
 fn because(cause: &Cause, found: &str) -> String {
     let resources = cause.resources.join(", ");
-    let said = match resources.as_str() {
+    let details = match resources.as_str() {
         "" => found.trim_start_matches(", ").to_owned(),
         resources => format!("{resources}{found}"),
     };
-    let colon = if said.is_empty() { "" } else { ": " };
+    let colon = if details.is_empty() { "" } else { ": " };
     match (cause.count, cause.max) {
-        (0, _) => format!("{colon}{said}"),
-        (count, max) => format!("{colon}{said} (loop {count}, maxloop {max})"),
+        (0, _) => format!("{colon}{details}"),
+        (count, max) => format!("{colon}{details} (loop {count}, maxloop {max})"),
     }
 }
 
@@ -137,9 +139,11 @@ pub fn text(event: &Event, names: &EventNames) -> String {
         EventKind::AddressChanged { held: true } => "Virtual IP set".to_owned(),
         EventKind::AddressChanged { held: false } => "Virtual IP removed".to_owned(),
         EventKind::GenerationBegun(generation) => format!("Data generation {generation} begun"),
-        EventKind::LeaseObtained { epoch: Some(epoch) } => format!("Right to run held ({epoch})"),
-        EventKind::LeaseObtained { epoch: None } => "Right to run held".to_owned(),
-        EventKind::LeaseLost => "Right to run lost: stopping the application".to_owned(),
+        EventKind::LeaseObtained { epoch: Some(epoch) } => format!("Lease obtained ({epoch})"),
+        EventKind::LeaseObtained { epoch: None } => {
+            "Permission to run the application obtained".to_owned()
+        }
+        EventKind::LeaseLost => "Lease lost: stopping the application".to_owned(),
         EventKind::LinkChanged { peer, link, up } => {
             let verb = if *up { "arrive" } else { "are lost" };
             format!("Network {link}: heartbeats of {} {verb}", names.node(*peer))
@@ -166,12 +170,10 @@ pub fn text(event: &Event, names: &EventNames) -> String {
             format!("farm load: {share}/256 (group {group})")
         }
         EventKind::TrafficChanged { open: true } => "Traffic open: new clients taken".to_owned(),
-        EventKind::TrafficChanged { open: false } => {
-            "Traffic closed: no new clients taken".to_owned()
-        }
+        EventKind::TrafficChanged { open: false } => "Traffic closed: no new clients taken".into(),
         EventKind::MemberRefused { peer, local, remote } => format!(
-            "{} has another configuration ({remote:016x} there, {local:016x} here) and is not \
-             counted: install the same one on all nodes",
+            "{} has a different configuration ({remote:016x} there, {local:016x} here) and is \
+             excluded from the farm: install the same configuration on all nodes",
             names.node(*peer)
         ),
         EventKind::Drained => "Drained: the last connection has ended".to_owned(),
@@ -218,48 +220,48 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn says(kind: EventKind, expected: &str) {
+    fn assert_text(kind: EventKind, expected: &str) {
         let names = EventNames { nodes: vec!["node1".to_owned(), "node2".to_owned()] };
         assert_eq!(text(&Event { module: None, kind }, &names), expected);
     }
 
     #[test]
-    fn events_speak_the_words_that_operators_know() {
+    fn events_have_the_texts_that_safekit_operators_know() {
         let to = (State::Prim, Phase::Ready);
         let from = (State::Alone, Phase::Ready);
-        says(
+        assert_text(
             EventKind::StateChanged { from, to, reason: StateReason::Swap },
             "Local state PRIM Ready (swap)",
         );
-        says(EventKind::RemoteChanged { to: None }, "Remote state UNKNOWN Unknown");
-        says(
+        assert_text(EventKind::RemoteChanged { to: None }, "Remote state UNKNOWN Unknown");
+        assert_text(
             EventKind::RemoteChanged { to: Some((State::Second, Phase::Transient)) },
             "Remote state SECOND Transient",
         );
-        says(
+        assert_text(
             EventKind::ActionCalled { action: ModuleAction::Start, by: Actor::Administrator },
             "Action start called by root",
         );
-        says(
+        assert_text(
             EventKind::ActionCalled { action: ModuleAction::Alone, by: Actor::NoHeartbeat },
             "Action alone called by heart: no heartbeat",
         );
-        says(
+        assert_text(
             EventKind::FarmChanged { leader: Some(NodeId(1)), members: vec![NodeId(0), NodeId(1)] },
             "farm membership: node1 node2 (leader node2)",
         );
-        says(
+        assert_text(
             EventKind::ShareChanged { group: "FarmProto".to_owned(), share: 128 },
             "farm load: 128/256 (group FarmProto)",
         );
-        says(EventKind::SplitBrain { stays: false }, "Split brain recovery: exiting alone");
+        assert_text(EventKind::SplitBrain { stays: false }, "Split brain recovery: exiting alone");
         let place = "/data/.havre/diverged/g3.n1.07".to_owned();
-        says(
+        assert_text(
             EventKind::QuarantinedFiles(QuarantinedFiles { place, entries: 2 }),
             "Quarantined 2 file(s) of this node that differed from the primary's in \
              /data/.havre/diverged/g3.n1.07: review them, then run `havre quarantine acknowledge`",
         );
-        says(
+        assert_text(
             EventKind::LinkChanged { peer: NodeId(1), link: "flow".to_owned(), up: false },
             "Network flow: heartbeats of node2 are lost",
         );

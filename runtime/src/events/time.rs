@@ -1,10 +1,10 @@
-//! Wall-clock time for logs, in UTC. Nothing is ever decided by it.
+//! Formats and parses wall-clock time, in UTC, for logs. No failover decision depends on this time.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use time::{OffsetDateTime, PrimitiveDateTime, macros::format_description};
 
-/// Formats a moment as `2021-08-06 08:40:20.909224`, in UTC.
+/// Formats a time as `2021-08-06 08:40:20.909224`, in UTC.
 pub fn stamp(moment: SystemTime) -> String {
     let since = moment.duration_since(UNIX_EPOCH).unwrap_or_default();
     let at = utc(since.as_secs());
@@ -19,23 +19,24 @@ pub fn ms_of_stamp(stamp: &str) -> Option<u64> {
     u64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
-/// Formats the day of a moment, given in seconds since 1970, as `2021-08-06`, in UTC.
+/// Formats a time in seconds since 1970 as a UTC date, such as `2021-08-06`.
 pub fn date_of(seconds: u64) -> String {
     utc(seconds).date().to_string()
 }
 
-/// Converts seconds since 1970 to a date and time. Moments after the year 9999 become its end.
+/// Converts seconds since 1970 to a date and time. The result is capped at the end of the year
+/// 9999.
 pub fn utc(seconds: u64) -> OffsetDateTime {
     let at = i64::try_from(seconds).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
     at.unwrap_or(PrimitiveDateTime::MAX.assume_utc())
 }
 
-/// The current time in milliseconds since 1970.
+/// Returns the current time in milliseconds since 1970.
 pub fn now_ms() -> u64 {
     unix_ms(SystemTime::now())
 }
 
-/// Milliseconds since 1970; 0 if the clock shows an earlier time.
+/// Converts a time to milliseconds since 1970. Returns 0 for an earlier time.
 pub fn unix_ms(moment: SystemTime) -> u64 {
     let since = moment.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_moments_are_shown_as_in_calendars() {
+    fn known_times_are_formatted_correctly() {
         let at = |seconds, micros| {
             UNIX_EPOCH + Duration::from_secs(seconds) + Duration::from_micros(micros)
         };

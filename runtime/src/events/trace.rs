@@ -1,7 +1,8 @@
-//! Output of the daemon's own traces, for its developers and the service manager's journal.
+//! Sets up the daemon's tracing output, which is meant for developers and for the service manager's
+//! journal.
 //!
-//! Traces reach the standard error output through a [`LineQueue`], so that a reader that hangs
-//! cannot block the control loop or a data path.
+//! Traces reach standard error through a [`LineQueue`], so that a hung reader cannot block the
+//! node's event loop or a data path.
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -23,56 +24,59 @@ use tracing_subscriber::{
 
 use super::queue::LineQueue;
 
-/// Variable that selects what is traced, e.g. `HAVRE_LOG=havre_core=debug`.
+/// The environment variable that selects what is traced, for example `HAVRE_LOG=havre_core=debug`.
 const FILTER_VARIABLE: &str = "HAVRE_LOG";
-/// Longest wait for the reader when the process ends. It adds to the pause of a restart.
+/// When the process exits, it waits at most this long for the reader of standard error. The wait
+/// adds to the time that a daemon restart takes.
 const FLUSH_LIMIT: Duration = Duration::from_millis(250);
 
 static QUEUE: OnceLock<LineQueue> = OnceLock::new();
 
-/// How traces look.
+/// The format of the tracing output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum TraceFormat {
-    /// Lines for people.
+    /// Human-readable lines.
     Text,
     /// One JSON object per line.
     Json,
 }
 
-/// Sends traces to the standard error output. Does nothing if that was done before. Call
-/// [`flush`] before the process ends.
+/// Starts sending traces to standard error. Does nothing if tracing was already started. Call
+/// [`flush`] before the process exits.
 pub fn start(format: TraceFormat) {
     if QUEUE.get().is_some() {
         return;
     }
-    let report =
-        |dropped| warn!(dropped, "lines were dropped: the standard error output was not read");
+    let report = |dropped| {
+        warn!(dropped, "trace lines were dropped because standard error was not being read")
+    };
     let queue = match LineQueue::start(std::io::stderr(), report) {
         Ok(queue) => QUEUE.get_or_init(|| queue),
-        Err(error) => return eprintln!("havre: nothing will be traced: {error}"),
+        Err(error) => return eprintln!("havre: cannot start tracing: {error}"),
     };
     std::panic::set_hook(Box::new(report_panic));
-    let told = std::env::var(FILTER_VARIABLE).ok().and_then(|text| text.parse().ok());
-    let filter: Targets = told.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
+    let configured = std::env::var(FILTER_VARIABLE).ok().and_then(|text| text.parse().ok());
+    let filter: Targets =
+        configured.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
     let lines = fmt::layer().with_writer(|| queue.clone());
     let lines = match format {
         TraceFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
         TraceFormat::Json => lines.json().boxed(),
     };
     let started = registry().with(filter).with(lines).try_init();
-    // Only tests start it twice in one process.
+    // This fails only if tracing is initialised twice in one process, which only tests do.
     drop(started);
 }
 
-/// Waits a short time for the traces that have not been written yet.
+/// Waits briefly until the queued traces have been written.
 pub fn flush() {
     if let Some(queue) = QUEUE.get() {
         queue.flush(FLUSH_LIMIT);
     }
 }
 
-/// Prints a message on the standard error output. In a process that traces, it follows the earlier
-/// traces, and a reader that hangs is not waited for.
+/// Prints a message to standard error. If tracing was started, the message goes through the trace
+/// queue, so that it appears after earlier traces and a hung reader cannot block the caller.
 pub fn print_error(message: &str) {
     match QUEUE.get() {
         Some(queue) => queue.push(format!("{message}\n").as_bytes()),
@@ -81,7 +85,8 @@ pub fn print_error(message: &str) {
     flush();
 }
 
-/// Replaces the standard hook, which would block, and keep a broken daemon from ending.
+/// Reports a panic. This function replaces the standard panic hook. That hook could block on
+/// standard error, and the broken daemon would then never exit.
 fn report_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let mut message = format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));

@@ -1,4 +1,5 @@
-//! What the target holds for one connection: its bytes, its numbers (RFC 7143, 4.2.2), its time.
+//! The iSCSI target's state for one connection: its buffers, its sequence numbers (RFC 7143, 4.2.2)
+//! and its timeout.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use super::{
 };
 use crate::volume::block::{REQUESTS_MAX, TRANSFER_BYTES_MAX};
 
-/// Data that are handed to a session's socket at once.
+/// The maximum amount of data that is passed to a session's socket at a time.
 pub(super) const OUTPUT_BYTES: usize = 128 << 10;
-/// For a whole login, and for a pause in the middle of a command.
+/// The time limit for a whole login. A pause in the middle of a command has the same limit.
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct SessionBuffers {
@@ -36,9 +37,9 @@ pub(super) struct IscsiConnection {
     pub(super) phase: ConnectionPhase,
     pub(super) input: PduQueue,
     pub(super) output: NumberedOutput,
-    /// It ends when its output has gone.
+    /// Whether the connection closes as soon as its output has been sent.
     pub(super) is_closing: bool,
-    /// Since when the target has been waiting for the initiator.
+    /// The time since which the target has been waiting for the initiator.
     pub(super) waits_since: Option<Instant>,
 }
 
@@ -80,7 +81,8 @@ impl IscsiConnection {
         self.note_progress();
     }
 
-    /// Gives back what [`begin_session`](Self::begin_session) took.
+    /// Returns the buffers that [`begin_session`](Self::begin_session) took, so that they can be
+    /// reused.
     pub(super) fn end(mut self) -> Option<SessionBuffers> {
         self.session()?;
         self.input.clear();
@@ -88,14 +90,15 @@ impl IscsiConnection {
         Some(SessionBuffers { input: self.input, output: self.output.queue })
     }
 
-    /// A stranger gains no time by it.
+    /// Resets the timeout after the initiator has made progress. An unauthenticated client cannot
+    /// extend its timeout this way.
     pub(super) const fn note_progress(&mut self) {
         if self.session().is_some() {
             self.waits_since = None;
         }
     }
 
-    pub(super) fn has_half_a_pdu(&self) -> bool {
+    pub(super) fn has_partial_pdu(&self) -> bool {
         !self.input.bytes().is_empty() && self.input.front().is_none()
     }
 
@@ -104,25 +107,27 @@ impl IscsiConnection {
     }
 }
 
-/// Every PDU to the initiator tells which commands it may send next.
+/// The output of a connection with its sequence numbers. Every PDU that the target sends tells the
+/// initiator which command numbers it may use next.
 pub(super) struct NumberedOutput {
     pub(super) queue: PduQueue,
     stat_sn: u32,
     exp_cmd_sn: u32,
-    /// So many numbers from `exp_cmd_sn` on were granted; that cannot be taken back.
+    /// How many command numbers have been granted, starting at `exp_cmd_sn`. A grant cannot be
+    /// withdrawn.
     window: u32,
     tasks: u32,
     transfer_tag: u32,
 }
 
 impl NumberedOutput {
-    /// The first command has the number of the login.
+    /// Sets the first expected command number. It equals the command number in the login request.
     pub(super) fn start_at(&mut self, login: &PduHeader) {
         self.exp_cmd_sn = login.get(field::CMD_SN);
     }
 
-    /// Says whether the request is within the window. TCP loses nothing, so a gap is a command
-    /// that the initiator has withdrawn.
+    /// Consumes the request's command number, and returns whether it lies within the window. TCP
+    /// loses no data, so a gap in the numbers means that the initiator has withdrawn a command.
     pub(super) fn take_number(&mut self, request: &PduHeader) -> bool {
         let ahead = request.get(field::CMD_SN).wrapping_sub(self.exp_cmd_sn);
         if request.is_immediate() || ahead >= self.window {

@@ -1,5 +1,5 @@
-//! An initiator for tests, measurements and the self-test: it blocks, has one command open at a
-//! time, and speaks only to Havre's target.
+//! A minimal iSCSI initiator for tests, benchmarks and the self-test. It uses blocking I/O, runs
+//! one command at a time, and works only with Havre's target.
 
 use std::{
     fmt,
@@ -25,10 +25,12 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SIMPLE_TASK: u8 = 0x01;
 
-/// A session with one disk. Offsets and lengths are bytes, in whole blocks.
+/// A session with one disk. Offsets and lengths are in bytes and must be multiples of the block
+/// size.
 ///
-/// A command that the target refuses leaves the session usable; its error has the kind
-/// `StorageFull` if there is no room. After a time-out or a broken connection, connect again.
+/// If the target refuses a command, the session remains usable. If the reason is a lack of disk
+/// space, the error has the kind `StorageFull`. After a timeout or a broken connection, the caller
+/// must connect again.
 pub struct IscsiInitiator<S = TcpStream> {
     stream: S,
     input: PduQueue,
@@ -37,12 +39,14 @@ pub struct IscsiInitiator<S = TcpStream> {
     size: u64,
     cmd_sn: u32,
     exp_stat_sn: u32,
-    /// An answer is outstanding, which must not pass for that of another command.
+    /// Whether a reply is still outstanding. If so, no further command is sent, because the late
+    /// reply could be mistaken for that command's reply.
     is_broken: bool,
 }
 
 impl IscsiInitiator {
-    /// A login that is refused has the kind `PermissionDenied`.
+    /// Connects and logs in. If the target refuses the login, the error has the kind
+    /// `PermissionDenied`.
     pub fn connect(access: &DiskAccess, disk: u8) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&access.portal, TIMEOUT)?;
         stream.set_nodelay(true)?;
@@ -50,15 +54,15 @@ impl IscsiInitiator {
         Self::over(stream, access, disk)
     }
 
-    /// How long the target may be silent; 60 s at first.
+    /// Sets how long to wait for the target to respond. The default is 60 s.
     pub fn set_timeout(&mut self, timeout: Duration) {
-        // Fails only on a broken socket, which the next command reports.
+        // This fails only on a broken socket, and the next command reports that.
         let _ = limit(&self.stream, timeout.max(Duration::from_millis(1)));
     }
 }
 
 impl<S: Read + Write> IscsiInitiator<S> {
-    /// Logs in over a connection that exists.
+    /// Logs in over an existing connection.
     pub fn over(stream: S, access: &DiskAccess, disk: u8) -> io::Result<Self> {
         let [input, output] = [TRANSFER_BYTES_MAX; 2].map(PduQueue::new);
         let (size, cmd_sn, exp_stat_sn, is_broken) = (0, 0, 0, false);
@@ -89,7 +93,7 @@ impl<S: Read + Write> IscsiInitiator<S> {
         self.write_with(0, offset, bytes)
     }
 
-    /// Returns when the bytes are safe (FUA).
+    /// Writes with Force Unit Access (FUA), and returns when the bytes are safe.
     pub fn write_through(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_with(scsi::FUA, offset, bytes)
     }
@@ -102,7 +106,8 @@ impl<S: Read + Write> IscsiInitiator<S> {
         let start = first_block(offset, len)?;
         let end = start + len / BLOCK;
         let (mut cdb, mut list) = ([0; 16], [0; 24]);
-        // The list, what follows its first length, and its one entry.
+        // Set the operation code and three lengths. These are the length of the parameter list, the
+        // length of that list without its first field, and the length of its single descriptor.
         (cdb[0], cdb[8], list[1], list[3]) = (scsi::UNMAP, 24, 22, 16);
         for first in (start..end).step_by(FREED_BLOCKS_MAX as usize) {
             put(&mut list[8..16], first);
@@ -124,14 +129,15 @@ impl<S: Read + Write> IscsiInitiator<S> {
 
     fn log_in(&mut self, access: &DiskAccess) -> io::Result<()> {
         let DiskAccess { target, user, secret, .. } = access;
-        // A name of its own, or it would take the place of another session.
+        // Use a unique initiator name, because a login with the name of an existing session would
+        // replace that session.
         let own = u64::from_le_bytes(random().map_err(io::Error::other)?);
         let name = format!("InitiatorName=iqn.2026-12.localhost.havre:initiator.{own:x}");
         self.login_step(0, &format!("{name}\0TargetName={target}\0AuthMethod=CHAP\0"))?;
         let text = self.login_step(0, &format!("CHAP_A={MD5}\0"))?;
         let identifier = value_of(&text, "CHAP_I").and_then(|value| value.parse().ok());
         let value = value_of(&text, "CHAP_C").and_then(binary_value);
-        let (identifier, value) = identifier.zip(value).ok_or_else(strange)?;
+        let (identifier, value) = identifier.zip(value).ok_or_else(unexpected_reply)?;
         let response = ChapChallenge { identifier, value }.response(secret);
         let proof = format!("CHAP_N={user}\0CHAP_R={response:#034x}\0");
         self.login_step(flag::TRANSIT | OPERATIONAL, &proof)?;
@@ -146,11 +152,11 @@ impl<S: Read + Write> IscsiInitiator<S> {
         match (answer.opcode(), answer.get(field::LOGIN_STATUS)) {
             (opcode::LOGIN_RESPONSE, 0) => Ok(String::from_utf8_lossy(text).into_owned()),
             (opcode::LOGIN_RESPONSE, status) => {
-                let refusal = LoginRefusal::of(status).ok_or_else(strange)?;
+                let refusal = LoginRefusal::of(status).ok_or_else(unexpected_reply)?;
                 let text = format!("the login was refused: {refusal}");
                 Err(io::Error::new(ErrorKind::PermissionDenied, text))
             }
-            _ => Err(strange()),
+            _ => Err(unexpected_reply()),
         }
     }
 
@@ -174,43 +180,46 @@ impl<S: Read + Write> IscsiInitiator<S> {
             let (answer, data) = self.receive()?;
             match (answer.opcode(), answer.get(field::STATUS)) {
                 (opcode::DATA_IN, 0) => {
-                    room.write_all(data).map_err(|_| strange())?;
+                    room.write_all(data).map_err(|_| unexpected_reply())?;
                     if answer.has(flag::STATUS) {
                         break Ok(());
                     }
                 }
                 (opcode::RESPONSE, 0) => break Ok(()),
                 (opcode::RESPONSE, _) => {
-                    break Err(data.get(2..).and_then(ScsiSense::decode).ok_or_else(strange)?);
+                    break Err(data
+                        .get(2..)
+                        .and_then(ScsiSense::decode)
+                        .ok_or_else(unexpected_reply)?);
                 }
-                _ => return Err(strange()),
+                _ => return Err(unexpected_reply()),
             }
         };
         self.is_broken = false;
         result?;
-        if room.is_empty() { Ok(()) } else { Err(strange()) }
+        if room.is_empty() { Ok(()) } else { Err(unexpected_reply()) }
     }
 
     fn send(&mut self, header: PduHeader, data: &[u8]) -> io::Result<()> {
         let header = header.with(field::CMD_SN, self.cmd_sn);
         self.output.clear();
         self.output.push(header.with(field::EXP_STAT_SN, self.exp_stat_sn), data);
-        self.stream.write_all(self.output.bytes()).map_err(in_words)
+        self.stream.write_all(self.output.bytes()).map_err(with_message)
     }
 
-    /// The PDU stays in the input until the next one is asked for.
+    /// Receives the next PDU. It stays in the input buffer until the next call.
     fn receive(&mut self) -> io::Result<(PduHeader, &[u8])> {
         self.input.consume(self.input.header().map_or(0, |last| last.pdu_bytes()));
         while self.input.front().is_none() {
             self.input.compact();
             if self.input.header().is_some_and(|next| next.data().len() > TRANSFER_BYTES_MAX) {
-                return Err(strange());
+                return Err(unexpected_reply());
             }
             match self.stream.read(self.input.room()) {
-                Ok(0) => return Err(in_words(ErrorKind::UnexpectedEof.into())),
+                Ok(0) => return Err(with_message(ErrorKind::UnexpectedEof.into())),
                 Ok(len) => self.input.grow(len),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(in_words(error)),
+                Err(error) => return Err(with_message(error)),
             }
         }
         let (header, data) = self.input.front().expect("the loop has ended");
@@ -246,7 +255,7 @@ fn limit(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
     stream.set_write_timeout(Some(timeout))
 }
 
-fn in_words(error: io::Error) -> io::Error {
+fn with_message(error: io::Error) -> io::Error {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => {
             io::Error::new(ErrorKind::TimedOut, "the disk did not answer in time")
@@ -256,6 +265,9 @@ fn in_words(error: io::Error) -> io::Error {
     }
 }
 
-fn strange() -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, "the answer is not one of Havre's iSCSI target")
+fn unexpected_reply() -> io::Error {
+    io::Error::new(
+        ErrorKind::InvalidData,
+        "the reply is not one that Havre's iSCSI target would send",
+    )
 }

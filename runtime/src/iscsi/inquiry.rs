@@ -1,4 +1,5 @@
-//! What a disk says about itself: INQUIRY and its pages of vital product data (SPC-4, SBC-3).
+//! Builds the replies to the SCSI INQUIRY command, with which a disk describes itself. This
+//! includes the pages of vital product data (SPC-4, SBC-3).
 
 use std::{io::Write as _, ops::Range};
 
@@ -9,12 +10,14 @@ use super::{
 };
 use crate::volume::block::TRANSFER_BYTES_MAX;
 
-/// Vendor, product and revision. Windows makes the device's name of them, so they never change.
+/// The vendor, product and revision. They must never change, because Windows derives the device's
+/// name from them.
 const PRODUCT: &[u8; 28] = b"HAVRE   Replicated disk 0001";
-/// SAM-5, iSCSI, SPC-4, SBC-3.
+/// The version descriptors of the supported standards: SAM-5, iSCSI, SPC-4 and SBC-3.
 const STANDARDS: [u8; 8] = [0x00, 0xa0, 0x09, 0x60, 0x04, 0x60, 0x04, 0xc0];
-/// Of one UNMAP or WRITE SAME, 128 MiB. Each step may wait for a mark to be written, and all of
-/// them must end before the initiator gives up.
+/// The maximum number of blocks in one UNMAP or WRITE SAME command (128 MiB). Each step of such a
+/// command may wait until a dirty region has been logged, and all steps must finish before the
+/// initiator times out.
 pub(super) const FREED_BLOCKS_MAX: u64 = 1 << 15;
 const UNMAP_ENTRIES_MAX: u64 = 32;
 
@@ -25,7 +28,7 @@ const LIMITS: u8 = 0xb0;
 const CHARACTERISTICS: u8 = 0xb1;
 const PROVISIONING: u8 = 0xb2;
 
-/// The serial number of a disk, 16 hexadecimal digits; the same on both nodes.
+/// Returns the serial number of a disk as 16 hexadecimal digits. It is the same on both nodes.
 pub fn serial_of(target: &str, disk: u8) -> String {
     format!("{:016X}", LogicalUnit::new(target, disk, 0).identifier)
 }
@@ -48,14 +51,15 @@ impl LogicalUnit {
         self.blocks.saturating_sub(1)
     }
 
-    /// Blocks as bytes.
+    /// Converts a range of blocks to a range of bytes. Fails if the range exceeds the disk.
     pub(super) fn span(&self, first: u64, count: u64) -> Result<Range<u64>, ScsiSense> {
         let end = first.checked_add(count).filter(|end| *end <= self.blocks);
         end.map(|end| first * BLOCK..end * BLOCK).ok_or(ScsiSense::OutOfRange)
     }
 }
 
-/// Writes into zeros, and returns the length.
+/// Writes the reply to an INQUIRY into `out`, which must be zeroed. Returns the length of the
+/// reply.
 pub(super) fn answer(
     cdb: &[u8],
     unit: Option<&LogicalUnit>,
@@ -98,32 +102,33 @@ fn page(code: u8, unit: &LogicalUnit, out: &mut [u8]) -> Result<usize, ScsiSense
             Ok(20)
         }
         IDENTIFICATION => {
-            // Binary; an NAA name of the unit; 8 bytes.
+            // The designator is binary, is an NAA name of the logical unit, and has 8 bytes.
             out[4..8].copy_from_slice(&[0x01, 0x03, 0, 8]);
             put(&mut out[8..16], unit.identifier);
             Ok(16)
         }
         LIMITS => {
             let transfer_blocks = TRANSFER_BYTES_MAX as u64 / BLOCK;
-            out[4] = 1; // WRITE SAME needs a count.
+            out[4] = 1; // WRITE SAME needs a non-zero block count.
             put(&mut out[6..8], 1); // Granularity of transfers.
-            put(&mut out[8..12], transfer_blocks); // The longest.
-            put(&mut out[12..16], transfer_blocks); // The best.
+            put(&mut out[8..12], transfer_blocks); // Maximum transfer length.
+            put(&mut out[12..16], transfer_blocks); // Optimal transfer length.
             put(&mut out[20..24], FREED_BLOCKS_MAX);
             put(&mut out[24..28], UNMAP_ENTRIES_MAX);
-            put(&mut out[28..32], 1); // Granularity of UNMAP, by which Windows divides;
-            out[32] = 0x80; // counted from block 0.
+            put(&mut out[28..32], 1); // Granularity of UNMAP. Windows divides by this value.
+            out[32] = 0x80; // The UNMAP granularity is aligned to block 0.
             put(&mut out[36..44], FREED_BLOCKS_MAX);
             Ok(64)
         }
         CHARACTERISTICS => {
-            // Does not rotate: defragmenting would only fill the image and the network.
+            // Report a non-rotating medium, because defragmentation would only enlarge the image
+            // and load the network.
             put(&mut out[4..6], 1);
             Ok(64)
         }
         PROVISIONING => {
-            out[5] = 0xe0; // UNMAP and both WRITE SAME free blocks.
-            out[6] = 2; // Thin.
+            out[5] = 0xe0; // UNMAP and both forms of WRITE SAME can free blocks.
+            out[6] = 2; // Thin provisioning.
             Ok(8)
         }
         _ => Err(ScsiSense::InvalidField),

@@ -1,8 +1,10 @@
-//! The `key=value` texts of logins, and what the target agrees to (RFC 7143, 6 and 13).
+//! Parses the `key=value` text of iSCSI logins and negotiates the session parameters (RFC 7143,
+//! sections 6 and 13).
 
 use crate::volume::block::{DiskAccess, TRANSFER_BYTES_MAX};
 
-/// Longest text in either direction: what a PDU may carry before anything is agreed.
+/// The maximum length of a text in either direction. It equals the amount of data that a PDU may
+/// carry before negotiation.
 pub(super) const TEXT_BYTES_MAX: usize = 8192;
 pub(super) const PORTAL_GROUP: u16 = 1;
 
@@ -18,12 +20,12 @@ pub(super) fn offers(list: &str, wanted: &str) -> bool {
     list.split(',').any(|value| value == wanted)
 }
 
-/// What was agreed, as far as the target's conduct depends on it.
+/// The negotiated parameters that affect the target's behaviour.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SessionTerms {
-    /// Data in a PDU to the initiator.
+    /// The maximum amount of data in one PDU to the initiator.
     pub(super) segment_bytes_max: usize,
-    /// Data in a sequence of PDUs, in either direction.
+    /// The maximum amount of data in one sequence of PDUs, in either direction.
     pub(super) burst_bytes_max: usize,
 }
 
@@ -31,9 +33,9 @@ impl SessionTerms {
     pub(super) const DEFAULT: Self =
         Self { segment_bytes_max: TEXT_BYTES_MAX, burst_bytes_max: 256 << 10 };
 
-    /// Takes the offers of a login request, and returns the answers.
+    /// Processes the offers in a login request, and returns the text of the reply.
     pub(super) fn negotiate(&mut self, text: &str) -> String {
-        // First, because the first burst is no longer than any other.
+        // Handle this key first, because `FirstBurstLength` must not exceed it.
         if let Some(bytes) = value_of(text, "MaxBurstLength").and_then(length) {
             self.burst_bytes_max = bytes.min(TRANSFER_BYTES_MAX);
         }
@@ -41,7 +43,8 @@ impl SessionTerms {
         pairs(text).filter_map(answer).collect()
     }
 
-    /// `None`: the key declares something, or belongs to authentication.
+    /// Returns the reply to one key. Returns `None` if the key is a declaration or belongs to
+    /// authentication.
     fn answer(&mut self, key: &str, value: &str) -> Option<String> {
         let answer = match key {
             "InitiatorName" | "InitiatorAlias" | "TargetName" | "SessionType" | "AuthMethod"
@@ -70,7 +73,7 @@ impl SessionTerms {
     }
 }
 
-/// The answer to a text request within a session.
+/// Returns the reply to a text request within a session.
 pub(super) fn answer_text(text: &str, access: &DiskAccess) -> String {
     let DiskAccess { target, portal, .. } = access;
     let answer = |(key, value): (&str, &str)| match key {

@@ -1,4 +1,5 @@
-//! Decides who is let in (RFC 7143, 6.3 and 11.12). There is no way around CHAP.
+//! Handles the iSCSI login, which decides whether an initiator is admitted (RFC 7143, 6.3 and
+//! 11.12). CHAP authentication is always required.
 //!
 //! ```text
 //! Names -> Method -> Algorithm -> Challenged -> Proven -> Operational -> a session
@@ -12,28 +13,32 @@ use super::{
 };
 use crate::volume::block::{DiskAccess, TRANSFER_BYTES_MAX};
 
-/// Stages, as the flags of a login name the present one and the next.
+/// The login stages. The flags of a login PDU name the current stage and the next stage.
 const SECURITY: u8 = 0;
 pub(super) const OPERATIONAL: u8 = 1;
 pub(super) const FULL_FEATURE: u8 = 3;
 
-/// The numbers are status class and detail of the response.
+/// The reason why a login is refused. Each value holds the status class and the status detail of
+/// the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LoginRefusal {
-    #[error("it does not keep to the protocol: connect only iSCSI initiators to this port")]
+    #[error("the client violated the iSCSI protocol: connect only iSCSI initiators to this port")]
     Malformed = 0x0200,
     #[error(
-        "it needs one-way CHAP with the present secret, which is new whenever the node becomes \
-         primary: see `havre volume url`"
+        "the initiator must use one-way CHAP with the current secret, which changes whenever the \
+         node becomes primary: see `havre volume url`"
     )]
     Unproven = 0x0201,
     #[error("the target on this port has another name: see `havre volume url`")]
     NoSuchTarget = 0x0203,
-    #[error("it asks for an unknown version of iSCSI")]
+    #[error("the initiator asked for an unknown version of iSCSI")]
     Version = 0x0205,
-    #[error("it does not name both the initiator and the target")]
+    #[error("the request does not name both the initiator and the target")]
     Nameless = 0x0207,
-    #[error("sessions have one connection and end with it: the initiator must begin a new one")]
+    #[error(
+        "a connection cannot be added to an existing session: the initiator must start a new \
+         session"
+    )]
     NoSuchSession = 0x020a,
     #[error("there are too many sessions: log out of one")]
     TooMany = 0x0302,
@@ -54,7 +59,7 @@ pub(super) enum SessionKind {
     Discovery,
 }
 
-/// A new session takes the place of one with the same name.
+/// Identifies a session. A new session replaces any existing session that has the same name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SessionName {
     initiator: String,
@@ -76,9 +81,9 @@ enum LoginStep {
 pub(super) struct IscsiLogin {
     step: LoginStep,
     challenge: ChapChallenge,
-    /// Of a request that goes on in the next PDU.
+    /// The text received so far, if the request continues in the next PDU.
     text: Vec<u8>,
-    /// The target's limit is told once.
+    /// Whether the target has declared its `MaxRecvDataSegmentLength`, which it does only once.
     has_declared: bool,
     pub(super) name: SessionName,
     pub(super) terms: SessionTerms,
@@ -163,7 +168,7 @@ impl IscsiLogin {
         }
     }
 
-    /// Returns the next step.
+    /// Performs one step of the authentication, and returns the next step.
     fn authenticate(
         &self,
         text: &str,
@@ -187,12 +192,14 @@ impl IscsiLogin {
         }
     }
 
-    /// A challenge is good for one try, so the time of the comparison tells nothing.
+    /// Checks the initiator's CHAP response. Each challenge allows only one attempt, so the
+    /// comparison need not run in constant time.
     fn is_proof(&self, text: &str, access: &DiskAccess) -> bool {
         let response = value_of(text, "CHAP_R").and_then(binary_value);
         response == Some(self.challenge.response(&access.secret))
             && value_of(text, "CHAP_N") == Some(&access.user)
-            // The target has no second secret with which it could prove itself.
+            // Mutual CHAP is refused, because the target has no second secret to authenticate
+            // itself.
             && value_of(text, "CHAP_C").is_none()
     }
 }

@@ -1,5 +1,6 @@
-//! The mode pages of a disk (SPC-4, SBC-3). None can be changed: an initiator that believed the
-//! write cache to be off would send neither flushes nor FUA.
+//! The SCSI mode pages of a disk (SPC-4, SBC-3). No page can be changed. If an initiator could
+//! switch the write cache off, it would stop sending flushes and Force Unit Access (FUA) writes,
+//! which the target needs.
 
 use super::{inquiry::LogicalUnit, pdu::put, scsi::BLOCK, sense::ScsiSense};
 
@@ -7,19 +8,21 @@ const TAKES_FUA: u8 = 0x10;
 const WITHOUT_DESCRIPTOR: u8 = 0x08;
 const ALL_PAGES: u8 = 0x3f;
 const ALL_SUBPAGES: u8 = 0xff;
-/// Which values are asked for, if not the present or default ones.
+/// The page control values that ask for changeable or saved values, instead of the current or
+/// default values.
 const CHANGEABLE: u8 = 1;
 const SAVED: u8 = 3;
 
-/// Code, length and first two bytes of each; the rest is zeros.
+/// The code, the length and the first two bytes of each page. The remaining bytes are zero.
 const PAGES: [[u8; 4]; 4] = [
     [0x01, 10, 0, 0],       // Error recovery.
     [0x08, 18, 0x04, 0],    // Caching: writes are cached.
-    [0x0a, 10, 0x20, 0x10], // Control: each session has its own tasks, done in any order.
+    [0x0a, 10, 0x20, 0x10], // Control: each session has its own tasks, run in any order.
     [0x1c, 10, 0x08, 0],    // Informational exceptions: failures are not predicted.
 ];
 
-/// Writes into zeros, and returns the length.
+/// Writes the reply to MODE SENSE (6) into `out`, which must be zeroed. Returns the length of the
+/// reply.
 pub(super) fn answer_6(cdb: &[u8], unit: &LogicalUnit, out: &mut [u8]) -> Result<usize, ScsiSense> {
     let described = describe(cdb, unit, &mut out[4..]);
     let len = add_pages(cdb, out, 4 + described)?;

@@ -1,11 +1,12 @@
-//! Protocol data units (RFC 7143, 11): a header of 48 bytes, then data padded to a multiple of 4.
+//! iSCSI protocol data units (PDUs, RFC 7143, 11). A PDU consists of a 48-byte header and data that
+//! is padded to a multiple of 4 bytes.
 
 use std::ops::Range;
 
 pub(super) const HEADER_BYTES: usize = 48;
-/// In place of a task's or a transfer's tag.
+/// The value of a task tag or transfer tag that means "no tag".
 pub(super) const NO_TAG: u32 = u32::MAX;
-/// Beside the opcode: the request takes no command number.
+/// A flag in the opcode byte. An immediate request does not consume a command number.
 pub(super) const IMMEDIATE: u8 = 0x40;
 
 pub(super) mod opcode {
@@ -38,7 +39,7 @@ pub(super) mod flag {
     pub(crate) const STATUS: u8 = 0x01;
 }
 
-/// Places of numbers in a header; which of them it has depends on its opcode.
+/// The byte ranges of the fields in a header. The opcode determines which fields a header has.
 pub(super) mod field {
     use std::ops::Range;
 
@@ -47,7 +48,7 @@ pub(super) mod field {
     pub(crate) const VERSION_MIN: Range<usize> = 3..4;
     pub(crate) const EXTRA_WORDS: Range<usize> = 4..5;
     pub(crate) const DATA_LENGTH: Range<usize> = 5..8;
-    /// The first of four levels: Linux and Windows use no other.
+    /// The first of the four levels of a LUN. Linux and Windows use only this level.
     pub(crate) const LUN: Range<usize> = 8..10;
     pub(crate) const ISID: Range<usize> = 8..14;
     pub(crate) const TSIH: Range<usize> = 14..16;
@@ -73,7 +74,7 @@ pub(super) fn number(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// Writes as many low bytes of the number as there is room for, big-endian.
+/// Writes the low bytes of `number` in big-endian order, as many as fit in the slice.
 pub(super) fn put(room: &mut [u8], number: u64) {
     room.copy_from_slice(&number.to_be_bytes()[8 - room.len()..]);
 }
@@ -88,7 +89,7 @@ impl PduHeader {
         Self(bytes)
     }
 
-    /// A header for the same task.
+    /// Returns the header of a reply, with the same task tag as this header.
     pub(super) fn reply(&self, opcode: u8, flags: u8) -> Self {
         Self::new(opcode, flags).with_same(field::TASK_TAG, self)
     }
@@ -123,7 +124,7 @@ impl PduHeader {
         self.flags() & flag != 0
     }
 
-    /// Where the data are in the PDU. Additional headers are passed over.
+    /// Returns the byte range of the data within the PDU. Additional header segments are skipped.
     pub(super) fn data(&self) -> Range<usize> {
         let start = HEADER_BYTES + 4 * self.get(field::EXTRA_WORDS) as usize;
         start..start + self.get(field::DATA_LENGTH) as usize
@@ -134,16 +135,17 @@ impl PduHeader {
     }
 }
 
-/// Bytes on their way from or to a socket, in memory that never grows.
+/// A fixed-size buffer for the bytes that are read from or written to a socket.
 pub(super) struct PduQueue {
     memory: Box<[u8]>,
     filled: Range<usize>,
 }
 
 impl PduQueue {
-    /// For a PDU with so many data and the longest headers, and a few short ones beside it.
+    /// Creates a queue that fits one PDU with `data_bytes` of data and the longest possible
+    /// headers, plus a few short PDUs.
     pub(super) fn new(data_bytes: usize) -> Self {
-        // Ones, so that the system hands out the pages now.
+        // Fill the buffer with ones, so that the operating system allocates the pages now.
         Self { memory: vec![u8::MAX; data_bytes + 2048].into(), filled: 0..0 }
     }
 
@@ -155,13 +157,13 @@ impl PduQueue {
         self.bytes().first_chunk().copied().map(PduHeader)
     }
 
-    /// The first PDU, if all of it is there.
+    /// Returns the first PDU, or `None` if it has not arrived completely.
     pub(super) fn front(&self) -> Option<(PduHeader, &[u8])> {
         let header = self.header()?;
         Some((header, &self.bytes().get(..header.pdu_bytes())?[header.data()]))
     }
 
-    /// Drops so many bytes, or all if there are fewer.
+    /// Drops the first `len` bytes, or all bytes if there are fewer.
     pub(super) fn consume(&mut self, len: usize) {
         self.filled.start += len;
         if self.filled.is_empty() {
@@ -173,7 +175,7 @@ impl PduQueue {
         self.filled = 0..0;
     }
 
-    /// Makes room for the rest of a PDU that has begun.
+    /// Moves the buffered bytes to the start, to make space for the rest of a partly received PDU.
     pub(super) fn compact(&mut self) {
         if self.filled.start > 0 {
             self.memory.copy_within(self.filled.clone(), 0);
@@ -189,7 +191,7 @@ impl PduQueue {
         &mut self.memory[self.filled.end..]
     }
 
-    /// So many bytes were put into [`room`](Self::room).
+    /// Records that `len` bytes were written into [`room`](Self::room).
     pub(super) const fn grow(&mut self, len: usize) {
         self.filled.end += len;
     }
@@ -203,7 +205,7 @@ impl PduQueue {
         self.filled.end + HEADER_BYTES + data_bytes.next_multiple_of(4) <= self.memory.len()
     }
 
-    /// The caller has seen that it [`fits`](Self::fits).
+    /// Appends a PDU. The caller must have checked that it [`fits`](Self::fits).
     pub(super) fn push(&mut self, header: PduHeader, data: &[u8]) {
         self.extend(&header.with(field::DATA_LENGTH, data.len() as u32).0);
         self.extend(data);

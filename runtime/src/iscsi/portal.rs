@@ -1,6 +1,7 @@
-//! The sockets of the target, for a loop that polls. Nothing here blocks.
+//! The sockets of the iSCSI target, for use in a polling loop. No function here blocks.
 //!
-//! A turn asks all sockets in one call, so idle sessions and strangers cost no calls of their own.
+//! Each iteration polls all sockets with one system call, so idle sessions and unauthenticated
+//! clients cost no additional calls.
 
 use std::{
     io::{self, ErrorKind, Read as _, Write as _},
@@ -22,14 +23,14 @@ use crate::{
 struct InitiatorSocket {
     id: IscsiConnectionId,
     stream: TcpStream,
-    /// It did not take all output.
+    /// Whether the socket's send buffer is full, so that some output is still waiting.
     is_full: bool,
 }
 
 pub struct IscsiPortal {
     listener: TcpListener,
-    /// Until then newcomers wait in the listener's queue.
-    deaf_until: Option<Instant>,
+    /// No connection is accepted before this time. New clients wait in the listener's queue.
+    accept_paused_until: Option<Instant>,
     sockets: Vec<InitiatorSocket>,
     target: IscsiTarget,
 }
@@ -40,22 +41,23 @@ impl IscsiPortal {
         let target = IscsiTarget::new(access, random().map_err(io::Error::other)?);
         Ok(Self {
             listener,
-            deaf_until: None,
+            accept_paused_until: None,
             sockets: Vec::with_capacity(CONNECTIONS_MAX),
             target,
         })
     }
 
-    /// Accepts and reads, and acts on time limits. Says whether anything happened.
+    /// Accepts connections, reads from the sockets and handles timeouts. Returns whether anything
+    /// happened.
     pub fn receive(&mut self, now: Instant) -> bool {
-        self.deaf_until.take_if(|until| *until <= now);
+        self.accept_paused_until.take_if(|until| *until <= now);
         let ready = self.readable();
         let mut is_active = false;
         for (index, socket) in self.sockets.iter_mut().enumerate() {
             is_active |= ready & 2 << index != 0 && socket.read(&mut self.target);
         }
         is_active |= self.target.advance(now);
-        is_active |= ready & 1 != 0 && self.deaf_until.is_none() && self.accept(now);
+        is_active |= ready & 1 != 0 && self.accept_paused_until.is_none() && self.accept(now);
         if is_active {
             self.drop_ended();
         }
@@ -70,7 +72,7 @@ impl IscsiPortal {
         self.target.complete(request, result);
     }
 
-    /// Writes. Says whether anything happened that needs another turn.
+    /// Writes pending output to the sockets. Returns whether the loop needs another iteration.
     pub fn send(&mut self) -> bool {
         let mut is_active = false;
         for socket in &mut self.sockets {
@@ -89,14 +91,17 @@ impl IscsiPortal {
             flags.set(PollFlags::OUT, socket.is_full);
             (!flags.is_empty()).then(|| PollFd::new(&socket.stream, flags))
         });
-        sockets.chain(self.deaf_until.is_none().then(|| PollFd::new(&self.listener, PollFlags::IN)))
+        sockets.chain(
+            self.accept_paused_until.is_none().then(|| PollFd::new(&self.listener, PollFlags::IN)),
+        )
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.target.deadline().into_iter().chain(self.deaf_until).min()
+        self.target.deadline().into_iter().chain(self.accept_paused_until).min()
     }
 
-    /// A bit for the listener, then one for each socket.
+    /// Returns a bit set of the readable sockets. Bit 0 is the listener, and each following bit is
+    /// one connection.
     fn readable(&self) -> u64 {
         let listener = PollFd::new(&self.listener, PollFlags::IN);
         let mut all: [_; 1 + CONNECTIONS_MAX] = std::array::repeat(listener);
@@ -108,14 +113,14 @@ impl IscsiPortal {
             Ok(_) => {
                 all.iter().rfold(0, |bits, it| bits << 1 | u64::from(!it.revents().is_empty()))
             }
-            // Trying them all does no harm.
+            // If polling fails, it is harmless to try every socket.
             Err(_) => u64::MAX,
         }
     }
 
     fn accept(&mut self, now: Instant) -> bool {
-        self.deaf_until = self.target.crowded_until().filter(|until| now < *until);
-        if self.deaf_until.is_some() {
+        self.accept_paused_until = self.target.crowded_until().filter(|until| now < *until);
+        if self.accept_paused_until.is_some() {
             return false;
         }
         match self.listener.accept() {
@@ -127,11 +132,12 @@ impl IscsiPortal {
                 }
                 return true;
             }
-            Err(error) if is_passing(&error) || has_left(&error) => {}
-            // The listener stays ready, and the loop would spin.
+            Err(error) if is_transient(&error) || is_aborted(&error) => {}
+            // Stop accepting connections for a while. The listener stays readable, so the loop
+            // would otherwise spin.
             Err(_) => {
                 self.target.log.tell(IscsiTrouble::Accept);
-                self.deaf_until = Some(now + GRACE);
+                self.accept_paused_until = Some(now + GRACE);
             }
         }
         false
@@ -149,7 +155,7 @@ impl InitiatorSocket {
             return false;
         }
         match self.stream.read(room) {
-            Err(error) if is_passing(&error) => return false,
+            Err(error) if is_transient(&error) => return false,
             Ok(0) | Err(_) => target.close(self.id),
             Ok(len) => target.received(self.id, len),
         }
@@ -161,9 +167,10 @@ impl InitiatorSocket {
         let mut is_active = false;
         while let output @ [_, ..] = target.output(self.id) {
             match self.stream.write(output) {
-                Err(error) if is_passing(&error) => {
+                Err(error) if is_transient(&error) => {
                     self.is_full = true;
-                    // In the next turn the initiator's time begins to run.
+                    // Ask for another iteration of the loop. That iteration starts the initiator's
+                    // timeout.
                     return is_active || !was_full;
                 }
                 Ok(0) | Err(_) => target.close(self.id),
@@ -175,10 +182,10 @@ impl InitiatorSocket {
     }
 }
 
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
-fn has_left(error: &io::Error) -> bool {
+fn is_aborted(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset)
 }

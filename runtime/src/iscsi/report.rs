@@ -1,4 +1,4 @@
-//! What the target tells about itself: counts of commands, and a log line for what goes wrong.
+//! Diagnostics of the iSCSI target: command counters, and rate-limited log lines about problems.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -11,9 +11,9 @@ use tracing::{info, warn};
 use super::{login::LoginRefusal, scsi::ScsiWork, sense::ScsiSense};
 use crate::volume::block::BlockOperation;
 
-/// Each kind of trouble is logged once in this time.
-const COMPLAINT_PERIOD: Duration = Duration::from_secs(60);
-/// More than there are.
+/// Each kind of problem is logged at most once in this period.
+const LOG_PERIOD: Duration = Duration::from_secs(60);
+/// An upper bound on the number of kinds of problem.
 const KINDS_MAX: usize = 32;
 
 static READS: AtomicU64 = AtomicU64::new(0);
@@ -23,20 +23,21 @@ static FLUSHES: AtomicU64 = AtomicU64::new(0);
 static UNMAPS: AtomicU64 = AtomicU64::new(0);
 static REFUSED: AtomicU64 = AtomicU64::new(0);
 
-/// Commands that were answered; none is counted twice.
+/// The number of commands that have completed, by kind. Each command is counted only once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CommandCounts {
     pub reads: u64,
     pub writes: u64,
-    /// Writes with FUA.
+    /// Writes with Force Unit Access (FUA).
     pub writes_through: u64,
     pub flushes: u64,
     pub unmaps: u64,
-    /// Failed or not offered. Initiators ask for a few things that are not offered.
+    /// Commands that failed or are not supported. Initiators routinely send a few unsupported
+    /// commands.
     pub refused: u64,
 }
 
-/// Of all targets of this process, since its start.
+/// Returns the totals of all targets in this process since the process started.
 pub fn counted() -> CommandCounts {
     CommandCounts {
         reads: READS.load(Relaxed),
@@ -61,26 +62,32 @@ pub(super) fn count(outcome: Result<ScsiWork, ScsiSense>) {
     counter.fetch_add(1, Relaxed);
 }
 
-/// Holds no text of an initiator, so that strangers cannot write into the log.
+/// A problem to log. It holds no text from an initiator, so that unauthenticated clients cannot
+/// write into the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum IscsiTrouble {
     #[error("an iSCSI login was refused: {0}")]
     Login(LoginRefusal),
     #[error("a command to a virtual disk was refused: {0}")]
     Command(ScsiSense),
-    #[error("an iSCSI request that is not offered was rejected")]
+    #[error("an unsupported iSCSI request was rejected")]
     NotOffered,
-    #[error("an iSCSI command with a number outside the window was ignored")]
+    #[error(
+        "an iSCSI command was ignored because its sequence number is outside the allowed window"
+    )]
     OutOfTurn,
-    #[error("an iSCSI connection was closed: a request was longer than was agreed")]
+    #[error("an iSCSI connection was closed: a request was longer than the negotiated limit")]
     TooLong,
-    #[error("an iSCSI connection was closed: it did not log in")]
-    OutOfBandWriter,
+    #[error("an iSCSI connection was closed: the client did not log in")]
+    NotLoggedIn,
     #[error("an iSCSI connection was closed: the initiator stopped in the middle of a command")]
     Stalled,
     #[error("an iSCSI connection ended in the middle of a request, which was dropped")]
     CutOff,
-    #[error("an iSCSI connection could not be accepted: look for a lack of sockets or memory")]
+    #[error(
+        "an iSCSI connection could not be accepted: check whether the system has run out of \
+        sockets or memory"
+    )]
     Accept,
 }
 
@@ -88,13 +95,13 @@ pub(super) enum IscsiTrouble {
 pub(super) struct TroubleLog {
     target: String,
     pub(super) now: Instant,
-    /// With the time of its line.
-    told: Vec<(IscsiTrouble, Instant)>,
+    /// The problems that were logged recently, each with the time of its log line.
+    logged: Vec<(IscsiTrouble, Instant)>,
 }
 
 impl TroubleLog {
     pub(super) fn new(target: &str) -> Self {
-        Self { target: target.into(), now: Instant::ZERO, told: Vec::with_capacity(KINDS_MAX) }
+        Self { target: target.into(), now: Instant::ZERO, logged: Vec::with_capacity(KINDS_MAX) }
     }
 
     pub(super) fn tell(&mut self, trouble: IscsiTrouble) {
@@ -103,11 +110,12 @@ impl TroubleLog {
         }
     }
 
-    pub(super) fn tell_refusal(&mut self, operation_code: u8, sense: ScsiSense) {
+    pub(super) fn log_refusal(&mut self, operation_code: u8, sense: ScsiSense) {
         let trouble = IscsiTrouble::Command(sense);
         match sense {
             ScsiSense::Fenced | ScsiSense::Failed | ScsiSense::NoRoom => self.tell(trouble),
-            // This is how initiators find out what a disk can do.
+            // Other refusals are normal, because initiators try commands to find out what a disk
+            // supports.
             _ if self.is_new(trouble) => {
                 let command = format_args!("{operation_code:#04x}");
                 info!(iqn = %self.target, command, "{trouble}");
@@ -117,10 +125,10 @@ impl TroubleLog {
     }
 
     pub(super) fn is_new(&mut self, trouble: IscsiTrouble) -> bool {
-        self.told.retain(|(_, at)| self.now.since(*at) < COMPLAINT_PERIOD);
-        let is_new = self.told.iter().all(|(told, _)| *told != trouble);
+        self.logged.retain(|(_, at)| self.now.since(*at) < LOG_PERIOD);
+        let is_new = self.logged.iter().all(|(logged, _)| *logged != trouble);
         if is_new {
-            self.told.push((trouble, self.now));
+            self.logged.push((trouble, self.now));
         }
         is_new
     }

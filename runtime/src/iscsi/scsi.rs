@@ -1,4 +1,5 @@
-//! Reads a SCSI command (SPC-4, SBC-3): answers it at once, or says what the disk has to do.
+//! Decodes a SCSI command (SPC-4, SBC-3). The command is either answered immediately or converted
+//! into work for the disk.
 
 use std::ops::Range;
 
@@ -49,19 +50,19 @@ const BYTE_CHECK: u8 = 0x06;
 const ANCHOR: u8 = 0x01;
 
 pub(super) const BLOCK: u64 = BLOCK_BYTES as u64;
-/// No answer that is given at once is longer.
+/// The maximum length of a reply that needs no disk access.
 const ANSWER_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ScsiWork {
-    /// It is in the buffer, and may be empty.
+    /// The reply is already in the buffer, and may be empty.
     #[default]
     Answer,
     Read,
     Write(BlockOperation),
-    /// Reads, and sends nothing.
+    /// Reads the blocks without sending them to the initiator.
     Verify,
-    /// Reads, and compares with what the initiator sends.
+    /// Reads the blocks and compares them with the data that the initiator sends.
     Compare,
     WriteSame,
     Unmap,
@@ -77,20 +78,21 @@ impl ScsiWork {
 #[derive(Debug, Default)]
 pub(super) struct ScsiPlan {
     pub(super) work: ScsiWork,
-    /// Bytes of the disk.
+    /// The byte range on the disk.
     pub(super) span: Range<u64>,
-    /// What the command would move between initiator and target.
+    /// The number of bytes that the command would transfer between initiator and target.
     pub(super) data_bytes: u64,
 }
 
-/// `unit`: the one that is addressed, if it exists. An answer is written to `buffer`.
+/// Decodes a command. `unit` is the addressed disk, or `None` if that disk does not exist. An
+/// immediate reply is written to `buffer`.
 pub(super) fn plan(
     cdb: &[u8],
     unit: Option<&LogicalUnit>,
     units: usize,
     buffer: &mut [u8],
 ) -> Result<ScsiPlan, ScsiSense> {
-    // Commands of six bytes have a part of the address there.
+    // In six-byte commands, the second byte is part of the block address and holds no options.
     let options = if matches!(cdb[0], READ_6 | WRITE_6) { 0 } else { cdb[1] };
     let work = match cdb[0] {
         READ_6 | READ_10 | READ_12 | READ_16 => ScsiWork::Read,
@@ -129,7 +131,8 @@ pub(super) fn plan(
     Ok(ScsiPlan { work, span, data_bytes })
 }
 
-/// First block and count; the high bits of the operation code say how long the command is.
+/// Returns the first block and the block count of a command. Their positions depend on the
+/// command's length. The high bits of the operation code give that length.
 fn address_in(cdb: &[u8]) -> (u64, u64) {
     match cdb[0] >> 5 {
         0 => (number(&cdb[1..4]) & 0x1f_ffff, if cdb[4] == 0 { 256 } else { cdb[4].into() }),
@@ -139,7 +142,8 @@ fn address_in(cdb: &[u8]) -> (u64, u64) {
     }
 }
 
-/// Returns the length of the answer, cut to what the command has room for.
+/// Writes an immediate reply into `out`. Returns its length, truncated to the command's allocation
+/// length.
 fn answer(
     cdb: &[u8],
     unit: Option<&LogicalUnit>,
@@ -173,7 +177,7 @@ fn answer(
 fn list_units(selection: u8, units: usize, out: &mut [u8]) -> Result<usize, ScsiSense> {
     let count = match selection {
         0 | 2 => units,
-        // Only the "well known" units, which are no disks.
+        // This selection asks only for "well known" logical units, which are not disks.
         1 => 0,
         _ => return Err(ScsiSense::InvalidField),
     };
@@ -183,8 +187,8 @@ fn list_units(selection: u8, units: usize, out: &mut [u8]) -> Result<usize, Scsi
 }
 
 fn service_action(cdb: &[u8], unit: &LogicalUnit, out: &mut [u8]) -> Result<usize, ScsiSense> {
-    // Freed blocks read as zeros, but that is not announced (LBPRZ): with it and blocks of 4096
-    // bytes, QEMU 7.2 ends with a failed assertion at a long read.
+    // Freed blocks read as zeros. The LBPRZ flag would announce this, but is deliberately not set.
+    // With that flag and 4096-byte blocks, QEMU 7.2 fails an assertion on a long read.
     const THIN: u8 = 0x80;
     match cdb[1] & 0x1f {
         READ_CAPACITY_16 => {
@@ -193,7 +197,8 @@ fn service_action(cdb: &[u8], unit: &LogicalUnit, out: &mut [u8]) -> Result<usiz
             out[14] = THIN;
             Ok(32)
         }
-        // Windows asks thin disks. "Mapped or unknown" is true of every block.
+        // Windows sends this command to thin disks. The reply "mapped or unknown" is true of every
+        // block.
         GET_LBA_STATUS => {
             let (first, _) = address_in(cdb);
             unit.span(first, 1)?;
@@ -206,7 +211,7 @@ fn service_action(cdb: &[u8], unit: &LogicalUnit, out: &mut [u8]) -> Result<usiz
     }
 }
 
-/// The entries of the list that comes with UNMAP.
+/// Returns the block descriptors in the parameter list of an UNMAP command.
 pub(super) fn unmap_entries(list: &[u8]) -> Result<&[[u8; 16]], ScsiSense> {
     let (head, entries) = list.split_at_checked(8).ok_or(ScsiSense::ListLength)?;
     let entries = entries.get(..number(&head[2..4]) as usize).ok_or(ScsiSense::ListLength)?;

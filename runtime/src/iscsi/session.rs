@@ -1,4 +1,4 @@
-//! Answers the requests of an initiator that has logged in (RFC 7143, 11).
+//! Handles the requests of an initiator that has logged in (RFC 7143, 11).
 
 use std::ops::ControlFlow;
 
@@ -14,11 +14,11 @@ use super::{
 };
 use crate::volume::block::DiskAccess;
 
-/// Reasons of a reject.
+/// The reason codes of a Reject PDU.
 const PROTOCOL_ERROR: u32 = 0x04;
 const NOT_SUPPORTED: u32 = 0x05;
 
-/// Functions of task management.
+/// The task management functions.
 const ABORT_TASK: u8 = 1;
 const ABORT_TASK_SET: u8 = 2;
 const CLEAR_TASK_SET: u8 = 4;
@@ -32,8 +32,8 @@ enum ManagementResponse {
     NotSupported = 5,
 }
 
-/// A session, and what it shares with the others, for the time of one request. The output has room
-/// for [`TEXT_BYTES_MAX`].
+/// Everything needed to handle one request: the session, and the state that all sessions share. The
+/// output buffer has space for at least [`TEXT_BYTES_MAX`] bytes.
 pub(super) struct SessionTurn<'a> {
     pub(super) id: IscsiConnectionId,
     pub(super) kind: SessionKind,
@@ -45,7 +45,7 @@ pub(super) struct SessionTurn<'a> {
 }
 
 impl SessionTurn<'_> {
-    /// Breaks if the session ends with this request.
+    /// Handles one request. Returns `Break` if the request ends the session.
     pub(super) fn take(&mut self, request: &PduHeader, data: &[u8]) -> ControlFlow<()> {
         let is_numbered = request.opcode() <= opcode::TEXT || request.opcode() == opcode::LOGOUT;
         let is_in_turn = is_numbered && self.output.take_number(request);
@@ -67,7 +67,8 @@ impl SessionTurn<'_> {
         ControlFlow::Continue(())
     }
 
-    /// For a PDU that is too long to be read: the only recovery is a new session.
+    /// Rejects a PDU that is too long to read, and ends the session. The initiator can recover only
+    /// by starting a new session.
     pub(super) fn break_off(&mut self, request: &PduHeader) -> ControlFlow<()> {
         self.log.tell(IscsiTrouble::TooLong);
         self.abort(|_| true);
@@ -116,7 +117,8 @@ impl SessionTurn<'_> {
         ControlFlow::Break(())
     }
 
-    /// Disks have no state that a reset could clear, so other sessions are left alone.
+    /// Handles a task management request. A reset does not affect other sessions, because the disks
+    /// have no state that a reset could clear.
     fn manage(&mut self, request: &PduHeader) -> ManagementResponse {
         match request.flags() & !flag::FINAL {
             ABORT_TASK => {

@@ -1,5 +1,6 @@
-//! The target without sockets or clock: bytes of connections go in and come out, requests for the
-//! disks come out and go back in. Decides who gets a place, and for how long.
+//! The iSCSI target as a state machine, without sockets or a clock. It consumes and produces the
+//! bytes of each connection, emits requests for the disks and receives their results. It also
+//! decides which connections may stay open, and for how long.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,12 +19,14 @@ use super::{
 use crate::volume::block::{BlockFault, BlockRequest, DiskAccess, TRANSFER_BYTES_MAX};
 
 pub(super) const SESSIONS_MAX: usize = 20;
-/// Those that are not sessions are strangers, who have not logged in yet.
+/// The maximum number of connections, including those that have not logged in yet.
 pub(super) const CONNECTIONS_MAX: usize = 36;
-/// A stranger keeps its place at least so long, or a crowd would push out every login halfway.
+/// A connection that has not logged in is kept for at least this long. Otherwise a flood of
+/// connections could evict every login before it completes.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
 
-/// Never used twice. Once the connection has ended, it has neither room nor output.
+/// Identifies a connection, and is never reused. After the connection has ended, its input space
+/// and its output are empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IscsiConnectionId(u64);
 
@@ -32,49 +35,52 @@ pub struct IscsiTarget {
     seed: [u8; 32],
     opened: u64,
     connections: BTreeMap<IscsiConnectionId, IscsiConnection>,
-    /// Who was heard last comes last, so that busy sessions take the buffers in turn.
-    command: Vec<IscsiConnectionId>,
+    /// The order in which connections are served. The most recently served connection is last, so
+    /// that busy sessions share the buffers fairly.
+    service_order: Vec<IscsiConnectionId>,
     spare: Vec<SessionBuffers>,
     tasks: TaskSet,
     pub(super) log: TroubleLog,
 }
 
 impl IscsiTarget {
-    /// Takes the memory of all sessions and commands. `seed` is random and secret.
+    /// Creates a target and allocates the memory for all sessions and commands. `seed` must be
+    /// random and secret.
     pub fn new(access: &DiskAccess, seed: [u8; 32]) -> Self {
         Self {
             access: access.clone(),
             seed,
             opened: 0,
             connections: BTreeMap::new(),
-            command: Vec::with_capacity(CONNECTIONS_MAX),
+            service_order: Vec::with_capacity(CONNECTIONS_MAX),
             spare: (0..SESSIONS_MAX).map(|_| SessionBuffers::new()).collect(),
             tasks: TaskSet::new(access),
             log: TroubleLog::new(&access.target),
         }
     }
 
-    /// Before this moment no connection should be opened: all places are taken.
+    /// If the connection limit has been reached, returns the earliest time at which a new
+    /// connection should be opened.
     pub fn crowded_until(&self) -> Option<Instant> {
         self.displaced()?.1.waits_since.map(|since| since + GRACE)
     }
 
     pub fn open(&mut self, now: Instant) -> IscsiConnectionId {
-        if let Some((&outsider, _)) = self.displaced() {
-            self.log.tell(IscsiTrouble::OutOfBandWriter);
-            self.remove(outsider);
+        if let Some((&unauthenticated, _)) = self.displaced() {
+            self.log.tell(IscsiTrouble::NotLoggedIn);
+            self.remove(unauthenticated);
         }
         self.opened += 1;
         let id = IscsiConnectionId(self.opened);
         let login = IscsiLogin::new(ChapChallenge::drawn(&self.seed, self.opened));
         self.connections.insert(id, IscsiConnection::new(now, login));
-        self.command.push(id);
+        self.service_order.push(id);
         id
     }
 
-    /// The initiator has gone.
+    /// Handles a connection that the initiator has closed.
     pub fn close(&mut self, id: IscsiConnectionId) {
-        if self.connections.get(&id).is_some_and(|it| !it.is_closing && it.has_half_a_pdu()) {
+        if self.connections.get(&id).is_some_and(|it| !it.is_closing && it.has_partial_pdu()) {
             self.log.tell(IscsiTrouble::CutOff);
         }
         self.remove(id);
@@ -88,7 +94,8 @@ impl IscsiTarget {
         self.connections.get(&id).is_some_and(|connection| !connection.input.is_full())
     }
 
-    /// For bytes of the initiator; [`received`](Self::received) tells how many were put there.
+    /// Returns the free space for bytes from the initiator. Call [`received`](Self::received) with
+    /// the number of bytes written into it.
     pub fn room(&mut self, id: IscsiConnectionId) -> &mut [u8] {
         self.connections.get_mut(&id).map_or(&mut [], |connection| connection.input.room())
     }
@@ -100,15 +107,15 @@ impl IscsiTarget {
         }
     }
 
-    /// Acts on what was received, and on time limits. Says whether anything happened.
+    /// Handles received requests and timeouts. Returns whether anything happened.
     pub fn advance(&mut self, now: Instant) -> bool {
         self.log.now = now;
         let (mut index, mut is_active) = (0, false);
-        while let Some(&id) = self.command.get(index) {
+        while let Some(&id) = self.service_order.get(index) {
             if self.take_request(id).is_some() || self.expire(id, now).is_some() {
                 is_active = true;
-                self.command.retain(|other| *other != id);
-                self.command.extend(self.connections.contains_key(&id).then_some(id));
+                self.service_order.retain(|other| *other != id);
+                self.service_order.extend(self.connections.contains_key(&id).then_some(id));
             } else {
                 index += 1;
             }
@@ -124,7 +131,8 @@ impl IscsiTarget {
         self.tasks.complete(request, result);
     }
 
-    /// Bytes for the initiator; [`sent`](Self::sent) tells how many have gone. More may follow.
+    /// Returns the bytes to send to the initiator. Call [`sent`](Self::sent) with the number of
+    /// bytes sent. More output may be available after that.
     pub fn output(&mut self, id: IscsiConnectionId) -> &[u8] {
         let Some(connection) = self.connections.get_mut(&id) else { return &[] };
         if let ConnectionPhase::Session { terms, .. } = connection.phase {
@@ -146,31 +154,33 @@ impl IscsiTarget {
         self.connections.values().filter_map(IscsiConnection::deadline).min()
     }
 
-    /// Who has to go if another connection comes: the oldest stranger.
+    /// Returns the connection that would be evicted for a new one. That is the oldest connection
+    /// that has not logged in. Returns `None` if the limit has not been reached.
     fn displaced(&self) -> Option<(&IscsiConnectionId, &IscsiConnection)> {
-        let mut outsiders = self.connections.iter().filter(|(_, it)| it.session().is_none());
-        if self.connections.len() < CONNECTIONS_MAX { None } else { outsiders.next() }
+        let mut not_logged_in = self.connections.iter().filter(|(_, it)| it.session().is_none());
+        if self.connections.len() < CONNECTIONS_MAX { None } else { not_logged_in.next() }
     }
 
     fn remove(&mut self, id: IscsiConnectionId) {
         self.tasks.abort(id, |_| true);
-        self.command.retain(|other| *other != id);
+        self.service_order.retain(|other| *other != id);
         self.spare.extend(self.connections.remove(&id).and_then(IscsiConnection::end));
     }
 
-    /// `None`: the connection stays.
+    /// Closes a connection whose timeout has expired. Returns `None` if the connection stays open.
     fn expire(&mut self, id: IscsiConnectionId, now: Instant) -> Option<()> {
         let connection = self.connections.get_mut(&id)?;
-        let is_outsider = connection.session().is_none();
-        // Data behind a command that waits for a buffer are not the initiator's debt.
-        let owes = is_outsider
-            || connection.has_half_a_pdu()
+        let is_unauthenticated = connection.session().is_none();
+        // The timeout runs only while the target waits for the initiator. It does not run if the
+        // initiator's data is queued behind a command that is waiting for a buffer.
+        let awaits_initiator = is_unauthenticated
+            || connection.has_partial_pdu()
             || !connection.output.queue.bytes().is_empty()
             || (connection.input.bytes().is_empty() && self.tasks.awaits_data(id));
-        connection.waits_since = owes.then(|| connection.waits_since.unwrap_or(now));
+        connection.waits_since = awaits_initiator.then(|| connection.waits_since.unwrap_or(now));
         (connection.deadline()? <= now).then(|| {
-            self.log.tell(if is_outsider {
-                IscsiTrouble::OutOfBandWriter
+            self.log.tell(if is_unauthenticated {
+                IscsiTrouble::NotLoggedIn
             } else {
                 IscsiTrouble::Stalled
             });
@@ -178,10 +188,11 @@ impl IscsiTarget {
         })
     }
 
-    /// `None`: there is none, or it has to wait.
+    /// Handles the connection's next request. Returns `None` if there is no request, or if the
+    /// request must wait.
     fn take_request(&mut self, id: IscsiConnectionId) -> Option<()> {
         let connection = self.connections.get_mut(&id)?;
-        if connection.has_half_a_pdu() {
+        if connection.has_partial_pdu() {
             connection.input.compact();
         }
         let request = connection.input.header()?;
@@ -237,7 +248,7 @@ impl IscsiTarget {
         Some(())
     }
 
-    /// `None`: there are too many sessions.
+    /// Turns a connection into a session. Returns `None` if there are too many sessions.
     fn admit(
         &mut self,
         id: IscsiConnectionId,

@@ -1,5 +1,5 @@
-//! One SCSI command from its arrival to its status. It owns one buffer; what is longer than that is
-//! done piece by piece.
+//! The state of one SCSI command (a *task*), from its arrival until its status is sent. A task owns
+//! one buffer, and transfers longer data in pieces of that size.
 //!
 //! ```text
 //! Asking <-> Receiving -> Due -> Running -> Sending -> Ended
@@ -22,12 +22,13 @@ use crate::volume::block::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TaskStage {
-    /// The initiator has to be asked for data.
+    /// The target must request data from the initiator.
     Asking,
-    /// It was asked for those before `end`.
+    /// The target has requested the data up to the offset `end`.
     Receiving {
         transfer_tag: u32,
-        /// Of the next PDU. `None`: one was out of order, and the rest is dropped.
+        /// The DataSN of the next PDU. It is `None` if a PDU arrived out of order, in which case
+        /// the remaining data is dropped.
         data_sn: Option<u32>,
         end: usize,
     },
@@ -38,7 +39,7 @@ pub(super) enum TaskStage {
     Ended(Result<(), ScsiSense>),
 }
 
-/// What a task needs, and the next one takes over.
+/// The tag and buffer of a task. They are reused by a later task.
 #[derive(Debug)]
 pub(super) struct TaskSlot {
     pub(super) tag: u32,
@@ -47,22 +48,25 @@ pub(super) struct TaskSlot {
 
 #[derive(Debug)]
 pub(super) struct ScsiTask {
-    /// `None`: it was aborted, and only waits for the disk.
+    /// The connection that sent the command. It is `None` if the task was aborted and is only
+    /// waiting for the disk.
     pub(super) owner: Option<IscsiConnectionId>,
     pub(super) command: PduHeader,
     pub(super) slot: TaskSlot,
     pub(super) stage: TaskStage,
     unit: LogicalUnit,
-    /// Its span is what the disk has yet to do.
+    /// The work to do. Its span is the range that the disk has not processed yet.
     plan: ScsiPlan,
-    /// Bytes that go over the connection, and those that have gone.
+    /// The total number of bytes to transfer over the connection. `moved` is the number transferred
+    /// so far.
     total: usize,
     moved: usize,
-    /// Counts the PDUs that carry data or ask for them.
+    /// The number of data PDUs and data requests that have been sent so far.
     data_sn: u32,
-    /// Entries of an UNMAP that were begun.
+    /// The number of UNMAP descriptors that have been started.
     entries: usize,
-    /// Of the piece to compare with: the disk's blocks take its place in the buffer.
+    /// The digest of the piece that the initiator sent for comparison. A digest is needed because
+    /// the blocks from the disk overwrite that piece in the buffer.
     digest: Option<blake3::Hash>,
 }
 
@@ -83,7 +87,7 @@ impl ScsiTask {
         }
     }
 
-    /// `data` came with the command.
+    /// Starts the task. `data` is the immediate data that came with the command.
     pub(super) fn begin(&mut self, unit: Option<&LogicalUnit>, units: usize, data: &[u8]) {
         self.unit = unit.copied().unwrap_or_default();
         let plan = scsi::plan(&self.command.0[field::CDB], unit, units, &mut self.slot.buffer);
@@ -95,7 +99,7 @@ impl ScsiTask {
         let TaskStage::Due(operation) = self.stage else { return None };
         self.enter(Ok(TaskStage::Running(operation)));
         let (len_max, buffer) = match operation {
-            // The list of an UNMAP stays here.
+            // The task keeps its buffer, because the buffer holds the parameter list of an UNMAP.
             BlockOperation::Zero | BlockOperation::Flush => {
                 (ZERO_BYTES_MAX, BlockBuffer::default())
             }
@@ -138,7 +142,8 @@ impl ScsiTask {
         }
         self.total = total as usize;
         if let ScsiWork::Read | ScsiWork::Write(_) | ScsiWork::Compare = work {
-            // Blocks beyond what the initiator expects are left alone, and told as a residual.
+            // The initiator may expect less data than the command names. The excess blocks are not
+            // processed, and are reported in the residual count.
             self.plan.span.end = self.plan.span.start + total.next_multiple_of(BLOCK);
         }
         match work {
@@ -150,12 +155,12 @@ impl ScsiTask {
         }
     }
 
-    /// Bytes of the present piece that have not gone over the connection.
+    /// Returns the number of bytes of the current piece that have not been transferred yet.
     fn piece_left(&self) -> usize {
         (TRANSFER_BYTES_MAX - self.moved % TRANSFER_BYTES_MAX).min(self.total - self.moved)
     }
 
-    /// Takes data that belong to the present piece.
+    /// Stores received data that belongs to the current piece.
     fn store(&mut self, data: &[u8]) -> Result<TaskStage, ScsiSense> {
         let (start, is_whole) = (self.moved % TRANSFER_BYTES_MAX, data.len() == self.piece_left());
         let piece = &mut self.slot.buffer[..start + data.len()];
@@ -174,7 +179,8 @@ impl ScsiTask {
                 Ok(TaskStage::Due(BlockOperation::Write))
             }
             ScsiWork::Unmap => {
-                // A list with a wrong entry frees nothing.
+                // Check all descriptors first, so that a list with an invalid descriptor frees
+                // nothing.
                 for entry in scsi::unmap_entries(piece)? {
                     scsi::unmap_span(entry, &self.unit)?;
                 }

@@ -1,8 +1,9 @@
-//! The open commands of all sessions, and the buffers that they share.
+//! The SCSI commands in progress in all sessions, and the buffers that they share.
 //!
-//! A change that the disk has begun cannot be taken back. While one that was aborted is under way,
-//! nothing else begins: so it cannot overwrite what an initiator writes after an abort or in its
-//! next session, and nobody sees it arrive late.
+//! A change that the disk has started cannot be cancelled. While an aborted change is still
+//! running, no other request starts. The aborted change therefore cannot overwrite data that an
+//! initiator writes later, even in its next session. Nor can the change appear unexpectedly between
+//! two reads.
 
 use super::{
     connection::NumberedOutput,
@@ -18,7 +19,7 @@ use crate::volume::block::{
     TRANSFER_BYTES_MAX,
 };
 
-/// In a LUN: the same number in another notation.
+/// The flag in a LUN that selects flat addressing, which is another notation for the same number.
 const FLAT_ADDRESSING: u32 = 0x4000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub(super) struct TaskSetFull;
 #[derive(Debug)]
 pub(super) struct TaskSet {
     units: Vec<LogicalUnit>,
-    /// In the order of their arrival.
+    /// The tasks in progress, in order of arrival.
     open: Vec<ScsiTask>,
     free: Vec<TaskSlot>,
 }
@@ -47,8 +48,9 @@ impl TaskSet {
         self.units.get((header.get(field::LUN) & !FLAT_ADDRESSING) as usize)
     }
 
-    /// Whether the connection's next command should wait for a buffer. Not if it holds up data
-    /// for which the buffers themselves may be waiting.
+    /// Returns whether the connection's next command should wait for a free buffer. There is one
+    /// case in which waiting could deadlock, so the command must not wait: all tasks are waiting
+    /// for data, and some of that data is queued behind the command.
     pub(super) fn must_wait(&self, id: IscsiConnectionId) -> bool {
         let is_receiving = |task: &ScsiTask| matches!(task.stage, TaskStage::Receiving { .. });
         self.free.is_empty() && !(self.awaits_data(id) && self.open.iter().all(is_receiving))
@@ -96,7 +98,8 @@ impl TaskSet {
         }
     }
 
-    /// Lets the connection's tasks send what they have, and forgets those that end with it.
+    /// Queues the pending output of the connection's tasks, and removes the tasks that have sent
+    /// their status.
     pub(super) fn speak(
         &mut self,
         id: IscsiConnectionId,
@@ -107,14 +110,15 @@ impl TaskSet {
         let ended = self.open.extract_if(.., |task| {
             let result = if task.owner == Some(id) { task.speak(terms, output) } else { None };
             if let Some(Err(sense)) = result {
-                log.tell_refusal(task.command.0[field::CDB.start], sense);
+                log.log_refusal(task.command.0[field::CDB.start], sense);
             }
             result.is_some()
         });
         self.free.extend(ended.map(|task| task.slot));
     }
 
-    /// The chosen commands of the connection get no answer. Returns how many they are.
+    /// Aborts the chosen commands of a connection, so that they get no reply. Returns the number of
+    /// aborted commands.
     pub(super) fn abort(
         &mut self,
         id: IscsiConnectionId,

@@ -1,4 +1,4 @@
-//! A target whose initiators, disk and clock are played by the test.
+//! The test rig for the iSCSI target. The tests simulate the initiators, the disks and the clock.
 
 mod commands;
 mod logins;
@@ -23,7 +23,7 @@ use crate::volume::block::{BLOCK_BYTES, BlockFault, BlockOperation, BlockRequest
 
 const NAMES: &str = "InitiatorName=iqn.1991-05.com.microsoft:one TargetName=iqn.test:m";
 const BLOCK: &[u8] = &[7; BLOCK_BYTES];
-/// So that command numbers wrap around in most tests.
+/// The first command number is close to the maximum, so that the numbers wrap around in most tests.
 const FIRST_CMD_SN: u32 = u32::MAX - 2;
 
 type Pdu = (PduHeader, Vec<u8>);
@@ -54,7 +54,7 @@ fn read(first: usize, count: usize) -> PduHeader {
     command(&cdb_16(READ_16, 0, first as u64, count as u64), flag::READ, count * BLOCK_BYTES)
 }
 
-/// The first data for an R2T.
+/// Returns the header of the first Data-Out PDU that answers an R2T.
 fn data_for(asked: &PduHeader) -> PduHeader {
     let header = asked.reply(opcode::DATA_OUT, 0);
     header.with_same(field::TRANSFER_TAG, asked).with_same(field::OFFSET, asked)
@@ -63,7 +63,7 @@ fn data_for(asked: &PduHeader) -> PduHeader {
 #[derive(Default)]
 struct MemoryDisks {
     blocks: BTreeMap<(u8, u64), Vec<u8>>,
-    /// With first block and count.
+    /// The completed operations, each with its first block and block count.
     done: Vec<(BlockOperation, u64, u32)>,
 }
 
@@ -90,7 +90,7 @@ struct Rig {
     target: IscsiTarget,
     disks: MemoryDisks,
     now: Instant,
-    /// What a socket moves at once.
+    /// The maximum number of bytes that the simulated socket transfers at a time.
     stride: usize,
     /// The next CmdSN and StatSN.
     numbers: BTreeMap<IscsiConnectionId, (u32, u32)>,
@@ -123,7 +123,7 @@ impl Rig {
     fn feed(&mut self, id: IscsiConnectionId, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let len = self.target.room(id).write(&bytes[..bytes.len().min(self.stride)]).unwrap();
-            assert_ne!(len, 0, "the target takes no more");
+            assert_ne!(len, 0, "the target accepts no more input");
             self.target.received(id, len);
             self.target.advance(self.now);
             bytes = &bytes[len..];
@@ -139,7 +139,7 @@ impl Rig {
         self.feed(id, &bytes_of(header, data));
     }
 
-    /// All that the target has to say without the disk.
+    /// Returns all PDUs that the target can send without waiting for the disk.
     fn hear(&mut self, id: IscsiConnectionId) -> Vec<Pdu> {
         let (mut bytes, mut pdus) = (Vec::new(), Vec::new());
         while let output @ [_, ..] = self.target.output(id) {
@@ -159,7 +159,8 @@ impl Rig {
         pdus
     }
 
-    /// Lets the disk work until only the initiator can go on.
+    /// Runs disk requests until the target waits for the initiator, and returns the PDUs that the
+    /// target sent.
     fn settle(&mut self, id: IscsiConnectionId) -> Vec<Pdu> {
         let mut pdus = Vec::new();
         loop {
@@ -180,7 +181,8 @@ impl Rig {
         answer
     }
 
-    /// Texts have blanks between their keys.
+    /// Sends a text request and returns the reply. In both texts, blanks separate the keys instead
+    /// of NUL bytes.
     fn talk(
         &mut self,
         id: IscsiConnectionId,
@@ -191,7 +193,7 @@ impl Rig {
         (answer, String::from_utf8(text).unwrap().replace('\0', " "))
     }
 
-    /// Goes as far as the challenge, and returns the response to it.
+    /// Logs in up to the CHAP challenge, and returns the connection and the correct response.
     fn challenged(&mut self, isid: u32, names: &str) -> (IscsiConnectionId, String) {
         let id = self.open();
         self.talk(id, login(0).with(field::ISID, isid), &format!("{names} AuthMethod=None,CHAP "));

@@ -1,11 +1,13 @@
-//! Membership of a cluster: who this node is, the secrets it shares, and how it got them.
+//! A machine's membership of a cluster: its identity, the secrets that it shares with the other
+//! members, and how they are created and installed.
 //!
-//! `havre cluster init` makes the cluster's key and certificate authority, and one *bundle* per
-//! other node and for the witness. A technician copies each bundle to its machine, where
-//! `havre cluster join` installs it. A bundle holds secrets: files are of mode 0600.
+//! `havre cluster init` creates the cluster's key and CA (certificate authority). It also creates
+//! one *bundle* for each other node and for the witness. A bundle is a file with the configuration,
+//! keys and certificates of one member. A technician copies each bundle to its machine, where
+//! `havre cluster join` installs it. Because bundles contain secrets, the files have mode 0600.
 //!
-//! Installed in `STATE/cluster`: `membership.json` (the bundle) and `cluster.xml` (a copy to
-//! read).
+//! Two files are installed in `STATE/cluster`: `membership.json` is the bundle, and `cluster.xml`
+//! is a copy of the configuration for people to read.
 
 pub mod authority;
 pub mod bundle;
@@ -41,7 +43,7 @@ use crate::{
     system::store::{create_private_dir, write_private},
 };
 
-/// Why a cluster cannot be made, joined or read.
+/// The reason why a cluster cannot be created or joined, or its membership cannot be read.
 #[derive(Debug, Error)]
 pub enum ClusterError {
     #[error("{0}")]
@@ -70,7 +72,7 @@ pub enum ClusterError {
     NotMember(PathBuf),
     #[error("this bundle is for \"{bundle}\", not for \"{wanted}\"; use havre-{wanted}.bundle")]
     OtherNode {
-        /// The member that the bundle is for.
+        /// The member for which the bundle was issued.
         bundle: String,
         wanted: String,
     },
@@ -86,31 +88,33 @@ pub enum ClusterError {
         path: PathBuf,
         source: io::Error,
     },
-    #[error("the operating system gives no random numbers")]
+    #[error("the operating system's random number generator failed")]
     Randomness,
 }
 
-/// The membership of this machine: its bundle, and what follows from it.
+/// This machine's membership: its bundle, and the configuration and node id derived from the
+/// bundle.
 #[derive(Debug, Clone)]
 pub struct ClusterMembership {
     bundle: Bundle,
     config: ClusterConfig,
     node: NodeId,
-    /// The change of keys that is under way.
+    /// The key change that is in progress, if any.
     change: Option<Arc<KeyChange>>,
 }
 
-/// The number of a cluster and its key.
+/// The id and key of a cluster.
 struct ClusterSecret {
     id: ClusterId,
     key: ClusterKey,
 }
 
 impl ClusterMembership {
-    /// Reads the membership of a state directory.
+    /// Reads the membership that is installed in a state directory.
     ///
     /// # Errors
-    /// [`ClusterError::NotMember`], or what is installed cannot be used.
+    /// [`ClusterError::NotMember`] if no membership is installed, or another error if it is
+    /// unusable.
     pub fn load(state_dir: &Path) -> Result<Self, ClusterError> {
         match Self::read(&path_in(state_dir)) {
             Err(ClusterError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
@@ -120,31 +124,32 @@ impl ClusterMembership {
         }
     }
 
-    /// Reads an installed membership, with the change of keys that may be under way.
+    /// Reads an installed membership file, including any key change in progress.
     ///
     /// # Errors
-    /// It cannot be read or used.
+    /// The file cannot be read or is invalid.
     pub(crate) fn read(file: &Path) -> Result<Self, ClusterError> {
         let mut membership = Self::of(read_bundle(file)?)?;
         let changes = membership.bundle.earlier.is_some();
-        membership.change = changes.then(|| KeyChange::told_in(file));
+        membership.change = changes.then(|| KeyChange::recorded_in(file));
         Ok(membership)
     }
 
-    /// The membership that a bundle gives, before it is installed.
+    /// Builds a membership from a bundle, without installing it.
     ///
     /// # Errors
-    /// Its configuration is wrong, or does not name its node.
+    /// The bundle's `cluster.xml` is invalid or does not list the bundle's node.
     pub fn of(bundle: Bundle) -> Result<Self, ClusterError> {
         let config = cluster::parse(Path::new("cluster.xml"), &bundle.cluster_xml)?.value;
         let node = node_of(&config, &bundle.name)?;
         Ok(Self { bundle, config, node, change: None })
     }
 
-    /// Checks whether it may be installed in a state directory.
+    /// Checks that this membership may be installed in a state directory.
     ///
     /// # Errors
-    /// This machine is a member of another cluster, or another member, and `replace` is not set.
+    /// This machine already belongs to another cluster or has another member name. Neither is an
+    /// error if `replace` is set.
     pub fn check_installable(&self, state_dir: &Path, replace: bool) -> Result<(), ClusterError> {
         match Self::load(state_dir) {
             Ok(old)
@@ -157,11 +162,12 @@ impl ClusterMembership {
         }
     }
 
-    /// Installs it, durably. New keys of the same cluster are a change: the old ones stay valid
-    /// until [`finish_change`](Self::finish_change), unless `replace` is set.
+    /// Installs this membership durably. If it contains new keys for the same cluster, a key change
+    /// begins, and the old keys stay valid until [`finish_change`](Self::finish_change). If
+    /// `replace` is set, the old keys are dropped immediately.
     ///
     /// # Errors
-    /// As [`check_installable`](Self::check_installable), or the disk fails.
+    /// [`check_installable`](Self::check_installable) fails, or the files cannot be written.
     pub fn install(&self, state_dir: &Path, replace: bool) -> Result<(), ClusterError> {
         self.check_installable(state_dir, replace)?;
         let path = path_in(state_dir);
@@ -177,8 +183,8 @@ impl ClusterMembership {
         write_private(&path, text.expose().as_bytes()).map_err(failed(&path))
     }
 
-    /// The bundle to write over the membership in `file`: unless `replace` is set, it keeps the old
-    /// keys as well.
+    /// Returns the bundle that is to replace the membership in `file`. Unless `replace` is set, the
+    /// result also contains the old keys.
     pub(crate) fn following(&self, file: &Path, replace: bool) -> Bundle {
         match read_bundle(file) {
             Ok(installed) if !replace => self.bundle.clone().after(&installed),
@@ -186,17 +192,18 @@ impl ClusterMembership {
         }
     }
 
-    /// Ends a change of keys on this machine: it does not accept the old keys and certificates any
-    /// more. A running daemon notices within seconds. Returns whether there was a change.
+    /// Finishes a key change on this machine, so that the old keys and certificates are no longer
+    /// accepted. A running daemon notices within seconds. Returns whether a key change was in
+    /// progress.
     ///
     /// # Errors
-    /// [`ClusterError::NotMember`], or the disk fails.
+    /// [`ClusterError::NotMember`], or the file cannot be written.
     pub fn finish_change(state_dir: &Path) -> Result<bool, ClusterError> {
         Self::load(state_dir)?;
         change::finish(&path_in(state_dir))
     }
 
-    /// Whether keys from before a change are still valid here.
+    /// Returns whether a key change is in progress. If so, the old keys are still valid here.
     pub fn changes(&self) -> bool {
         self.change.is_some()
     }
@@ -209,7 +216,7 @@ impl ClusterMembership {
         self.node
     }
 
-    /// Its name; `witness` for the witness.
+    /// Returns the member's name, which is `witness` for the witness.
     pub fn name(&self) -> &str {
         &self.bundle.name
     }
@@ -218,13 +225,15 @@ impl ClusterMembership {
         self.bundle.cluster
     }
 
-    /// The lowest number that a run of this member may have: it lies above all runs from before the
-    /// bundle was made, even if this machine's clock is wrong.
+    /// Returns the lowest run number that this member may use. A run lasts from one start of the
+    /// daemon to its exit. The number is higher than that of every run before the bundle was
+    /// created, even if this machine's clock is wrong.
     pub fn run_floor(&self) -> u64 {
         self.bundle.run_floor
     }
 
-    /// The name and keys with which this member seals datagrams; during a change, the old keys too.
+    /// Returns the identity and keys with which this member seals datagrams. During a key change,
+    /// the identity includes the old keys.
     pub fn identity(&self) -> MemberIdentity {
         let with = |key: &ClusterKey| {
             if self.node == NodeId::WITNESS {
@@ -242,7 +251,7 @@ impl ClusterMembership {
         }
     }
 
-    /// The certificates that protect the streams of this node.
+    /// Returns the TLS configuration that protects this node's streams.
     ///
     /// # Errors
     /// A certificate is expired or damaged.
@@ -250,13 +259,13 @@ impl ClusterMembership {
         let Bundle { authority, certificate, private_key, .. } = &self.bundle;
         let names = self.config.nodes.clone();
         let members = self.config.lans.iter().flat_map(|lan| &lan.nodes);
-        let homes = members.filter_map(|member| member.addr.parse().ok()).collect();
+        let member_addresses = members.filter_map(|member| member.addr.parse().ok()).collect();
         let mut security =
             StreamSecurity::new(authority, certificate, private_key, names, self.name())?;
         if let (Some(earlier), Some(change)) = (&self.bundle.earlier, &self.change) {
             security = security.changed(earlier, Arc::clone(change))?;
         }
-        Ok(security.at(homes))
+        Ok(security.at(member_addresses))
     }
 
     pub fn bundle(&self) -> &Bundle {
@@ -264,20 +273,20 @@ impl ClusterMembership {
     }
 }
 
-/// What making or renewing a cluster gives.
+/// The result of creating a cluster or renewing its certificates.
 #[derive(Debug)]
 pub struct NewCluster {
     /// The membership of the node on which the command runs.
     pub own: ClusterMembership,
-    /// Bundles of the other nodes and of the witness.
+    /// The bundles for the other nodes and for the witness.
     pub others: Vec<Bundle>,
 }
 
-/// Makes the secrets of a new cluster. `name` is the node on which this runs; `now_ms` the
-/// milliseconds since 1970, from which the end of the certificates follows.
+/// Creates the keys and certificates of a new cluster. `name` is the local node. `now_ms` is the
+/// current time in milliseconds since 1970, which determines when the certificates expire.
 ///
 /// # Errors
-/// The configuration is wrong, or does not name `name`.
+/// The configuration is invalid or does not list the node `name`.
 pub fn create(
     file: &Path,
     cluster_xml: &str,
@@ -294,27 +303,29 @@ pub fn create(
     issue(&config, cluster_xml, ClusterSecret { id, key }, name, now_ms)
 }
 
-/// Makes new certificates for every member of the cluster of `own`, under a new authority. The
-/// cluster's number and key stay, so every machine that has the key remains a member.
+/// Creates a new CA and issues a new certificate to every member. `own` is this node's current
+/// membership. The cluster's id and key do not change, so every machine that has the key remains a
+/// member.
 ///
 /// # Errors
-/// The operating system gives no randomness.
+/// The operating system's random number generator fails.
 pub fn renew(own: &ClusterMembership, now_ms: u64) -> Result<NewCluster, ClusterError> {
     let Bundle { cluster, key, cluster_xml, name, .. } = own.bundle();
     issue(own.config(), cluster_xml, ClusterSecret { id: *cluster, key: key.clone() }, name, now_ms)
 }
 
-/// As [`renew`], and with a new key, so that a machine that gets no bundle is shut out.
+/// Like [`renew`], but also generates a new cluster key. A machine that does not receive a new
+/// bundle is thereby excluded from the cluster.
 ///
 /// # Errors
-/// The operating system gives no randomness.
+/// The operating system's random number generator fails.
 pub fn renew_keys(own: &ClusterMembership, now_ms: u64) -> Result<NewCluster, ClusterError> {
     let Bundle { cluster, cluster_xml, name, .. } = own.bundle();
     let key: ClusterKey = Redacted::new(random::<KEY_BYTES>()?);
     issue(own.config(), cluster_xml, ClusterSecret { id: *cluster, key }, name, now_ms)
 }
 
-/// One bundle for each member, all under a new authority.
+/// Creates a new CA and issues one bundle for each member.
 fn issue(
     config: &ClusterConfig,
     cluster_xml: &str,
@@ -350,7 +361,7 @@ fn issue(
     Ok(NewCluster { own, others })
 }
 
-/// Reads a bundle file meant for `wanted`, or for whomever it names.
+/// Reads a bundle file. If `wanted` is given, the bundle must have been issued for that member.
 ///
 /// # Errors
 /// The file cannot be read, is damaged, or is meant for another node.
@@ -384,7 +395,7 @@ fn path_in(state_dir: &Path) -> PathBuf {
     state_dir.join("cluster").join("membership.json")
 }
 
-/// Bytes from the operating system's generator.
+/// Returns `N` bytes from the operating system's random number generator.
 pub fn random<const N: usize>() -> Result<[u8; N], ClusterError> {
     use ring::rand::SecureRandom;
     let mut bytes = [0; N];

@@ -1,4 +1,4 @@
-//! Warns that this node's certificate ends soon, because replication stops when it does.
+//! Warns before this node's certificate expires, because replication stops at expiry.
 
 use std::{rc::Rc, sync::Weak, time::Duration};
 
@@ -9,11 +9,12 @@ use crate::{
     network::transport::tls::StreamSecurity,
 };
 
-/// Rest of a certificate's validity below which there is a warning, in seconds: half a year.
+/// Warnings begin when the certificate's remaining validity falls below this many seconds (half a
+/// year).
 const WARNING_S: i64 = 180 * 86_400;
 const PERIOD: Duration = Duration::from_secs(86_400);
 
-/// Checks the certificate of this node now and once a day, until the reporter is gone.
+/// Checks this node's certificate now and then once a day, until the reporter is dropped.
 pub(crate) async fn keep(security: Rc<StreamSecurity>, reporter: Weak<Reporter>) {
     while let Some(reporter) = reporter.upgrade() {
         let now_s = i64::try_from(unix_ms(std::time::SystemTime::now()) / 1_000);
@@ -25,21 +26,22 @@ pub(crate) async fn keep(security: Rc<StreamSecurity>, reporter: Weak<Reporter>)
     }
 }
 
-/// The warning that is due at a time in seconds since 1970.
+/// Returns the warning that is due at `now_s` (seconds since 1970), if any.
 fn warning(security: &StreamSecurity, now_s: i64) -> Option<String> {
     let rest = security.own_rest(now_s).filter(|rest| *rest < WARNING_S)?;
     let end = security.own_end();
     if rest <= 0 {
         return Some(format!(
-            "the certificate of this node has ended ({end}), and with it replication: set the \
-             clock if it is wrong, or run `havre cluster renew` on one node, `havre cluster join` \
-             with the new bundles on the others, and restart the daemons"
+            "the certificate of this node has expired ({end}), so replication has stopped. If the \
+             date is wrong, set the clock. Otherwise run `havre cluster renew` on one node, \
+             run `havre cluster join` with the new bundles on the other nodes, and restart the \
+             daemons"
         ));
     }
     Some(format!(
-        "the certificate of this node ends in {} days ({end}): run `havre cluster renew` on one \
-         node and `havre cluster join` with the new bundles on the others, or replication stops \
-         then",
+        "the certificate of this node expires in {} days ({end}), and replication will stop then: \
+         run `havre cluster renew` on one node and `havre cluster join` with the new bundles \
+         on the others",
         rest / 86_400
     ))
 }
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_certificate_is_told_half_a_year_before() {
+    fn warnings_begin_half_a_year_before_the_certificate_expires() {
         let xml = "<cluster><lans><lan name=\"default\"><node name=\"node1\" addr=\"127.0.0.1\"/>\
                    <node name=\"node2\" addr=\"127.0.0.2\"/></lan></lans></cluster>";
         let now_s = 1_800_000_000;
@@ -61,9 +63,9 @@ mod tests {
         let end = now_s + security.own_rest(now_s).expect("it has an end");
         assert_eq!(warning(&security, now_s), None);
         assert_eq!(warning(&security, end - WARNING_S), None);
-        let text = warning(&security, end - WARNING_S + 1).expect("said in time");
-        assert!(text.contains("ends in 179 days") && text.contains("cluster renew"), "{text}");
-        let text = warning(&security, end + 5).expect("said for ever");
-        assert!(text.contains("has ended") && text.contains("cluster renew"), "{text}");
+        let text = warning(&security, end - WARNING_S + 1).expect("a warning before expiry");
+        assert!(text.contains("expires in 179 days") && text.contains("cluster renew"), "{text}");
+        let text = warning(&security, end + 5).expect("a warning after expiry");
+        assert!(text.contains("has expired") && text.contains("cluster renew"), "{text}");
     }
 }

@@ -1,8 +1,8 @@
-//! Secrets that cannot be printed by mistake.
+//! A wrapper that keeps secrets from being printed by mistake.
 
 use std::fmt;
 
-/// A secret: prints as `(redacted)`.
+/// A secret whose `Debug` output is `(redacted)`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Redacted<T>(T);
 
@@ -12,7 +12,7 @@ impl<T> Redacted<T> {
         Self(secret)
     }
 
-    /// The secret, for the code that needs it.
+    /// Returns the secret itself.
     pub const fn expose(&self) -> &T {
         &self.0
     }

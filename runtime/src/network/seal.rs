@@ -1,18 +1,23 @@
-//! Sealed datagrams: nobody without the cluster's key can read, forge or repeat one.
+//! Seals (encrypts and authenticates) datagrams, so that an attacker without the cluster's key
+//! cannot read, forge or replay them.
 //!
-//! Each run of a daemon seals under a key of its own, derived from the cluster's key, the
-//! sender's number and the number of the run, so that a counter is enough as nonce
-//! (ChaCha20-Poly1305, RFC 8439). Traffic with the witness uses a second key: a witness cannot
-//! speak for a node. A receiver keeps one window of counters per sender (RFC 4303, section
-//! 3.4.3) and refuses runs older than the newest it has accepted. Nodes and the witness receive
-//! through a [`gate`], which keeps a clone of a member from being accepted in its place.
+//! A *run* is the lifetime of one daemon process, and runs have increasing numbers. Each run seals
+//! with its own key, which is derived from the cluster's key, the sender's node id and the run
+//! number. A counter is therefore sufficient as the nonce (ChaCha20-Poly1305, RFC 8439). Traffic
+//! with the witness uses a second key, so that the witness cannot impersonate a node.
 //!
-//! While the cluster's key is changed, a member accepts the old key too, and seals with it for
-//! members that have not used the new one yet. From a member that has, it accepts the new key only.
+//! A receiver keeps one anti-replay window of counters for each sender (RFC 4303, section 3.4.3).
+//! It also rejects runs that are older than the newest run it has accepted. Nodes and the witness
+//! pass every received datagram through a [`gate`], which prevents a cloned machine from being
+//! accepted in place of the real member.
 //!
-//! One replay gets past the seal: datagrams of an old run, sent to a receiver that has just
-//! restarted while the true sender is silent. The messages themselves guard against it, since they
-//! name the receiver's run.
+//! During a key change, a member also accepts the old key. It seals datagrams to a peer with the
+//! old key until that peer has used the new key. From then on, it accepts only the new key from
+//! that peer.
+//!
+//! The seal does not stop one kind of replay. A receiver that has just restarted would accept
+//! datagrams of an old run if the real sender is not sending. That attack fails anyway, because
+//! each message names the receiver's run.
 
 pub(crate) mod gate;
 pub(crate) mod notice;
@@ -43,35 +48,37 @@ use crate::{
     node::witness::MODULES_MAX,
 };
 
-/// Length of a key, in bytes.
+/// The length of a key, in bytes.
 pub const KEY_BYTES: usize = 32;
 
-/// While the key is changed, one in this many datagrams to the witness is sealed with the new key,
-/// until the witness has shown which key it has.
+/// During a key change, one datagram in this many to the witness is sealed with the new key. This
+/// lasts until the witness has used the new key itself.
 const WITNESS_TRIED_EVERY: u64 = 3;
 
-/// Accepted datagrams of each sender that are recognised when the network delivers them again.
+/// This many accepted datagrams are remembered for each sender. They serve to recognise a datagram
+/// that the network delivers twice.
 const RECENT_MAX: usize = 64;
-/// No run seals this many datagrams, so counters that are further apart belong to two processes.
+/// No run seals this many datagrams. If two counters differ by more than this, they come from
+/// different processes.
 const COUNTERS_PER_RUN_MAX: u64 = 1 << 40;
 
 /// A secret shared by the members of a cluster.
 pub type ClusterKey = Redacted<[u8; KEY_BYTES]>;
 
-/// Who a member is, and the secrets it holds.
+/// The identity of a member and its secret keys.
 #[derive(Debug, Clone)]
 pub struct MemberIdentity {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Secret of the nodes; the witness does not have it.
+    /// The key for traffic between nodes. The witness does not have it.
     pub nodes_key: Option<ClusterKey>,
-    /// Secret of the nodes and the witness.
+    /// The key for traffic between the nodes and the witness.
     pub witness_key: ClusterKey,
-    /// The identity with the old keys, while a change of keys is under way.
+    /// The identity with the old keys, while a key change is in progress.
     pub earlier: Option<Arc<EarlierIdentity>>,
 }
 
-/// An identity with old keys, and the change that ends them.
+/// A member's identity with the old keys. Those keys are valid only until `change` is finished.
 #[derive(Debug)]
 pub struct EarlierIdentity {
     identity: MemberIdentity,
@@ -79,18 +86,18 @@ pub struct EarlierIdentity {
 }
 
 impl MemberIdentity {
-    /// Makes the identity of a node from the cluster's key.
+    /// Creates the identity of a node from the cluster's key.
     pub fn of_node(cluster: ClusterId, node: NodeId, cluster_key: &ClusterKey) -> Self {
         let witness_key = witness_key(cluster_key);
         Self { cluster, node, nodes_key: Some(cluster_key.clone()), witness_key, earlier: None }
     }
 
-    /// Makes the identity of a cluster's witness.
+    /// Creates the identity of a cluster's witness.
     pub fn of_witness(cluster: ClusterId, witness_key: ClusterKey) -> Self {
         Self { cluster, node: NodeId::WITNESS, nodes_key: None, witness_key, earlier: None }
     }
 
-    /// Adds the identity with the old keys, which are valid while `change` is under way.
+    /// Adds the identity with the old keys, which stay valid while `change` is in progress.
     #[must_use]
     pub fn changed(self, before: Self, change: Arc<KeyChange>) -> Self {
         Self { earlier: Some(Arc::new(EarlierIdentity { identity: before, change })), ..self }
@@ -104,57 +111,61 @@ impl MemberIdentity {
         }
     }
 
-    /// The old key, while it is valid.
+    /// Returns the old key for traffic between `a` and `b`, or `None` if no key change is in
+    /// progress.
     fn earlier_between(&self, a: NodeId, b: NodeId) -> Option<&ClusterKey> {
         let earlier = self.earlier.as_ref().filter(|earlier| earlier.change.under_way())?;
         earlier.identity.key_between(a, b)
     }
 }
 
-/// The key for traffic with the witness, as given to the witness.
+/// Derives the key for traffic with the witness. This is the only key that the witness receives.
 pub fn witness_key(cluster_key: &ClusterKey) -> ClusterKey {
     Redacted::new(blake3::derive_key("havre 2026-11 witness traffic", cluster_key.expose()))
 }
 
-/// Why a datagram is not accepted.
+/// The reason why a datagram is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Error)]
 pub enum Rejected {
-    #[error("not a datagram of Havre: another program uses this port")]
+    #[error("not a Havre datagram: another program uses this port")]
     Foreign,
     #[error(transparent)]
     Version(VersionMismatch),
     #[error("from another cluster: two clusters share an address and port")]
     OtherCluster,
     #[error(
-        "of a cluster that this witness does not serve: run `havre cluster join` here with that \
+        "from a cluster that this witness does not serve: run `havre cluster join` here with that \
          cluster's havre-witness.bundle, and restart the witness"
     )]
     UnknownCluster,
-    /// For somebody else, or from this node itself.
+    /// The datagram is addressed to another member, or claims to come from this node.
     #[error("addressed to another node: check the addresses in cluster.xml")]
     Misaddressed,
     #[error("sealed with a wrong key, or altered: repeat `havre cluster join` on the sender")]
     Seal,
-    /// Heard before, or too old to tell.
+    /// The datagram was already received, or is too old for the anti-replay window.
     #[error("repeated datagram")]
     Replayed,
-    /// Of a run that ended: somebody repeats it, or the sender's clock was set back.
+    /// The datagram belongs to an earlier run. Either it is a replay, or the sender's clock was set
+    /// back.
     #[error(
-        "from an earlier run of the sender: if this lasts, its clock was set back or it was \
-         restored from a snapshot; correct its clock, then restart the daemons"
+        "from an earlier run of the sender: if this persists, the sender's clock was set back or \
+         the sender was restored from a snapshot; correct its clock, then restart the daemons"
     )]
     OldRun,
-    /// Of a new run at an address that is not the member's.
+    /// The datagram belongs to a new run, but comes from an address that is not configured for the
+    /// member.
     #[error(
-        "from a node at an address that cluster.xml does not give it: if the node has moved, make \
-         its name resolve to the new address; if this machine is a clone, switch it off"
+        "from an address that cluster.xml does not list for that node: if the node has moved, \
+         make its name resolve to the new address; if the sender is a clone, switch it off"
     )]
     Elsewhere,
-    /// About more modules than a witness serves for one cluster.
-    #[error("about a further module of a cluster that has asked for {MODULES_MAX} others already")]
+    /// The datagram concerns a new module, but the witness already serves the maximum number of
+    /// modules for the sender's cluster.
+    #[error("for a new module of a cluster that has reached the limit of {MODULES_MAX} modules")]
     TooManyModules,
-    /// Sealed well, but not readable.
-    #[error("unreadable content: nodes run different builds of one version")]
+    /// The datagram is authentic, but its content cannot be decoded.
+    #[error("unreadable content: the nodes run different builds of the same version")]
     Malformed,
 }
 
@@ -175,31 +186,32 @@ pub struct Sealer {
     ours: VersionRange,
     run: u64,
     counter: u64,
-    /// Number of datagrams sealed for the witness.
+    /// The number of datagrams sealed for the witness.
     to_witness: u64,
-    /// The keys of this run, by two flags: for traffic with the witness, and from the old master
-    /// key.
+    /// The keys of this run. The two flags in the index say whether a key is for the witness, and
+    /// whether it is derived from the old cluster key.
     own_keys: BTreeMap<(bool, bool), LessSafeKey>,
     heard: BTreeMap<NodeId, SenderSession>,
 }
 
-/// The key of a run that was not known yet, and whether it comes from the cluster's present key.
+/// A sender's key that this receiver sees for the first time. The flag is true if the key is
+/// derived from the current cluster key.
 type NewKey = (LessSafeKey, bool);
 
 #[derive(Debug)]
 struct SenderSession {
     run: u64,
     key: LessSafeKey,
-    /// Whether it has used the cluster's present key.
+    /// Whether the sender has used the current cluster key.
     renewed: bool,
     window: ReplayWindow,
-    /// Newest version that it speaks.
+    /// The newest protocol version that the sender supports.
     newest: u8,
-    /// The ends of the tags of the datagrams that were accepted last.
+    /// The last 8 bytes of the authentication tag of each recently accepted datagram.
     recent: VecDeque<u64>,
 }
 
-/// A datagram that was sealed with a member's key, and may still be a replay or come from a clone.
+/// A datagram that was sealed with a member's key. It may still be a replay or come from a clone.
 struct AuthenticDatagram {
     header: DatagramHeader,
     content: Vec<u8>,
@@ -208,13 +220,13 @@ struct AuthenticDatagram {
 }
 
 impl Sealer {
-    /// Makes the sealer of a run. `run` should be larger than that of every earlier run of this
-    /// member: receivers refuse it otherwise.
+    /// Creates the sealer for a run. `run` should be greater than the number of every earlier run
+    /// of this member, because receivers otherwise reject its datagrams.
     pub fn new(identity: MemberIdentity, run: u64) -> Self {
         Self::speaking(OURS, identity, run)
     }
 
-    /// As [`new`](Self::new), for a release that speaks these versions.
+    /// Like [`new`](Self::new), but for a release that supports the protocol versions `ours`.
     pub fn speaking(ours: VersionRange, identity: MemberIdentity, run: u64) -> Self {
         let (own_keys, heard) = (BTreeMap::new(), BTreeMap::new());
         Self { identity, ours, run, counter: first_counter(), to_witness: 0, own_keys, heard }
@@ -224,18 +236,19 @@ impl Sealer {
         self.run
     }
 
-    /// Goes on under a higher run number, and therefore under new keys.
+    /// Switches to a run number greater than `above`, and therefore to new keys.
     fn renumber(&mut self, above: u64) {
         self.run = self.run.max(above).saturating_add(1);
         self.counter = first_counter();
         self.own_keys.clear();
     }
 
-    /// The version spoken to `to`: the newest that both ends speak, as far as is known.
+    /// Returns the protocol version to use with `to`: the newest version that both ends are known
+    /// to support.
     fn version_for(&self, to: NodeId) -> u8 {
         let newest = self.heard.get(&to).map_or(self.ours.oldest, |heard| heard.newest);
         let theirs = VersionRange { oldest: self.ours.oldest.min(newest), newest };
-        // Without a common version, the receiver refuses this datagram and reports why.
+        // If there is no common version, the receiver rejects this datagram and reports why.
         negotiate(self.ours, theirs).unwrap_or(self.ours.oldest)
     }
 
@@ -243,7 +256,7 @@ impl Sealer {
         &self.identity
     }
 
-    /// The datagram that carries `message` to `to`.
+    /// Seals `message` into a datagram for `to`.
     ///
     /// # Errors
     /// The message is too large for a datagram.
@@ -258,7 +271,8 @@ impl Sealer {
         };
         let earlier = self.identity.earlier_between(from, to).filter(|_| !self.has_renewed(to));
         self.to_witness += u64::from(to == NodeId::WITNESS);
-        // The witness never writes first, and may have the new key only: try that now and then.
+        // The witness only replies, so it never uses the new key first. It may also have stopped
+        // accepting the old key. Therefore try the new key periodically.
         let tried = to == NodeId::WITNESS && self.to_witness.is_multiple_of(WITNESS_TRIED_EVERY);
         let earlier = earlier.filter(|_| !tried);
         let kind = (to == NodeId::WITNESS, earlier.is_some());
@@ -275,10 +289,10 @@ impl Sealer {
         Ok(datagram)
     }
 
-    /// The sender and the message of a datagram. Survives any bytes.
+    /// Opens a datagram and returns its sender and message. Never panics, whatever the input.
     ///
     /// # Errors
-    /// The datagram is not accepted; nothing changed.
+    /// The datagram is rejected.
     pub fn open(&mut self, datagram: &[u8]) -> Result<(NodeId, Message), Rejected> {
         let datagram = self.authenticate(datagram)?;
         self.accept(datagram)
@@ -309,8 +323,8 @@ impl Sealer {
         Ok((header.from, frame::decode(header.version, &content)?))
     }
 
-    /// Opens a message. Also returns the key that opened it, unless it is the one that is known for
-    /// this run of the sender.
+    /// Decrypts a message. Also returns the key that decrypted it, unless that key was already
+    /// known for this run of the sender.
     fn unseal(
         &self,
         header: &DatagramHeader,
@@ -346,20 +360,21 @@ impl Sealer {
         Err(Rejected::Seal)
     }
 
-    /// Whether a member has shown that it has the present key of the cluster.
+    /// Returns whether a member has shown that it has the current cluster key.
     fn has_renewed(&self, member: NodeId) -> bool {
         self.heard.get(&member).is_some_and(|heard| heard.renewed)
     }
 
-    /// The member that a datagram claims as its sender, if it is meant for this node of this
-    /// cluster. Nothing of that is authenticated.
+    /// Returns the sender that a datagram's header names. Returns `None` if the datagram is
+    /// addressed to another member or cluster. The result is not authenticated.
     pub fn claimed_sender(&self, datagram: &[u8]) -> Option<NodeId> {
         let (header, _) = DatagramHeader::split_by(self.ours, datagram).ok()?;
         let ours = header.cluster == self.identity.cluster && header.to == self.identity.node;
         ours.then_some(header.from)
     }
 
-    /// Notes an authenticated counter, or refuses it. `key`: the one that opened it, if it is new.
+    /// Records the counter of an authenticated datagram, or rejects the datagram as a replay or as
+    /// part of an earlier run. `key` is the key that decrypted the datagram, if that key is new.
     fn note(&mut self, header: &DatagramHeader, key: Option<NewKey>) -> Result<(), Rejected> {
         let known = self.heard.get_mut(&header.from);
         if known.as_ref().is_some_and(|heard| header.run < heard.run) {
@@ -384,8 +399,9 @@ impl Sealer {
     }
 }
 
-/// Draws the counter with which a run begins. A restored or cloned machine may use a run number,
-/// and so a key, a second time; its nonces still differ.
+/// Draws the random counter with which a run begins. A restored or cloned machine may reuse a run
+/// number, and therefore a key. Because the counter starts at a random value, the nonces still do
+/// not repeat.
 fn first_counter() -> u64 {
     u64::from_be_bytes(random().expect("the system has random numbers")) >> 1
 }

@@ -1,15 +1,18 @@
-//! The event loop that drives a node: it waits for an input or the deadline, lets the machine take
-//! one step, and carries out the orders of that step.
+//! The agent: the event loop that drives a node's state machine (the *machine*, from `havre_core`).
+//!
+//! The agent waits until an input arrives or the machine's deadline passes, and then calls the
+//! machine. The machine returns *effects*, which are commands such as "send this message" or "run
+//! this script". The agent executes the effects and feeds their results back as inputs.
 //!
 //! ```text
-//!  sockets ──open──┐                       ┌── Send ── (durable first?) ── seal ── sockets
-//!  inbox ──────────┼─ input ─> machine ─> ─┼── Persist, Volume, Address ── one after the other
-//!  ended orders ───┘            ^          ├── RunScript, KillScripts, Ping ── at once
-//!                            deadline      └── Answer, Notify
+//!  sockets ──open───┐                       ┌── Send ── (durable first?) ── seal ── sockets
+//!  inbox ───────────┼─ input ─> machine ─> ─┼── Persist, Volume, Address ── one after the other
+//!  finished effects ┘            ^          ├── RunScript, KillScripts, Ping ── immediately
+//!                            deadline       └── Answer, Notify
 //! ```
-//! When the loop wakes it first takes everything that has arrived and only then lets the machine
-//! act on the passing of time: a node that was starved or stopped must not believe its peer dead
-//! while its heartbeats sit in the socket.
+//! When the loop wakes, it handles every input that has arrived before it checks the deadline.
+//! Otherwise, a node that was suspended or starved of CPU time would declare its peer dead while
+//! the peer's heartbeats are waiting in the socket.
 
 mod held;
 mod identity;
@@ -49,21 +52,21 @@ use crate::{
     },
 };
 
-/// Inputs taken per wake-up before the machine's deadline is checked.
+/// The maximum number of inputs that are handled in one wake-up before the deadline is checked.
 const TAKEN_PER_WAKING_MAX: usize = 4096;
-/// If the clock moves on by more than this between two datagrams that had both arrived already,
-/// this process was suspended.
-const STANDSTILL: Duration = Duration::from_millis(20);
+/// Two datagrams that are already waiting in a socket are read in quick succession. If more than
+/// this time passes between the two reads, this process is assumed to have been suspended.
+const SUSPENSION_MIN: Duration = Duration::from_millis(20);
 
-/// What an agent needs besides its machine, [`Net`] and [`Os`].
+/// The configuration of an agent, apart from its machine, [`Net`] and [`Os`].
 #[derive(Debug)]
 pub struct AgentConfig {
-    /// Tells this run of the daemon from earlier ones.
+    /// Distinguishes this run of the daemon from earlier runs.
     pub incarnation: Incarnation,
-    /// Where the other members listen.
+    /// The addresses of the other members.
     pub peers: Peers,
     pub sealer: Sealer,
-    /// Records the machine's inputs for a replay; `None` records nothing.
+    /// Records the machine's inputs for replay. If `None`, nothing is recorded.
     pub journal: Option<InputJournal>,
 }
 
@@ -86,13 +89,13 @@ struct Agent<M, N, O> {
     identity: IdentityCheck,
 }
 
-/// Runs a node until [`Inbox::stop`] is called or every [`Inbox`] is gone.
+/// Runs a node until [`Inbox::stop`] is called or every [`Inbox`] is dropped. Effects that are
+/// still in progress at that point are cancelled.
 ///
-/// Must run where tokio spawns local tasks: a `LocalRuntime` or a `LocalSet`. Orders that are still
-/// under way when it ends are cancelled.
+/// Must run in a `LocalRuntime` or a `LocalSet`, because it spawns local tasks.
 ///
 /// # Errors
-/// The durable records cannot be read, or the machine was restored from a snapshot of its memory.
+/// The durable records cannot be read, or this computer was restored from a snapshot of its memory.
 pub async fn run<M, N, O>(
     machine: M,
     net: N,
@@ -127,26 +130,26 @@ where
     agent.check_identity(now);
     agent.step(now, NodeInput::Booted { incarnation: config.incarnation, saved });
     while agent.turn().await {}
-    // Wait until cancelled orders have released their files, sockets and addresses.
+    // Wait until the cancelled effects have released their files, sockets and addresses.
     agent.commands.shutdown().await;
     agent.identity.outcome()
 }
 
-/// Result of taking the inputs that had arrived.
+/// The result of handling the inputs that had already arrived.
 enum TakenInputs {
-    /// Every input that had arrived by this instant was taken.
+    /// Every input that had arrived by this instant was handled.
     All(Instant),
-    /// This process was suspended meanwhile: more inputs may have arrived, so the deadline must not
-    /// be checked yet.
+    /// This process was suspended while it handled the inputs. More inputs may have arrived in the
+    /// meantime, so the deadline must not be checked yet.
     Late,
     End,
 }
 
-/// What woke the loop.
+/// The reason why the loop woke up.
 enum AgentWakeup {
     Ended(Result<(OpId, Option<CommandSequence>, Outcome), JoinError>),
     Datagram(Datagram),
-    Letter(Option<InboxMessage>),
+    Inbound(Option<InboxMessage>),
     Time,
 }
 
@@ -156,20 +159,20 @@ where
     N: Net,
     O: Os,
 {
-    /// Handles one wake-up; returns false if the agent must end.
+    /// Handles one wake-up. Returns `false` if the agent must stop.
     async fn turn(&mut self) -> bool {
         let woken = self.wait().await;
-        // Yield once, so that the runtime polls the sockets: datagrams that have arrived must be
-        // taken before the deadline is checked.
+        // Yield once so that the runtime polls the sockets, because datagrams that have arrived
+        // must be handled before the deadline is checked.
         let now = self.os.now();
         tokio::task::yield_now().await;
-        let goes_on = match woken {
+        let continues = match woken {
             AgentWakeup::Ended(ended) => self.ended(now, ended),
             AgentWakeup::Datagram(datagram) => self.received(now, &datagram),
-            AgentWakeup::Letter(letter) => self.read(now, letter),
+            AgentWakeup::Inbound(inbox_message) => self.read(now, inbox_message),
             AgentWakeup::Time => true,
         };
-        if !goes_on {
+        if !continues {
             return false;
         }
         let now = match self.take_arrived(now) {
@@ -198,34 +201,35 @@ where
             biased;
             Some(ended) = self.commands.join_next() => AgentWakeup::Ended(ended),
             datagram = self.net.receive() => AgentWakeup::Datagram(datagram),
-            letter = self.letters.next() => AgentWakeup::Letter(letter),
+            inbox_message = self.letters.next() => AgentWakeup::Inbound(inbox_message),
             () = os.sleep_until(deadline.unwrap_or(Instant::FAR_FUTURE)), if deadline.is_some() => {
                 AgentWakeup::Time
             }
         }
     }
 
-    /// Takes everything that has already arrived.
+    /// Handles every input that has already arrived.
     fn take_arrived(&mut self, mut now: Instant) -> TakenInputs {
-        let mut goes_on = true;
+        let mut continues = true;
         for _ in 0..TAKEN_PER_WAKING_MAX {
             if let Some(ended) = self.commands.try_join_next() {
-                goes_on &= self.ended(now, ended);
+                continues &= self.ended(now, ended);
             } else if let Some(datagram) = self.net.try_receive() {
-                // Read the clock again: the datagram may have arrived after `now`, and what the
-                // peer promises counts from its arrival.
+                // Read the clock again, because the datagram may have arrived after `now`. A
+                // heartbeat can make this node promise not to take over for a while, and that time
+                // counts from the arrival.
                 let before = std::mem::replace(&mut now, self.os.now());
-                goes_on &= self.received(now, &datagram);
-                if goes_on && now.since(before) > STANDSTILL {
+                continues &= self.received(now, &datagram);
+                if continues && now.since(before) > SUSPENSION_MIN {
                     return TakenInputs::Late;
                 }
-            } else if let Some(letter) = self.letters.try_next() {
-                goes_on &= self.read(now, Some(letter));
+            } else if let Some(inbox_message) = self.letters.try_next() {
+                continues &= self.read(now, Some(inbox_message));
             } else {
                 break;
             }
         }
-        if goes_on { TakenInputs::All(now) } else { TakenInputs::End }
+        if continues { TakenInputs::All(now) } else { TakenInputs::End }
     }
 
     fn step(&mut self, now: Instant, input: NodeInput) {
@@ -235,8 +239,8 @@ where
         self.perform(now);
     }
 
-    /// Writes an input to the journal before the machine handles it: if it makes the daemon panic,
-    /// the journal must hold it.
+    /// Writes an input to the journal. This happens before the machine handles the input. If the
+    /// input makes the daemon panic, the journal therefore contains it.
     fn note(&mut self, now: Instant, input: Option<&NodeInput>) {
         if let Some(journal) = &mut self.journal {
             journal.told(now, input, || self.machine.image());
@@ -250,8 +254,8 @@ where
     ) -> bool {
         let (op, lane, outcome) = match ended {
             Ok(ended) => ended,
-            // A panic in an order is a broken invariant: end the daemon, as a panic in this loop
-            // would.
+            // A panic in an effect means that an invariant is broken. Propagate it, so that the
+            // daemon exits as it would after a panic in this loop.
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
                 Err(_) => return true,
@@ -287,8 +291,8 @@ where
         true
     }
 
-    /// Tells the machine that a member of the cluster uses another key. It may serve the same
-    /// clients, so farms must know of it.
+    /// Reports to the machine that a member of the cluster uses a different key. Farms need to
+    /// know, because that member may be serving the same clients.
     fn other_key(&mut self, now: Instant, datagram: &Datagram) {
         let Some(from) = self.sealer.claimed_sender(&datagram.bytes) else { return };
         let known = self.peers.along(from, Route::All).iter().any(|(_, a)| *a == datagram.from);
@@ -297,8 +301,8 @@ where
         }
     }
 
-    fn read(&mut self, now: Instant, letter: Option<InboxMessage>) -> bool {
-        match letter {
+    fn read(&mut self, now: Instant, inbox_message: Option<InboxMessage>) -> bool {
+        match inbox_message {
             Some(InboxMessage::Ask { command, answer }) => {
                 if matches!(command, Command::Status)
                     && let Some(status) = self.machine.observe(now)
@@ -328,7 +332,7 @@ where
         }
     }
 
-    /// Carries out the orders of the last step.
+    /// Executes the effects of the machine's last step.
     fn perform(&mut self, now: Instant) {
         if let Some(journal) = &mut self.journal {
             journal.commanded(self.out.as_slice());
@@ -361,8 +365,8 @@ where
                 Effect::Unwatch { module, checker } => self.os.unwatch(module, checker),
                 Effect::Reboot { module } => self.os.reboot(module),
                 other => {
-                    for void in self.lanes.withdrawn_by(&other) {
-                        self.end(&void, "it was removed before that".into());
+                    for cancelled in self.lanes.withdrawn_by(&other) {
+                        self.end(&cancelled, "cancelled by a later removal".into());
                     }
                     if let Some(effect) = self.lanes.admit(other) {
                         self.start(effect);
@@ -381,7 +385,7 @@ where
             status.problems.extend(self.rejections.present(now));
             status.problems.extend(self.net.problems());
         }
-        // An asker that has gone away does not want the answer.
+        // If the caller has gone away, the reply is no longer needed.
         let _ = asker.send(answer);
     }
 
@@ -405,13 +409,13 @@ where
         }
     }
 
-    /// Reports that an order has failed before it began.
+    /// Completes an effect as failed without starting it.
     fn end(&mut self, effect: &Effect, reason: String) {
         let Some(op) = op_of(effect) else { return };
         self.commands.spawn_local(async move { (op, None, Outcome::Failed(reason)) });
     }
 
-    /// Begins an order whose turn has come; its end comes back through `orders`.
+    /// Starts executing an effect. Its result arrives through `self.commands`.
     fn start(&mut self, effect: Effect) {
         let lane = CommandSequence::of(&effect);
         let os = Rc::clone(&self.os);
@@ -464,7 +468,7 @@ async fn carry_out<O: Os>(os: &O, effect: Effect) -> Outcome {
     }
 }
 
-/// Whether an order to a data path must not wait for earlier ones.
+/// Returns whether a request to a data path bypasses the queue of earlier requests.
 pub(crate) fn overtakes(request: &VolumeRequest) -> bool {
     matches!(request, VolumeRequest::Fence | VolumeRequest::Probe(_))
 }

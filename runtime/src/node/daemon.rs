@@ -1,9 +1,9 @@
-//! The daemon: takes the state directory, opens the networks, runs the agent and serves the
-//! interface, until it is told to stop.
+//! The daemon. It locks the state directory, opens the networks, runs the agent (the node's event
+//! loop) and serves the API until it is asked to stop.
 //!
-//! The operating system's half comes from a [`Platform`]. Modules come, go and change while it
-//! runs ([`live`]). Asked to stop, it stops its modules, or leaves them to the daemon that follows
-//! ([`end`]).
+//! A [`Platform`] supplies the parts that depend on the operating system. Modules can be added,
+//! removed and reconfigured while the daemon runs ([`live`]). On shutdown, the daemon either stops
+//! its modules or leaves them running for the next daemon ([`end`]).
 
 mod end;
 mod live;
@@ -59,114 +59,117 @@ use crate::{
     system::store::{ModuleRecords, StateLock, next_run},
 };
 
-/// Pause between two signs of life to the service manager.
+/// The interval between keep-alive notifications to the service manager.
 const ALIVE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The operating system's half of the daemon.
+/// The parts of the daemon that depend on the operating system.
 #[expect(async_fn_in_trait, reason = "daemons are single-threaded: futures need not be Send")]
 pub trait Platform {
     type Os: Os;
 
-    /// Makes the pipe for commands. By Windows' default everybody may open it, but only to read.
+    /// Creates the named pipe for the API. The default uses Windows' default permissions, under
+    /// which any user may open the pipe, but only for reading.
     #[cfg(windows)]
     const PIPES: crate::api::PipeMaker = |options, name| options.create(name);
 
-    /// The clock that counts from the machine's boot.
+    /// Returns the clock that counts from the machine's boot.
     fn clock(&self) -> fn() -> Instant;
 
     async fn os(&self, context: DaemonContext) -> Result<Rc<Self::Os>>;
 
-    /// Starts the console, which this crate does not know; `None`: this program has none.
+    /// Starts the web console, which lives in another crate. Returns `None` if this program has no
+    /// console.
     fn console(&self, _context: ConsoleContext) -> Result<Option<RunningConsole>> {
         Ok(None)
     }
 
-    /// Called on a machine that belongs to no cluster; returns when it has joined one, or when it
-    /// cannot be set up while the daemon runs.
+    /// Runs the initial setup on a machine that belongs to no cluster. Returns when the machine has
+    /// joined a cluster, or immediately if this platform offers no setup from a running daemon.
     async fn set_up(&self, _state_dir: &Path, _ports: Ports) -> Result<()> {
         Ok(())
     }
 
-    /// Tells the service manager that the daemon works.
+    /// Notifies the service manager that the daemon is ready.
     fn ready(&self) {}
 
-    /// Tells the service manager that the daemon still works. Called every second.
+    /// Notifies the service manager that the daemon is still alive. Called every second.
     fn alive(&self) {}
 
-    /// Returns when the daemon is told to stop (a signal, the service manager). The future may be
-    /// dropped and made again: a request that came before must not be lost.
+    /// Completes when a signal or the service manager asks the daemon to stop. The future may be
+    /// dropped and created again, and a request that arrived earlier must not be lost.
     async fn stop_requested(&self);
 
-    /// After a request to stop: whether another daemon starts at once, so that applications may go
-    /// on.
+    /// Returns whether another daemon will start immediately, so that applications may keep
+    /// running. Called after a request to stop.
     async fn is_replaced(&self) -> bool {
         false
     }
 
-    /// Whether a module's application survives a moment without a daemon, and the next daemon can
-    /// take it over.
+    /// Returns whether a module's application can keep running briefly without a daemon, until the
+    /// next daemon takes it over.
     fn outlives(&self, _config: &ModuleConfig) -> bool {
         false
     }
 
-    /// Ends this process at once, without closing anything that applications use. Returns only
-    /// where that is not possible.
+    /// Exits this process immediately, without closing anything that applications use. Returns only
+    /// on platforms where that is not possible.
     fn leave(&self) {}
 
-    /// Identifies this boot of the machine. `None` where that is unknown: then a restarted daemon,
-    /// too, starts only the modules that `boot=` names.
+    /// Returns an identifier of the machine's current boot, or `None` if there is none. Without an
+    /// identifier, a restarted daemon behaves as it does after a reboot: it starts only the modules
+    /// that `boot=` names.
     fn machine_start(&self) -> Option<String> {
         None
     }
 }
 
-/// What the operating system's half may need of the daemon.
+/// The resources that the daemon passes to [`Platform::os`].
 #[derive(Debug)]
 pub struct DaemonContext {
     /// The state directory, locked by this daemon.
     pub state_dir: PathBuf,
     pub membership: ClusterMembership,
-    /// The modules at the start, with the folders of their scripts.
+    /// The modules that are active at startup, with their script folders.
     pub modules: BTreeMap<ModuleId, InstalledModule>,
     pub security: StreamSecurity,
-    /// `None` if the daemon runs with `--admin-port off`.
+    /// The client for the other nodes. It is `None` if the daemon runs with `--admin-port off`.
     pub neighbours: Option<Arc<RemoteNodes>>,
-    /// Where the members of the cluster are, this node included.
+    /// The addresses of the cluster's members, including this node.
     pub peers: Peers,
-    /// Tells this run of the daemon from earlier ones.
+    /// Distinguishes this run of the daemon from earlier runs.
     pub incarnation: Incarnation,
     pub records: ModuleRecords,
-    /// Takes news, for [`Os::notify`].
+    /// Logs the events that are passed to [`Os::notify`].
     pub reporter: Arc<Reporter>,
-    /// Takes news of data paths.
+    /// Receives the events of the data paths.
     pub inbox: Inbox,
 }
 
-/// What the console needs of the daemon.
+/// The resources that the daemon passes to the console.
 pub struct ConsoleContext {
     pub api: Api,
     pub membership: ClusterMembership,
     pub ports: Ports,
 }
 
-/// A console under way; it ends when its thread is dropped.
+/// A running console, which stops when `thread` is dropped.
 pub struct RunningConsole {
-    /// What it adds to the interface for root and the other nodes.
+    /// The routes that the console adds to the API for root and for the other nodes.
     pub routes: Router,
     pub thread: ServiceThread,
 }
 
-/// TCP port of the console unless the daemon is told otherwise.
+/// The console's default TCP port.
 pub const CONSOLE_PORT_DEFAULT: u16 = 9452;
 
-/// TCP ports of the daemon, besides those of the modules. `None`: not served.
+/// The daemon's TCP ports, apart from those of the modules. `None` disables a port.
 #[derive(Debug, Clone, Copy)]
 pub struct Ports {
-    /// Where load balancers ask for the modules' state.
+    /// The port of the health check for load balancers.
     pub health: Option<u16>,
-    /// Where the other nodes give commands; the same on every node.
+    /// The port of the API for the other nodes. It must be the same on every node.
     pub admin: Option<u16>,
-    /// Where browsers find the console.
+    /// The port of the web console.
     pub console: Option<u16>,
 }
 
@@ -176,10 +179,10 @@ struct InboxEnds<'a> {
     letters: InboxReceiver,
 }
 
-/// Runs the daemon of a state directory on a runtime of its own.
+/// Creates a tokio runtime and runs the daemon for `state_dir` on it.
 ///
 /// # Errors
-/// It cannot start, or its agent failed.
+/// The daemon cannot start, or its agent failed.
 pub fn run<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -240,12 +243,14 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     inbox.stop();
     let ended = agent.await;
     drop(serving);
-    // Only after the agent has ended: it recorded the modules as stopped, and this corrects it.
+    // This must run after the agent has exited. The agent recorded the modules as stopped, and this
+    // call corrects those records.
     end::note(platform, state_dir, &end).await;
     agent_ended(ended)
 }
 
-/// The membership of this machine, once it has one; `None` if the daemon is told to stop before.
+/// Returns this machine's cluster membership, after waiting for the initial setup if necessary.
+/// Returns `None` if the daemon is asked to stop first.
 async fn membership<P: Platform>(
     platform: &P,
     state_dir: &Path,
@@ -262,7 +267,8 @@ async fn membership<P: Platform>(
     Ok(Some(ClusterMembership::load(state_dir)?))
 }
 
-/// A console that cannot start must not keep the applications from being protected.
+/// Starts the console. A failure is only logged, because it must not prevent the daemon from
+/// protecting the applications.
 fn start_console<P: Platform>(
     platform: &P,
     api: &mut Api,
@@ -271,21 +277,24 @@ fn start_console<P: Platform>(
 ) -> Option<ServiceThread> {
     let context = ConsoleContext { api: api.clone(), membership: membership.clone(), ports };
     let started = platform.console(context).inspect_err(|error| {
-        error!("no console and no alarms until the daemon is restarted: {error:#}");
+        error!(
+            "cannot start the console, so the console and alarms are unavailable until the \
+            daemon is restarted: {error:#}"
+        );
     });
     let RunningConsole { routes, thread } = started.ok()??;
     api.console = routes;
     Some(thread)
 }
 
-/// What the daemon begins with.
+/// A started agent, with its log and its modules.
 struct StartedAgent<O> {
     agent: AgentTask,
     log: LogHandle,
     live: RunningModules<O>,
 }
 
-/// An agent under way.
+/// The task of a running agent.
 type AgentTask = tokio::task::JoinHandle<anyhow::Result<()>>;
 
 /// Reads the modules, opens the networks, and starts the agent.
@@ -313,10 +322,10 @@ async fn start_agent<P: Platform>(
         modules: modules.iter().map(|(id, module)| (*id, module.setup())).collect(),
     };
     let reporter = Arc::new(Reporter::start(state_dir, nodes, names)?);
-    let (log, names_of_logs) = (reporter.handle(), Arc::downgrade(&reporter));
-    let teller = Arc::downgrade(&reporter);
+    let (log, weak_reporter) = (reporter.handle(), Arc::downgrade(&reporter));
+    let problem_reporter = Arc::downgrade(&reporter);
     let net = net.telling(move |problem| {
-        if let Some(reporter) = teller.upgrade() {
+        if let Some(reporter) = problem_reporter.upgrade() {
             let kind = EventKind::Failure(problem.to_owned());
             reporter.report(&Event { module: None, kind });
         }
@@ -348,12 +357,12 @@ async fn start_agent<P: Platform>(
         modules,
         os,
         inbox: inbox.clone(),
-        reporter: names_of_logs,
+        reporter: weak_reporter,
     };
     Ok(StartedAgent { agent, log, live })
 }
 
-/// Changes modules as asked, until the daemon is told to stop.
+/// Handles requests to reload the modules, until the daemon is asked to stop.
 async fn attend<P: Platform>(
     platform: &P,
     mut reloads: mpsc::UnboundedReceiver<Reload>,
@@ -372,12 +381,12 @@ async fn attend<P: Platform>(
             changed = live.change() => changed,
             () = watch(platform) => unreachable!("it never returns"),
         };
-        // The asker may have gone away.
+        // The caller may no longer be waiting.
         let _ = reply.send(changed);
     }
 }
 
-/// Never returns: tells the service manager that the daemon still works.
+/// Sends keep-alive notifications to the service manager forever.
 pub async fn watch<P: Platform>(platform: &P) {
     let mut alive = tokio::time::interval(ALIVE_PERIOD);
     loop {
@@ -403,8 +412,9 @@ fn neighbours(membership: &ClusterMembership, ports: Ports) -> Result<Option<Rem
     Ok(Some(RemoteNodes::new(config, node, security, port)))
 }
 
-/// On a thread of its own: handshakes and long answers must not hold up the agent.
-#[cfg_attr(unix, expect(clippy::extra_unused_type_parameters, reason = "it makes pipes"))]
+/// Starts the API on a separate thread, so that TLS handshakes and large replies do not stall the
+/// agent.
+#[cfg_attr(unix, expect(clippy::extra_unused_type_parameters, reason = "only Windows uses `P`"))]
 fn serve_api<P: Platform>(
     api: Api,
     security: StreamSecurity,
@@ -423,7 +433,7 @@ fn serve_api<P: Platform>(
     let listener = match listener {
         Ok(listener) => listener,
         Err(error) => {
-            // A runtime that is merely dropped inside another one panics.
+            // Dropping a runtime inside another runtime would panic.
             runtime.shutdown_background();
             return Err(error).with_context(|| format!("cannot open {}", socket.display()));
         }
@@ -438,10 +448,10 @@ fn serve_api<P: Platform>(
         tokio::select! {
             served = axum::serve(listener, routes::routes(api.clone())) => {
                 if let Err(error) = served {
-                    error!(%error, "the interface ended");
+                    error!(%error, "the API server has stopped");
                 }
             }
-            () = for_nodes => error!("commands of other nodes are served no more"),
+            () = for_nodes => error!("the API for other nodes has stopped"),
         }
     })?)
 }

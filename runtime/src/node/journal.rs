@@ -1,13 +1,15 @@
-//! The input journal: everything an agent's machine was told, in a bounded pair of files.
+//! The input journal, which records every input of a node's state machine. It consists of two files
+//! of bounded size.
 //!
-//! `havre-sim replay --journal` repeats it. Each file begins with an image of the machine, so it
-//! can be replayed without the one before; [`havre_core::driver`] defines the format. When
-//! `inputs.journal` is full it becomes `inputs.journal.1`. A daemon that starts appends to the file
-//! of the one before: why that one ended is asked most often.
+//! `havre-sim replay --journal` replays the journal. Each file begins with an *image* (a serialised
+//! copy) of the state machine, so each file can be replayed without the previous file.
+//! [`havre_core::driver`] defines the format. When `inputs.journal` is full, it is rotated to
+//! `inputs.journal.1`. A new daemon appends to the previous daemon's file, because the journal is
+//! most often needed to find out why that daemon exited.
 //!
-//! Entries are written by a thread of their own, some at a time: a slow disk must not hold the
-//! loop. If it falls too far behind, entries are left out, and the next one that is written
-//! begins with an image again. A daemon that is killed loses the last moment.
+//! A separate thread writes the entries in batches, so that a slow disk cannot stall the event
+//! loop. If that thread falls too far behind, entries are dropped, and the next entry that is
+//! written starts with a new image. If the daemon is killed, the last batch is lost.
 
 mod files;
 
@@ -30,34 +32,35 @@ use tracing::warn;
 pub use self::files::read;
 use crate::system::store;
 
-/// Name of the file that is written; the one before has `.1` behind it.
+/// The name of the current journal file. The previous file has the suffix `.1`.
 pub const JOURNAL_NAME: &str = "inputs.journal";
-/// Size at which a file is put aside, in bytes.
+/// The size at which a file is rotated, in bytes.
 pub const JOURNAL_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// Bytes that may wait for the disk.
+/// The maximum number of bytes that wait to be written.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Time between two writes: to wake a thread for each entry costs more than the entry.
-const GATHERING: Duration = Duration::from_millis(250);
+/// The interval between writes. Entries are batched because waking a thread costs more than writing
+/// one entry.
+const BATCH_PERIOD: Duration = Duration::from_millis(250);
 
-/// Takes entries and writes them from a thread of its own.
+/// Queues journal entries, which a separate thread writes to disk.
 #[derive(Debug)]
 pub struct InputJournal {
     shared: Arc<JournalQueue>,
     writer: Option<JoinHandle<()>>,
     next: JournalContinuation,
-    /// Size of the present file, with what waits for it.
+    /// The size of the current file, including the entries that are queued for it.
     bytes: u64,
     bytes_max: u64,
 }
 
-/// What the next entry needs in front of it.
+/// Whether the next entry must be preceded by an image of the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum JournalContinuation {
-    /// Nothing: it follows the last one.
+    /// No image is needed, because the entry directly follows the previous one.
     Follows,
-    /// An image: it is the first one of this run.
+    /// An image is needed, because this is the first entry of this run.
     Begins,
-    /// An image, once the disk has caught up: entries were left out.
+    /// Entries were dropped, so an image is needed once the disk has caught up.
     Late,
 }
 
@@ -70,13 +73,13 @@ struct JournalQueue {
 #[derive(Debug, Default)]
 struct WaitingEntries {
     entries: Vec<u8>,
-    /// Offsets in `entries` at which a new file begins.
+    /// The offsets in `entries` at which a new file begins.
     cuts: Vec<usize>,
     ended: bool,
 }
 
 impl InputJournal {
-    /// Goes on with the journal of a state directory.
+    /// Opens the journal of a state directory for appending.
     ///
     /// # Errors
     /// The file cannot be opened.
@@ -84,7 +87,7 @@ impl InputJournal {
         Self::with_limit(state_dir, JOURNAL_BYTES_MAX)
     }
 
-    /// The same with files of another size.
+    /// Like [`begin`](Self::begin), but rotates the file at `bytes_max`.
     ///
     /// # Errors
     /// The file cannot be opened.
@@ -106,8 +109,9 @@ impl InputJournal {
         })
     }
 
-    /// Records an input before the machine handles it; `None` stands for a time-out. `image` is
-    /// called only where a replay may begin. Returns at once.
+    /// Records an input before the state machine handles it. An `input` of `None` stands for a
+    /// timeout. `image` is called only at the points where a replay can begin. Never waits for the
+    /// disk.
     pub fn told(
         &mut self,
         now: Instant,
@@ -128,7 +132,10 @@ impl InputJournal {
         if full || self.next != JournalContinuation::Follows {
             let Some(image) = image() else {
                 waiting.ended = true;
-                return warn!("no input journal: the state of this node has no encoding");
+                return warn!(
+                    "cannot record the input journal, because the state of this node \
+                    cannot be serialised"
+                );
             };
             if full {
                 waiting.cuts.push(before);
@@ -148,8 +155,8 @@ impl InputJournal {
         self.bytes += (waiting.entries.len() - before) as u64;
     }
 
-    /// Records a digest of the orders that the machine gave for the last input: a replay compares
-    /// its own with it.
+    /// Records a digest of the effects that the state machine produced for the last input. A replay
+    /// compares its own effects with this digest.
     pub fn commanded(&mut self, commands: &[Effect]) {
         let mut waiting = self.shared.lock();
         if !waiting.ended && self.next == JournalContinuation::Follows {
@@ -165,7 +172,7 @@ impl Drop for InputJournal {
         self.shared.lock().ended = true;
         self.shared.ended.notify_one();
         if let Some(writer) = self.writer.take() {
-            // A writer that panicked has already said so.
+            // If the writer panicked, the panic message has already been printed.
             drop(writer.join());
         }
     }
@@ -180,7 +187,7 @@ impl JournalQueue {
         let (mut entries, mut cuts) = (Vec::new(), Vec::new());
         loop {
             let waited =
-                self.ended.wait_timeout_while(self.lock(), GATHERING, |waiting| !waiting.ended);
+                self.ended.wait_timeout_while(self.lock(), BATCH_PERIOD, |waiting| !waiting.ended);
             let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
             std::mem::swap(&mut waiting.entries, &mut entries);
             std::mem::swap(&mut waiting.cuts, &mut cuts);
@@ -188,7 +195,7 @@ impl JournalQueue {
             drop(waiting);
             if let Err(error) = put(&mut file, path, &entries, &cuts) {
                 self.lock().ended = true;
-                return warn!(%error, "the input journal ends here");
+                return warn!(%error, "cannot write the input journal; recording has stopped");
             }
             if ended {
                 return;
@@ -199,7 +206,7 @@ impl JournalQueue {
     }
 }
 
-/// Opens a file with mode 0600: the settings of every module are in it.
+/// Opens a journal file with mode 0600, because it contains the settings of every module.
 fn open(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.append(true).create(true);
@@ -208,7 +215,7 @@ fn open(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// Writes whole entries, and begins a new file at each cut.
+/// Writes `entries`, and rotates the file at each offset in `cuts`.
 fn put(file: &mut File, path: &Path, entries: &[u8], cuts: &[usize]) -> io::Result<()> {
     let mut written = 0;
     for cut in cuts {

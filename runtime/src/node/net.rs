@@ -1,6 +1,8 @@
-//! What the agent asks of the network: datagrams over the networks of `cluster.xml`.
+//! The agent's interface to the network: it sends and receives datagrams on the networks of
+//! `cluster.xml`.
 //!
-//! Loss, repetition and reordering are allowed; the content is sealed before it gets here.
+//! An implementation may lose, duplicate and reorder datagrams. Their content is already encrypted
+//! and authenticated when it reaches this layer.
 
 mod peers;
 mod whereabouts;
@@ -12,53 +14,57 @@ use havre_core::ids::LinkId;
 pub use peers::Peers;
 pub use whereabouts::PeerAddresses;
 
-/// Largest datagram sent or accepted, in bytes; UDP takes no more than 65 507. Heartbeats have some
-/// hundred bytes; those of many modules are fragmented on the way.
+/// The maximum size of a datagram, in bytes. UDP allows at most 65 507. A heartbeat usually has a
+/// few hundred bytes, but with many modules it grows and is fragmented in transit.
 pub const DATAGRAM_BYTES_MAX: usize = 64_000;
 
-/// The sockets from which a node asks who has its address. They are open while it lacks one.
+/// The link id of the probe sockets. A node uses these sockets to find out whether another machine
+/// has its address. They are open only while the node lacks one of its addresses.
 pub const PROBE_LINK: LinkId = LinkId(u16::MAX - 1);
 
-/// Whether this machine has the addresses that `cluster.xml` gives its node.
+/// Whether this machine has the addresses that `cluster.xml` assigns to its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OwnAddresses {
-    /// The node's addresses on those networks on which this machine has none of them.
+    /// The configured addresses that this machine lacks. A network is included only if this machine
+    /// has none of the node's addresses on it.
     pub missing: Vec<SocketAddr>,
-    /// Whether the node's name resolves to no usable address on some network.
+    /// Whether, on at least one network, the node's name resolves to no usable address.
     pub is_unknown: bool,
 }
 
 impl OwnAddresses {
-    /// Whether this machine is known to have the node's address on every network.
+    /// Returns whether this machine is known to have the node's address on every network.
     pub fn are_complete(&self) -> bool {
         self.missing.is_empty() && !self.is_unknown
     }
 }
 
-/// A datagram that arrived.
+/// A received datagram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Datagram {
     /// The network on which it arrived.
     pub link: LinkId,
-    /// The address it claims to come from.
+    /// The source address, which is not authenticated.
     pub from: SocketAddr,
-    /// Its bytes, not yet opened.
+    /// The content, which is still encrypted.
     pub bytes: Vec<u8>,
 }
 
 /// The networks of one node.
 #[expect(async_fn_in_trait, reason = "agents are single-threaded: futures need not be Send")]
 pub trait Net {
-    /// Sends one datagram, or drops it if that would have to wait.
+    /// Sends one datagram. Drops the datagram if sending would block.
     fn send(&self, link: LinkId, to: SocketAddr, bytes: &[u8]);
 
-    /// The next datagram. Must lose nothing when its future is dropped.
+    /// Waits for the next datagram. Must be cancel-safe: dropping the future must not lose a
+    /// datagram.
     async fn receive(&self) -> Datagram;
 
-    /// A datagram that has already arrived, if any.
+    /// Returns a datagram that has already arrived, without waiting.
     fn try_receive(&self) -> Option<Datagram>;
 
-    /// What keeps members from being reached until an administrator repairs it, with the remedy.
+    /// Returns the problems that make members unreachable and that an administrator must fix. Each
+    /// text includes the remedy.
     fn problems(&self) -> Vec<String> {
         Vec::new()
     }

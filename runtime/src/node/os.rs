@@ -1,7 +1,9 @@
-//! What the agent asks of the operating system. Implemented by Linux and by the simulator.
+//! The agent's interface to the operating system. It is implemented for real servers (Linux and
+//! Windows) and by the simulator.
 //!
-//! All futures run on one thread, need not be `Send`, and are dropped when the agent ends. A fault
-//! of the environment is a value ([`Outcome::Failed`]), never a panic.
+//! All futures run on one thread, need not be `Send`, and are dropped when the agent exits. A
+//! failure of the environment is returned as a value ([`Outcome::Failed`]) and never causes a
+//! panic.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -16,52 +18,57 @@ use havre_core::{
 
 use crate::{packages::InstalledModule, system::filter::FilterReader};
 
-/// The operating system under one agent.
+/// The operating system services that one agent uses.
 #[expect(async_fn_in_trait, reason = "agents are single-threaded: futures need not be Send")]
 pub trait Os: 'static {
-    /// The present moment on this node's boot clock, time asleep included.
+    /// Returns the time since this node booted, including any time spent suspended.
     fn now(&self) -> Instant;
 
-    /// Returns at `deadline` or a little later.
+    /// Sleeps until `deadline` or slightly later.
     ///
-    /// The agent reads the clock again afterwards, so that returning early is harmless. A system
-    /// whose boot clock runs apart from tokio's (suspended machine, simulated drift) overrides
-    /// this.
+    /// Returning early is harmless, because the agent reads the clock again afterwards. Override
+    /// this method if the boot clock can diverge from tokio's clock, as it does on a suspended
+    /// machine or with simulated drift.
     async fn sleep_until(&self, deadline: Instant) {
         tokio::time::sleep(deadline.since(self.now())).await;
     }
 
-    /// Reads what earlier runs made durable. Called once, before anything is decided.
+    /// Reads the records that earlier runs saved. Called once, before the node makes any decision.
     ///
     /// # Errors
-    /// The records cannot be read; the text says why and what to do. The agent does not start.
+    /// The records cannot be read, and the agent does not start. The message gives the cause and
+    /// the remedy.
     async fn load(&self) -> anyhow::Result<SavedState>;
 
-    /// Makes a record durable. [`Outcome::Done`] only after it would survive a power cut.
+    /// Writes a record durably. Returns [`Outcome::Done`] only when the record would survive a
+    /// power cut.
     ///
-    /// Called for one record at a time, in the order of the orders.
+    /// Called for one record at a time, in the order in which the writes were requested.
     async fn persist(&self, record: Record) -> Outcome;
 
-    /// Runs a script of a module in a process group of its own, and kills that group at the
-    /// call's limit. Several calls may be pending at once.
+    /// Runs a module's script in a new process group, and kills that group when the call times out.
+    /// Several calls may be pending at the same time.
     async fn run_script(&self, module: ModuleId, call: ScriptCall) -> ScriptEnd;
 
-    /// Kills every process that scripts of this module started and that still runs.
+    /// Kills all remaining processes that this module's scripts have started.
     async fn kill_scripts(&self, module: ModuleId) -> Outcome;
 
-    /// Sets, removes or announces virtual addresses. One request of a module at a time, in order.
+    /// Adds, removes or announces virtual IP addresses. A module's requests arrive one at a time
+    /// and in order, except that a removal is issued immediately, even while another request is
+    /// pending.
     async fn address(&self, module: ModuleId, request: AddressRequest) -> Outcome;
 
-    /// Changes how packets to virtual addresses are judged. One request of a module at a time, in
-    /// order, with one exception: [`FilterRequest::Clear`] is asked at once, even while another
-    /// request of the same module is pending, which is then void.
+    /// Changes the packet filter for a module's virtual IP addresses. A module's requests arrive
+    /// one at a time and in order. The exception is [`FilterRequest::Clear`], which is issued
+    /// immediately and cancels any pending request of the same module.
     async fn filter(&self, module: ModuleId, request: FilterRequest) -> Outcome;
 
-    /// Whether any of these hosts answers within `limit`.
+    /// Returns whether any of the `targets` replies to a ping within `limit`.
     async fn ping(&self, targets: Vec<IpAddr>, limit: Duration) -> bool;
 
-    /// Makes one probe of a checker, for at most `limit`. Several may be pending at once; those of
-    /// a checker may be given up when [`unwatch`](Self::unwatch) is called for it.
+    /// Runs one probe for a checker, with the timeout `limit`. Several probes may be pending at the
+    /// same time. A checker's probes may be abandoned when [`unwatch`](Self::unwatch) is called for
+    /// that checker.
     async fn probe(
         &self,
         module: ModuleId,
@@ -70,58 +77,62 @@ pub trait Os: 'static {
         limit: Option<Duration>,
     ) -> Finding;
 
-    /// Begins to watch something for a checker: what is found, at first and whenever it changes, is
-    /// put into the agent's inbox ([`Inbox::checked`](crate::node::agent::Inbox::checked)). Must return
-    /// at once; what cannot be watched is only probed from time to time.
+    /// Starts watching `what` for a checker. The first finding and every change are sent to the
+    /// agent's inbox ([`Inbox::checked`](crate::node::agent::Inbox::checked)). Must not block.
+    /// Anything that cannot be watched is only probed periodically.
     fn watch(&self, module: ModuleId, checker: CheckerId, what: Probe);
 
-    /// Ends the watch of a checker, and kills its program. Must return at once.
+    /// Stops a checker's watch and kills its program. Must not block.
     fn unwatch(&self, module: ModuleId, checker: CheckerId);
 
-    /// Reboots this machine because of a module. Must return at once.
+    /// Reboots this machine at the request of a module. Must not block.
     fn reboot(&self, module: ModuleId);
 
-    /// Carries out an order to a module's data path. One request of a module at a time, in
-    /// order, except that [`VolumeRequest::Fence`] and [`VolumeRequest::Probe`] are asked at once,
-    /// even while another request of the same module is pending.
+    /// Executes a request to a module's data path. A module's requests arrive one at a time and in
+    /// order. The exceptions are [`VolumeRequest::Fence`] and [`VolumeRequest::Probe`], which are
+    /// issued immediately, even while another request of the same module is pending.
     async fn volume(&self, module: ModuleId, request: VolumeRequest) -> Outcome;
 
-    /// Tells the independent guard until when some modules may serve here; `None`: the module does
-    /// not serve. Called once for all changes that follow from one input. Must return at once.
+    /// Sends new deadlines to the watchdog process. Each listed module may run its application on
+    /// this node until its deadline. `None` means that the module does not run its application. All
+    /// changes that result from one input are passed in a single call. Must not block.
     fn watchdog(&self, changes: &[(ModuleId, Option<Instant>)]);
 
-    /// Makes the files that [`install`](Self::install) or [`configure`](Self::configure) needs
-    /// next, so that these do not wait for a disk on the agent's thread. They report failures.
+    /// Creates the files that the next [`install`](Self::install) or [`configure`](Self::configure)
+    /// needs, so that those calls do not wait for the disk on the agent's thread. Failures are
+    /// ignored here, because those calls report them.
     async fn make_files(&self, module: &InstalledModule) {
         let _ = module;
     }
 
-    /// Prepares what a module needs that is added while the node runs. Called before the node
-    /// learns of the module.
+    /// Allocates the resources of a module that is added while the node runs. Called before the
+    /// node's state machine learns of the module.
     ///
     /// # Errors
-    /// The text says why and what to do. Nothing is held for the module then.
+    /// The message gives the cause and the remedy. No resources stay allocated for the module.
     async fn install(&self, module: &InstalledModule) -> anyhow::Result<()> {
         let _ = module;
         Ok(())
     }
 
-    /// Releases what is held for a module that was removed from this node.
+    /// Releases the resources of a module that was removed from this node.
     async fn remove(&self, module: ModuleId) {
         let _ = module;
     }
 
-    /// Takes the new variables for scripts, after the configuration of a running module has
-    /// changed. No other setting that may change while a module runs concerns the operating system.
+    /// Updates the variables that scripts receive. Called after the configuration of a running
+    /// module has changed. Other settings can also change while a module runs, but they do not
+    /// concern the operating system.
     fn configure(&self, module: &InstalledModule) {
         let _ = module;
     }
 
-    /// Reads the counters of packet filters, for as long as this operating system lives.
+    /// Returns a reader for the counters of the packet filters. It works for as long as this `Os`
+    /// exists.
     fn filters(&self) -> FilterReader {
         FilterReader::none()
     }
 
-    /// Takes an event, for the log and the trace. Must return at once.
+    /// Writes an event to the log and the tracing output. Must not block.
     fn notify(&self, event: &Event);
 }

@@ -1,9 +1,9 @@
-//! A real server under one agent: binds records, guard and data paths, and the scripts, virtual
-//! addresses and probes of a [`ServerSystem`].
+//! Implements [`Os`] for a real server. It combines the durable records, the watchdog and the data
+//! paths with the scripts, virtual IP addresses and probes of a [`ServerSystem`].
 //!
-//! Orders that may take time run on threads of the runtime's blocking pool; removing an address
-//! runs at once on the agent's own thread, because it is the first act of self-fencing and takes
-//! about a millisecond.
+//! Requests that may be slow run on the runtime's blocking thread pool. Removing an address is the
+//! exception: it runs immediately on the agent's thread, because it is the first step of
+//! self-fencing and takes only about a millisecond.
 
 mod system;
 
@@ -47,19 +47,20 @@ use crate::{
     volume::path::{DataPath, DataPathOpener},
 };
 
-/// Pause before the clock is read again if the kernel sets no timer.
+/// If a kernel timer cannot be set, the clock is read again after this delay.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// What one module has on this node.
+/// The resources of one module on this node.
 struct ModuleResources<S: ServerSystem, V> {
-    /// `None`: no `<user>`, so no script runs.
+    /// The script runner. It is `None` if the module has no `<user>` element, in which case no
+    /// scripts run.
     scripts: RefCell<Option<Arc<S::Scripts>>>,
     addresses: Arc<S::Addresses>,
     volume: Option<V>,
     mode: ServiceMode,
 }
 
-/// A real server under one agent.
+/// The [`Os`] of a real server.
 pub struct ServerOs<S: ServerSystem, V> {
     state_dir: PathBuf,
     records: ModuleRecords,
@@ -72,10 +73,12 @@ pub struct ServerOs<S: ServerSystem, V> {
 }
 
 impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
-    /// Starts `guard`, which is this program, and prepares the modules of a node.
+    /// Starts the watchdog and prepares the node's modules. `watchdog` is the command that runs
+    /// this program as the watchdog.
     ///
     /// # Errors
-    /// A directory cannot be made, or the kernel refuses a process, a thread or a descriptor.
+    /// A directory cannot be created, or the kernel refuses a new process, thread or file
+    /// descriptor.
     pub fn start(
         context: DaemonContext,
         watchdog: Command,
@@ -84,7 +87,7 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
         const UNPREPARED: &str = "the modules cannot be prepared";
         let watchdog =
             Watchdog::start(watchdog, &context.state_dir, context.incarnation.0, S::CLOCK)
-                .context("the guard cannot be started")?;
+                .context("the watchdog cannot be started")?;
         let os = Self {
             system: S::start(&context).context(UNPREPARED)?,
             state_dir: context.state_dir,
@@ -97,30 +100,30 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
         };
         for module in context.modules.values() {
             let named = |error| anyhow!("module {}: {error}", module.name);
-            os.take_in(module).map_err(named).context(UNPREPARED)?;
+            os.prepare_module(module).map_err(named).context(UNPREPARED)?;
         }
         Ok(os)
     }
 
-    /// Prepares what a module needs on this node.
-    fn take_in(&self, module: &InstalledModule) -> anyhow::Result<()> {
+    /// Allocates the resources of a module on this node.
+    fn prepare_module(&self, module: &InstalledModule) -> anyhow::Result<()> {
         let volume = (self.open)(module)?;
         let scripts = RefCell::new(self.scripts_of(module)?);
         let (written, id) = (self.watchdog.borrow().written(), module.id);
         let allowed = AddressPermission::new(move || written.allows(id, S::CLOCK));
         let addresses = Arc::new(self.system.addresses(VipSettings::of(&module.config), allowed));
         self.probes.place(module.id, ScriptPlace::of(&self.state_dir, module));
-        let leaves = Rc::new(ModuleResources {
+        let resources = Rc::new(ModuleResources {
             scripts,
             addresses,
             volume,
             mode: module.config.service.mode,
         });
-        self.modules.borrow_mut().insert(module.id, leaves);
+        self.modules.borrow_mut().insert(module.id, resources);
         Ok(())
     }
 
-    fn leaves(&self, module: ModuleId) -> Option<Rc<ModuleResources<S, V>>> {
+    fn resources(&self, module: ModuleId) -> Option<Rc<ModuleResources<S, V>>> {
         self.modules.borrow().get(&module).cloned()
     }
 
@@ -134,31 +137,36 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
     }
 
     fn scripts(&self, module: ModuleId) -> Option<Arc<S::Scripts>> {
-        self.leaves(module).and_then(|leaves| leaves.scripts.borrow().clone())
+        self.resources(module).and_then(|resources| resources.scripts.borrow().clone())
     }
 
-    /// Makes the guard read again which modules there are.
+    /// Makes the watchdog reload the list of modules.
     async fn tell_watchdog(&self) -> anyhow::Result<()> {
         let pipes = self.watchdog.borrow().pipes();
-        on_a_thread(move || pipes.read_modules()).await.context("guard")
+        on_a_thread(move || pipes.read_modules()).await.context("watchdog")
     }
 
-    /// Modules whose application, address and mounts an earlier run left in place, and until when
-    /// its guard lets each go on. The guard stops watching the others, which are then cleaned up.
+    /// Returns the modules that are still running: the previous daemon left their application,
+    /// address and mounts in place. Each module comes with the deadline at which the watchdog would
+    /// fence it. All other modules are removed from the watchdog and are cleaned up later.
     fn running(&self) -> Deadlines {
         let mut watchdog = self.watchdog.borrow_mut();
         let now = S::CLOCK();
-        let stands = |(module, until): &(&ModuleId, &Instant)| {
-            let leaves = self.leaves(**module);
+        let is_still_running = |(module, until): &(&ModuleId, &Instant)| {
+            let resources = self.resources(**module);
             **until > now
-                && leaves.is_some_and(|l| l.volume.as_ref().is_none_or(V::mounts_outlived))
+                && resources.is_some_and(|l| l.volume.as_ref().is_none_or(V::mounts_outlived))
         };
-        let running: Deadlines =
-            watchdog.told().iter().filter(stands).map(|(id, until)| (*id, *until)).collect();
+        let running: Deadlines = watchdog
+            .told()
+            .iter()
+            .filter(is_still_running)
+            .map(|(id, until)| (*id, *until))
+            .collect();
         let others = watchdog.told().keys().filter(|id| !running.contains_key(id));
         let others: Vec<_> = others.map(|id| (*id, None)).collect();
         if let Err(error) = watchdog.tell(&others) {
-            self.complain(format!("the guard cannot be told that modules end: {error}"));
+            self.complain(format!("cannot remove modules from the watchdog: {error}"));
         }
         running
     }
@@ -168,13 +176,15 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
     }
 }
 
-/// Runs `work` on another thread and returns its result; a panic there goes on here.
+/// Runs `work` on a blocking thread and returns its result. If `work` panics, the panic is resumed
+/// in the caller.
 pub async fn on_a_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking(work).await {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // Only a runtime that shuts down cancels, and then nobody waits for the result.
+            // The task is cancelled only when the runtime shuts down, and then the result is not
+            // needed.
             Err(_) => std::future::pending().await,
         },
     }
@@ -198,14 +208,14 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
 
     async fn sleep_until(&self, deadline: Instant) {
         if let Err(error) = self.system.sleep_until(deadline).await {
-            self.complain(format!("the kernel sets no timer: {error}"));
+            self.complain(format!("cannot set a kernel timer: {error}"));
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     }
 
     async fn load(&self) -> anyhow::Result<SavedState> {
-        let (mut saved, complaints) = self.records.load()?;
-        complaints.into_iter().for_each(|text| self.complain(text));
+        let (mut saved, warnings) = self.records.load()?;
+        warnings.into_iter().for_each(|text| self.complain(text));
         saved.running = self.running();
         Ok(saved)
     }
@@ -224,9 +234,11 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
 
     async fn kill_scripts(&self, module: ModuleId) -> Outcome {
         let Some(scripts) = self.scripts(module) else { return Outcome::Done };
-        // The peer starts its services next. Those of a module that does not serve are not Havre's.
+        // On a primary, also kill the services that the scripts started, because the peer is about
+        // to start the same services. On any other node, those services are not under Havre's
+        // control.
         let is_primary = self.watchdog.borrow().told().contains_key(&module)
-            && self.leaves(module).is_some_and(|leaves| leaves.mode != ServiceMode::Farm);
+            && self.resources(module).is_some_and(|resources| resources.mode != ServiceMode::Farm);
         let starter = Arc::clone(&scripts);
         let services = is_primary.then(|| spawn_blocking(move || starter.kill_services()));
         let killed = on_a_thread(move || scripts.kill()).await;
@@ -237,16 +249,16 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
     }
 
     async fn address(&self, module: ModuleId, request: AddressRequest) -> Outcome {
-        let Some(leaves) = self.leaves(module) else { return unknown(module) };
-        let addresses = Arc::clone(&leaves.addresses);
+        let Some(resources) = self.resources(module) else { return unknown(module) };
+        let addresses = Arc::clone(&resources.addresses);
         let look = match &request {
             AddressRequest::Take(_) => DuplicateDetection::Quick,
             _ => DuplicateDetection::Thorough,
         };
         match request {
             AddressRequest::Add(all) | AddressRequest::Take(all) => {
-                // The order is noted on this thread, so that a removal that comes next finds it
-                // even if the work has not begun.
+                // Register the request on this thread. A later removal of the address can then
+                // cancel the request, even before the work has begun.
                 let command = |vip: VirtualIp| {
                     let command = addresses.command(vip.addr);
                     (vip, command)
@@ -267,7 +279,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
     }
 
     async fn filter(&self, module: ModuleId, request: FilterRequest) -> Outcome {
-        let addresses = self.leaves(module).map(|leaves| Arc::clone(&leaves.addresses));
+        let addresses = self.resources(module).map(|resources| Arc::clone(&resources.addresses));
         outcome(self.system.filter(module, request, addresses.as_deref()).await)
     }
 
@@ -295,7 +307,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
 
     fn reboot(&self, module: ModuleId) {
         if let Err(error) = S::reboot() {
-            self.complain(format!("{module} cannot reboot this machine: {error}"));
+            self.complain(format!("cannot reboot this machine for {module}: {error}"));
         }
     }
 
@@ -310,8 +322,8 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
             };
             return on_a_thread(probe).await;
         }
-        let Some(leaves) = self.leaves(module) else { return unknown(module) };
-        match &leaves.volume {
+        let Some(resources) = self.resources(module) else { return unknown(module) };
+        match &resources.volume {
             Some(volume) => volume.command(request).await,
             None => Outcome::Done,
         }
@@ -319,8 +331,9 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
 
     fn watchdog(&self, changes: &[(ModuleId, Option<Instant>)]) {
         if let Err(error) = self.watchdog.borrow_mut().tell(changes) {
-            // What stands in its file is older, so it acts too early rather than too late.
-            self.complain(format!("the guard cannot be told how long it may wait: {error}"));
+            // The watchdog's file still has the older deadline, so the watchdog fences too early
+            // rather than too late.
+            self.complain(format!("cannot update the watchdog's deadline: {error}"));
         }
         self.system.supervised(self.watchdog.borrow().told());
     }
@@ -332,12 +345,12 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
 
     async fn install(&self, module: &InstalledModule) -> anyhow::Result<()> {
         self.tell_watchdog().await?;
-        self.take_in(module)
+        self.prepare_module(module)
     }
 
     async fn remove(&self, module: ModuleId) {
         self.probes.place(module, None);
-        // Closed here, so that a successor of the same number can use the same ports.
+        // Close the data path now, so that a new module with the same id can use the same ports.
         let removed = self.modules.borrow_mut().remove(&module);
         if let Some(volume) = removed.and_then(Rc::into_inner).and_then(|it| it.volume) {
             volume.end().await;
@@ -348,11 +361,11 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
     }
 
     fn configure(&self, module: &InstalledModule) {
-        let Some(leaves) = self.leaves(module.id) else { return };
+        let Some(resources) = self.resources(module.id) else { return };
         self.probes.place(module.id, ScriptPlace::of(&self.state_dir, module));
         match self.scripts_of(module) {
-            Ok(scripts) => *leaves.scripts.borrow_mut() = scripts,
-            Err(error) => self.complain(format!("scripts go on with what they were told: {error}")),
+            Ok(scripts) => *resources.scripts.borrow_mut() = scripts,
+            Err(error) => self.complain(format!("scripts keep their previous settings: {error}")),
         }
     }
 

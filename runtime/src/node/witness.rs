@@ -1,9 +1,10 @@
-//! The witness process: one UDP port, any number of clusters, durable records, and the core's
-//! [`Witness`] machine which decides.
+//! The event loop of the witness, the third machine that decides which node of a mirror may run the
+//! application. It serves any number of clusters on one UDP port. The decisions are made by the
+//! core's [`Witness`] state machine, and are stored in durable records.
 //!
-//! A datagram names its cluster in clear; it is opened with that cluster's key only. An answer
-//! leaves after its record is durable (the machine sees to that), towards the address from which
-//! the question came.
+//! Each datagram carries its cluster id in clear text, and is decrypted only with that cluster's
+//! key. The reply goes to the address from which the request came. The state machine releases a
+//! reply only after the corresponding record is durable.
 
 pub mod disk;
 
@@ -41,51 +42,52 @@ use crate::{
 
 pub type WitnessKey = (ClusterId, ModuleId);
 
-/// Datagrams taken per wake-up before the machine's deadline is checked.
+/// The maximum number of datagrams that are handled in one wake-up before the deadline is checked.
 const TAKEN_PER_WAKING_MAX: usize = 4096;
 
-/// Modules of one cluster that are served, so that no member fills the disk of a witness that
-/// other clusters use too.
+/// The maximum number of modules served for one cluster. The limit keeps one cluster from filling
+/// the disk of a witness that other clusters share.
 pub(crate) const MODULES_MAX: usize = 1024;
 
-/// What the witness asks of the operating system.
+/// The witness's interface to the operating system.
 #[expect(async_fn_in_trait, reason = "the witness is single-threaded: futures need not be Send")]
 pub trait WitnessOs: 'static {
-    /// The present moment on this machine's boot clock, time asleep included.
+    /// Returns the time since this machine booted, including any time spent suspended.
     fn now(&self) -> Instant;
 
-    /// Returns at `deadline` or a little later; early is harmless.
+    /// Sleeps until `deadline` or slightly later. Returning early is harmless.
     async fn sleep_until(&self, deadline: Instant) {
         tokio::time::sleep(deadline.since(self.now())).await;
     }
 
-    /// Reads every record. Called once.
+    /// Reads all records. Called once.
     ///
     /// # Errors
-    /// They cannot be read; the text says why and what to do. The witness does not start: an
-    /// arbiter that forgets what it promised must not go on.
+    /// The records cannot be read. The message gives the cause and the remedy. The witness then
+    /// does not start, because it would have forgotten the leases that it granted.
     async fn load(&self) -> anyhow::Result<BTreeMap<WitnessKey, WitnessRecord>>;
 
-    /// Makes a record durable; returns whether that succeeded.
+    /// Writes a record durably. Returns whether the write succeeded.
     async fn persist(&self, key: WitnessKey, record: WitnessRecord) -> bool;
 
-    /// Whether the last attempt to write succeeded.
+    /// Returns whether the last write succeeded.
     fn can_record(&self) -> bool {
         true
     }
 
-    /// Whether the `cluster.xml` of a cluster gives a node this address. Must return at once.
+    /// Returns whether the cluster's `cluster.xml` assigns this address to the node. Must not
+    /// block.
     fn is_configured(&self, _cluster: ClusterId, _node: NodeId, _address: IpAddr) -> bool {
         false
     }
 
-    /// The name by which messages call a node.
+    /// Returns the name that messages use for a node.
     fn name_of(&self, _cluster: ClusterId, node: NodeId) -> String {
         node.to_string()
     }
 }
 
-/// The nodes of one cluster, as the witness knows them.
+/// Looks up the nodes of one served cluster.
 struct ServedNodes<'a, O>(&'a O, ClusterId);
 
 impl<O: WitnessOs> MemberDirectory for ServedNodes<'_, O> {
@@ -103,16 +105,16 @@ struct WitnessProcess<N, O> {
     net: N,
     os: Rc<O>,
     clusters: BTreeMap<ClusterId, (Sealer, RunGate)>,
-    /// The modules that each cluster has asked for.
+    /// The modules for which each cluster has sent requests.
     modules: BTreeMap<ClusterId, BTreeSet<ModuleId>>,
-    /// Where each node was heard last.
+    /// The link and source address of each node's last datagram.
     addresses: BTreeMap<(ClusterId, NodeId), (LinkId, SocketAddr)>,
     records: JoinSet<(OpId, bool)>,
     out: Out<WitnessAction<WitnessKey>>,
     rejections: Rejections,
 }
 
-/// Runs the witness of the given clusters until it is dropped. Must run inside a
+/// Runs the witness for the given clusters until the future is dropped. Must run inside a
 /// `tokio::task::LocalSet`.
 ///
 /// # Errors
@@ -163,8 +165,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
         let mut now = now;
         for _ in 0..TAKEN_PER_WAKING_MAX {
             let Some(datagram) = self.net.try_receive() else { break };
-            // Read the clock again: the datagram may have arrived after `now`, and a lease lasts
-            // from the moment of its renewal.
+            // Read the clock again, because the datagram may have arrived after `now`. A lease must
+            // not be counted from before its renewal arrived.
             now = self.os.now();
             self.received(now, &datagram);
         }
@@ -202,8 +204,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
             Ok(Some((cluster, from, message))) => {
                 self.addresses.insert((cluster, from), (datagram.link, datagram.from));
                 let Message::Witness { module, request } = message else { return };
-                // A witness that cannot record can grant no takeover, so secondaries must find it
-                // silent. A primary's renewals go on.
+                // A witness that cannot write cannot grant a failover, so it must look unreachable
+                // to the secondaries that test it. It still renews a primary's lease.
                 if request.verb == WitnessVerb::TEST && !self.os.can_record() {
                     return;
                 }
@@ -223,7 +225,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
         }
     }
 
-    /// Returns the message of a datagram; `None` if the gate has dealt with it.
+    /// Passes a datagram through its cluster's gate. Returns the message, or `None` if the gate has
+    /// handled the datagram itself.
     fn open(
         &mut self,
         now: Instant,
@@ -239,8 +242,9 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
         gate.take_reports().iter().for_each(|report| warn!(%cluster, "{report}"));
         Ok(match outcome {
             GateOutcome::Message { from, message, .. } => Some((cluster, from, message)),
-            // A witness keeps no numbers of its own besides those of the seal, so a new run is all
-            // that it needs after it was restored.
+            // If the witness was restored from a snapshot, the gate has already started a new run.
+            // Nothing more is needed, because the witness has no sequence numbers apart from the
+            // encryption counters.
             _ => None,
         })
     }
@@ -251,8 +255,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
     }
 
     fn perform(&mut self) {
-        let commands: Vec<WitnessAction<WitnessKey>> = self.out.drain().collect();
-        for action in commands {
+        let actions: Vec<WitnessAction<WitnessKey>> = self.out.drain().collect();
+        for action in actions {
             match action {
                 WitnessAction::Persist { op, key, record } => {
                     let os = Rc::clone(&self.os);
@@ -270,7 +274,7 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
         let Some((sealer, _)) = self.clusters.get_mut(&cluster) else { return };
         match sealer.seal(to, message) {
             Ok(bytes) => self.net.send(link, address, &bytes),
-            Err(error) => warn!(%cluster, %to, %error, "answer not sent"),
+            Err(error) => warn!(%cluster, %to, %error, "cannot send the reply"),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Module packages: `.safe` files, which are zip archives, to and from folders.
+//! Converts between module folders and module packages (`.safe` files, which are zip archives).
 //!
-//! A package is read into memory as a whole and checked before anything touches the disk: sizes,
-//! number and names of its entries. Layouts of other products are understood: one folder around
-//! everything, `\` between names, files that nobody needs any more, no permissions at all.
+//! A package is read completely into memory. The number, sizes and names of its entries are checked
+//! before anything is written to disk. Packages from other products are accepted too. They may have
+//! an enclosing folder, use `\` as the path separator, contain obsolete files, or lack permissions.
 //! Source: PKWARE APPNOTE.TXT 6.3.10.
 
 use std::{
@@ -20,38 +20,38 @@ use zip::{
 
 use crate::system::plain;
 
-/// Largest package.
+/// The maximum size of a package.
 pub const PACKAGE_BYTES_MAX: usize = 64 << 20;
-/// Most that its files may have together.
+/// The maximum total size of a package's files after unpacking.
 pub const UNPACKED_BYTES_MAX: usize = 128 << 20;
-/// Most files of a package.
+/// The maximum number of files in a package.
 pub const FILES_MAX: usize = 10_000;
-/// Longest path of a file, and most levels in it.
+/// The maximum length of a file's path, and the maximum number of components in it.
 const PATH_BYTES_MAX: usize = 512;
 const DEPTH_MAX: usize = 16;
-/// Bytes of an entry in an archive's directory, without its name (APPNOTE.TXT 4.3.12).
+/// The size of an entry in an archive's central directory, without the name (APPNOTE.TXT 4.3.12).
 const DIRECTORY_HEADER_BYTES: usize = 46;
-/// What a module cannot do without.
+/// The only file that every module must have.
 pub const CONFIGURATION: &str = "conf/userconfig.xml";
 const PROGRAMS: &str = "bin/";
-/// Scripts for `havre lab try`, beside other files.
+/// The folder with the scripts and other files for `havre lab try`.
 const TRIAL: &str = "try/";
 
-/// Why a package cannot be used. Nothing has been written.
+/// The reason why a package cannot be used. Nothing has been written to disk.
 #[derive(Debug, Error)]
 pub enum PackageError {
     #[error("the package is larger than {0} MiB: it cannot be a module")]
     TooLarge(usize),
     #[error("the package has more than {FILES_MAX} files: it cannot be a module")]
     TooMany,
-    #[error("not a module package (a .safe file is a zip archive), or damaged on the way: {0}")]
+    #[error("not a module package (a .safe file is a zip archive), or damaged in transit: {0}")]
     Damaged(String),
     #[error("{0}: packed or encrypted in a way that is not supported; pack it with plain zip")]
     Method(String),
     #[error("file name {0:?} in the package: {1}")]
     Name(String, &'static str),
-    /// Two entries of one name: programs disagree which of them counts.
-    #[error("the package holds two files of one name; pack it again")]
+    /// Two entries have the same name. Zip programs disagree on which entry to use.
+    #[error("the package contains two files with the same name; pack it again")]
     Repeated,
     #[error("{0}: a link or special file; a package holds plain files only")]
     Link(String),
@@ -66,25 +66,25 @@ pub struct PackedFile {
     pub executable: bool,
 }
 
-/// A module's files by their paths, `/` between the parts.
+/// A module's files, keyed by their paths with `/` as the separator.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Package {
     pub files: BTreeMap<String, PackedFile>,
-    /// What was left out, and why.
+    /// Messages about the files that were omitted or repaired.
     pub notices: Vec<String>,
 }
 
 impl Package {
-    /// Reads a package.
+    /// Reads and checks a package.
     ///
     /// # Errors
-    /// It is no package, or not one that may be unpacked.
+    /// The bytes are not a package, or the package is not safe to unpack.
     pub fn read(bytes: &[u8]) -> Result<Self, PackageError> {
         if bytes.len() > PACKAGE_BYTES_MAX {
             return Err(PackageError::TooLarge(PACKAGE_BYTES_MAX >> 20));
         }
-        // Look at the number that the archive claims first: opening it reads every entry into
-        // memory.
+        // Check the declared number of entries first, because opening the archive reads every
+        // entry's header into memory.
         if claimed(bytes).is_some_and(|count| count > FILES_MAX as u64) {
             return Err(PackageError::TooMany);
         }
@@ -101,25 +101,25 @@ impl Package {
         let mut seen = BTreeSet::new();
         for index in 0..archive.len() {
             let Some((path, file)) = entry(&mut archive, index, &mut left)? else { continue };
-            // Two names that differ in case only are one file on some systems.
+            // Names that differ only in case refer to the same file on some systems.
             if !seen.insert(path.to_lowercase()) {
                 return Err(PackageError::Name(path, "occurs twice"));
             }
             package.files.insert(path, file);
         }
         package.check_folders()?;
-        package.files.retain(|path, _| !is_trace_of_a_desktop(path));
-        package.lift();
+        package.files.retain(|path, _| !is_desktop_metadata(path));
+        package.strip_outer_folders();
         package.leave_out();
         package.complete()?;
         package.make_readable();
         Ok(package)
     }
 
-    /// Takes a module's folder.
+    /// Builds a package from a module's folder.
     ///
     /// # Errors
-    /// A file cannot be read, or there are too many.
+    /// A file cannot be read, or there are too many files.
     pub fn of_folder(dir: &Path) -> io::Result<Self> {
         let mut package = Self::default();
         let mut total = 0;
@@ -143,7 +143,9 @@ impl Package {
                     .map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))?;
                 total += bytes.len();
                 if total > UNPACKED_BYTES_MAX || package.files.len() >= FILES_MAX {
-                    return Err(io::Error::other("too many files for a module, or too large"));
+                    return Err(io::Error::other(
+                        "the folder is too large for a module, or has too many files",
+                    ));
                 }
                 let executable = is_executable(&entry.path())?;
                 package.files.insert(path, PackedFile { bytes, executable });
@@ -152,10 +154,10 @@ impl Package {
         Ok(package)
     }
 
-    /// The archive. The same files always give the same bytes.
+    /// Encodes the package as a zip archive. The same files always produce the same bytes.
     ///
     /// # Errors
-    /// A file is too large for the format.
+    /// A file is too large for the zip format.
     pub fn to_zip(&self) -> io::Result<Vec<u8>> {
         let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
         for (path, file) in &self.files {
@@ -173,7 +175,7 @@ impl Package {
     /// Writes the files into a folder that does not exist yet.
     ///
     /// # Errors
-    /// The operating system refuses.
+    /// A folder or file cannot be created or written.
     pub fn write_into(&self, dir: &Path) -> io::Result<()> {
         for (path, file) in &self.files {
             let target: PathBuf = dir.join(path);
@@ -190,19 +192,20 @@ impl Package {
         Ok(())
     }
 
-    /// Refuses a name that is both a file and a folder: only one of the two could be written.
+    /// Rejects a name that is used for both a file and a folder, because only one of them could be
+    /// written.
     fn check_folders(&self) -> Result<(), PackageError> {
         for path in self.files.keys() {
             let ends = path.match_indices('/').map(|(end, _)| &path[..end]);
             if let Some(file) = ends.into_iter().find(|folder| self.files.contains_key(*folder)) {
-                return Err(PackageError::Name(file.to_owned(), "is a file and a folder at once"));
+                return Err(PackageError::Name(file.to_owned(), "is both a file and a folder"));
             }
         }
         Ok(())
     }
 
-    /// Removes folders around the module, and files that lie beside it.
-    fn lift(&mut self) {
+    /// Strips the folders that enclose the module, and drops the files outside the module's folder.
+    fn strip_outer_folders(&mut self) {
         let template = format!("{CONFIGURATION}.template");
         if self.files.contains_key(CONFIGURATION) || self.files.contains_key(&template) {
             return;
@@ -212,22 +215,22 @@ impl Package {
             outer.filter(|outer| outer.ends_with('/')).map(str::to_owned)
         };
         let folders: BTreeSet<String> = self.files.keys().filter_map(around).collect();
-        // With several modules inside, it is unknown which one is meant.
+        // If the package contains several modules, there is no way to choose one.
         let [outer] = &Vec::from_iter(folders)[..] else { return };
         for (path, file) in std::mem::take(&mut self.files) {
             match path.strip_prefix(outer.as_str()) {
                 Some(inner) => drop(self.files.insert(inner.to_owned(), file)),
-                None => self.notices.push(format!("{path} left out: it lies beside {outer}")),
+                None => self.notices.push(format!("{path} left out: it is outside {outer}")),
             }
         }
     }
 
-    /// Leaves out what other products put in and Havre has no use for.
+    /// Drops the files that other products add to a package. Havre does not use them.
     fn leave_out(&mut self) {
         let notices = &mut self.notices;
         self.files.retain(|path, _| {
             let reason = match path.as_str() {
-                "id" => "numbers are given at installation",
+                "id" => "the module id is assigned at installation",
                 "manifest.xml" => "obsolete",
                 _ if path.starts_with("web/") => "obsolete: pages of an old console",
                 _ if path.starts_with("conf/modulekey.") => {
@@ -240,13 +243,13 @@ impl Package {
         });
     }
 
-    /// Checks what a module needs, and gives programs back the right to run.
+    /// Checks that the package has a configuration, and makes the files in `bin/` executable.
     fn complete(&mut self) -> Result<(), PackageError> {
         let template = format!("{CONFIGURATION}.template");
         if !self.files.contains_key(CONFIGURATION)
             && let Some(file) = self.files.remove(&template)
         {
-            self.notices.push(format!("{template} taken as {CONFIGURATION}"));
+            self.notices.push(format!("{template} is used as {CONFIGURATION}"));
             self.files.insert(CONFIGURATION.to_owned(), file);
         }
         if !self.files.contains_key(CONFIGURATION) {
@@ -259,35 +262,36 @@ impl Package {
         Ok(())
     }
 
-    /// Repairs what editors and other systems do to texts: scripts that no system would start, and
-    /// a configuration in another encoding than that of every other node and program.
+    /// Repairs the damage that editors and other systems do to text files. It fixes scripts whose
+    /// encoding or line endings prevent them from running, and converts the configuration to UTF-8,
+    /// which all nodes and programs expect.
     pub fn make_readable(&mut self) {
         for (path, file) in &mut self.files {
-            if let Some((plain, told)) = readable(path, &file.bytes) {
+            if let Some((plain, message)) = readable(path, &file.bytes) {
                 file.bytes = plain;
-                self.notices.push(told);
+                self.notices.push(message);
             }
         }
     }
 }
 
-/// Whether a file manager made the file for itself.
-fn is_trace_of_a_desktop(path: &str) -> bool {
+/// Returns whether the file is a metadata file that a desktop file manager created.
+fn is_desktop_metadata(path: &str) -> bool {
     const OWN: [&str; 4] = [".DS_Store", "Thumbs.db", "desktop.ini", ".directory"];
     let name = path.rsplit('/').next().unwrap_or(path);
     path.split('/').any(|part| part == "__MACOSX") || OWN.contains(&name) || name.starts_with("._")
 }
 
-/// A file by its path in a module's folder, and its content.
+/// A file's path within a module's folder, and its repaired content.
 pub type RepairedFile = (String, Vec<u8>);
 
-/// The texts of a module's folder that must be repaired, as [`Package::make_readable`] does, by
-/// their paths in it; and what was done.
+/// Finds the text files in a module's folder that [`Package::make_readable`] would repair. Returns
+/// their repaired copies and a message for each repair.
 ///
 /// # Errors
 /// A file cannot be read.
 pub fn readable_copies(dir: &Path) -> io::Result<(Vec<RepairedFile>, Vec<String>)> {
-    let (mut copies, mut told) = (Vec::new(), Vec::new());
+    let (mut copies, mut messages) = (Vec::new(), Vec::new());
     let mut paths = vec![CONFIGURATION.to_owned()];
     let programs = fs::read_dir(dir.join(PROGRAMS)).into_iter().flatten().flatten();
     paths.extend(programs.filter_map(|entry| {
@@ -296,29 +300,30 @@ pub fn readable_copies(dir: &Path) -> io::Result<(Vec<RepairedFile>, Vec<String>
     }));
     for path in paths {
         let bytes = plain::read(&dir.join(&path), text::TEXT_BYTES_MAX)?;
-        // What is larger is no script.
+        // A file that exceeds the size limit is not a script.
         if bytes.len() <= text::TEXT_BYTES_MAX
             && let Some((plain, what)) = readable(&path, &bytes)
         {
             copies.push((path, plain));
-            told.push(what);
+            messages.push(what);
         }
     }
-    told.sort();
-    Ok((copies, told))
+    messages.sort();
+    Ok((copies, messages))
 }
 
-/// A text of a module repaired, and what was done; `None`: it is as it should be.
+/// Returns the repaired content of a text file and a message about the repair, or `None` if the
+/// file needs no repair.
 fn readable(path: &str, bytes: &[u8]) -> Option<(Vec<u8>, String)> {
-    // cmd.exe reads neither UTF-16 nor a mark of the encoding.
+    // cmd.exe can read neither UTF-16 nor a byte order mark.
     if is_batch_file(path) && matches!(bytes, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..]) {
         let text = text::decode(Path::new(path), bytes.to_vec()).ok()?;
         let plain = text.trim_start_matches('\u{feff}').into();
-        return Some((plain, format!("{path}: saved as UTF-8 without a mark")));
+        return Some((plain, format!("{path}: saved as UTF-8 without a byte order mark")));
     }
     if path.starts_with(PROGRAMS) || path.starts_with(TRIAL) {
-        let told = format!("{path}: line ends and marks of Windows removed");
-        return Some((as_program(path, bytes)?, told));
+        let message = format!("{path}: Windows line endings or byte order mark removed");
+        return Some((as_program(path, bytes)?, message));
     }
     if path != CONFIGURATION || std::str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0')) {
         return None;
@@ -331,11 +336,12 @@ pub(crate) fn is_batch_file(name: &str) -> bool {
     [".cmd", ".bat"].iter().any(|ending| name.to_ascii_lowercase().ends_with(ending))
 }
 
-/// Takes from a script what editors on Windows put in, without which it is no program: a mark of
-/// the encoding before `#!`, and line ends of two characters. `None`: there is nothing to take.
+/// Removes two things that Windows editors add and that prevent a script from running: a byte order
+/// mark before `#!`, and CRLF line endings. Returns `None` if there is nothing to remove.
 fn as_program(path: &str, bytes: &[u8]) -> Option<Vec<u8>> {
     let script = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    // What other scripts read with "." has no such first line.
+    // A `.sh` file needs no `#!` line if other scripts only include it with the shell's `.`
+    // command.
     let is_script = |line: &&[u8]| line.starts_with(b"#!") || path.ends_with(".sh");
     let first = script.split(|byte| *byte == b'\n').next().filter(is_script)?;
     if !first.ends_with(b"\r") {
@@ -350,18 +356,20 @@ fn as_program(path: &str, bytes: &[u8]) -> Option<Vec<u8>> {
     Some(plain)
 }
 
-/// How many entries an archive says to have, by its end record (APPNOTE.TXT 4.3.14 to 4.3.16).
+/// Returns the number of entries that the archive's end record declares (APPNOTE.TXT 4.3.14 to
+/// 4.3.16).
 fn claimed(bytes: &[u8]) -> Option<u64> {
     const END: (&[u8], usize) = (b"PK\x05\x06", 22);
     const LARGE: &[u8] = b"PK\x06\x06";
-    // A comment of up to 65535 bytes may stand behind it.
+    // A comment of up to 65535 bytes may follow the end record.
     let from = bytes.len().saturating_sub(END.1 + usize::from(u16::MAX));
     let end = from + bytes[from..].windows(END.0.len()).rposition(|four| four == END.0)?;
     let count = u16::from_le_bytes(bytes.get(end + 10..end + 12)?.try_into().ok()?);
     if count < u16::MAX {
         return Some(count.into());
     }
-    // Then the true number stands in a larger record, shortly before.
+    // The count field holds its maximum value, so the real count is in the ZIP64 end record. That
+    // record comes just before the ordinary end record.
     let near = &bytes[end.saturating_sub(128)..end];
     let large = near.windows(LARGE.len()).rposition(|four| four == LARGE);
     let count = large.and_then(|at| near.get(at + 32..at + 40)?.try_into().ok());
@@ -372,8 +380,9 @@ fn damaged(error: &ZipError) -> PackageError {
     PackageError::Damaged(error.to_string())
 }
 
-/// How many entries the directory of an archive lists, each name as often as it occurs: the
-/// archive itself knows the last of each only. Stops behind more than may be.
+/// Counts the entries in the archive's central directory, including entries with duplicate names.
+/// `ZipArchive` hides those, because it keeps only the last entry of each name. Counting stops as
+/// soon as [`FILES_MAX`] is exceeded.
 fn listed(bytes: &[u8], start: u64) -> usize {
     let mut at = usize::try_from(start).unwrap_or(usize::MAX);
     let mut count = 0;
@@ -383,14 +392,14 @@ fn listed(bytes: &[u8], start: u64) -> usize {
         }
         let length =
             |field: usize| usize::from(u16::from_le_bytes([header[field], header[field + 1]]));
-        // Lengths of name, extra field and comment.
+        // These fields are the lengths of the name, the extra field and the comment.
         at += DIRECTORY_HEADER_BYTES + length(28) + length(30) + length(32);
         count += 1;
     }
     count
 }
 
-/// One entry of an archive; `None` for a folder.
+/// Reads one entry of an archive. Returns `None` for a folder.
 fn entry(
     archive: &mut ZipArchive<Cursor<&[u8]>>,
     index: usize,
@@ -404,7 +413,7 @@ fn entry(
     }
     let (mode, is_dir) = (raw.unix_mode(), raw.is_dir());
     drop(raw);
-    // Archives made on Windows may have \ between the parts.
+    // Archives created on Windows may use \ as the path separator.
     let path = name.replace('\\', "/");
     let path = path.trim_end_matches('/').to_owned();
     if let Some(reason) = fault_of_path(&path) {
@@ -419,7 +428,7 @@ fn entry(
         return Ok(None);
     }
     let file = archive.by_index(index).map_err(|e| damaged(&e))?;
-    // What the archive says about sizes may be a lie: count what comes out.
+    // The sizes in the archive cannot be trusted, so count the bytes that are actually unpacked.
     let mut bytes = Vec::new();
     let limit = u64::try_from(*left).unwrap_or(u64::MAX);
     let read = file.take(limit.saturating_add(1)).read_to_end(&mut bytes);
@@ -430,7 +439,7 @@ fn entry(
     Ok(Some((path, PackedFile { bytes, executable })))
 }
 
-/// What is wrong with a path in a package, if anything.
+/// Returns the reason why a path in a package is invalid, or `None` if it is valid.
 fn fault_of_path(path: &str) -> Option<&'static str> {
     let mut parts = path.split('/');
     if path.is_empty() || path.len() > PATH_BYTES_MAX || path.split('/').count() > DEPTH_MAX {
@@ -443,11 +452,11 @@ fn fault_of_path(path: &str) -> Option<&'static str> {
         return Some("is absolute, or names a drive");
     }
     if parts.any(|part| part.is_empty() || part == "." || part == ".." || part.len() > 255) {
-        return Some("leads out of the package, or has a part that no file can have");
+        return Some("leads outside the package, or has an invalid component");
     }
-    // Windows drops them, so that ".. " or "a." would name something else.
+    // Windows strips trailing dots and spaces, so ".. " or "a." would name a different file.
     if cfg!(windows) && path.split('/').any(|part| part.ends_with(['.', ' '])) {
-        return Some("has a dot or a blank at the end of a part");
+        return Some("has a component that ends with a dot or a space");
     }
     None
 }

@@ -1,5 +1,5 @@
-//! The commands that scripts call as `$SAFE/safekit ...`: links to this program, so that scripts
-//! written for SafeKit run unchanged.
+//! Creates the commands that scripts call as `$SAFE/safekit ...`. They are links to this program,
+//! so that scripts written for SafeKit run unchanged.
 
 use std::{
     env::{self, consts::EXE_SUFFIX},
@@ -7,20 +7,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Names under which scripts may call this program.
+/// The names under which scripts may call this program.
 const NAMES: [&str; 2] = ["safekit", "havre"];
-/// What cmd.exe lacks and SafeKit brings along in `SAFEBIN`. The program acts by its name.
+/// The tools that cmd.exe lacks and that SafeKit provides in `SAFEBIN`. When this program is called
+/// by one of these names, it acts as that tool.
 const TOOLS: &[&str] = if cfg!(windows) { &["sleep", "exitcode", "sync", "boundcmd"] } else { &[] };
 
-/// Puts the commands where scripts look for them: `SAFE` and `SAFEBIN`.
+/// Creates the commands in the folders where scripts expect them: `SAFE` and `SAFEBIN`.
 ///
 /// # Errors
-/// A directory or link cannot be made.
+/// A directory or link cannot be created.
 pub fn put_commands(safe: &Path, safe_bin: &Path) -> io::Result<()> {
     let program = env::current_exe()?;
     let program = installed(&program);
     for (dir, tools) in [(safe, &[][..]), (safe_bin, TOOLS)] {
-        // `mkdir` waits for a frozen file system even if the directory is there.
+        // Check first, because `mkdir` blocks on a frozen file system even if the directory exists.
         if !dir.is_dir() {
             fs::create_dir_all(dir)?;
         }
@@ -31,8 +32,9 @@ pub fn put_commands(safe: &Path, safe_bin: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Where this program was, and where its successor is if it was replaced while it runs: the kernel
-/// then adds a word to its path (proc_pid_exe(5)).
+/// Returns the path at which this program is installed. If the file was replaced while the program
+/// runs, the kernel appends " (deleted)" to its path (proc_pid_exe(5)). That suffix is removed, so
+/// that the result names the new file.
 #[cfg(unix)]
 fn installed(program: &Path) -> &Path {
     use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
@@ -41,14 +43,14 @@ fn installed(program: &Path) -> &Path {
     place.filter(|_| !program.exists()).unwrap_or(program)
 }
 
-/// Where a program that runs cannot be replaced, its path stays right.
+/// Returns `program` unchanged, because a running program cannot be replaced on this system.
 #[cfg(not(unix))]
 fn installed(program: &Path) -> &Path {
     program
 }
 
-/// Makes `link` lead to `program`. It is there at every moment if it was there before: a script of
-/// another module may be calling it.
+/// Makes `link` point to `program`. An existing link is replaced by a rename, because a script of
+/// another module may be calling the link at that moment.
 fn link(link: &Path, program: &Path) -> io::Result<()> {
     if leads_to(link, program) {
         return Ok(());
@@ -62,7 +64,7 @@ fn link(link: &Path, program: &Path) -> io::Result<()> {
     }
     make_link(program, &new)?;
     match fs::rename(&new, link) {
-        // Windows lets a program that runs be renamed, but not replaced.
+        // Windows allows a running program to be renamed, but not to be replaced.
         Err(_) if cfg!(windows) => {
             fs::rename(link, link.with_extension("old"))?;
             fs::rename(&new, link)
@@ -81,7 +83,8 @@ fn make_link(program: &Path, link: &Path) -> io::Result<()> {
     std::os::unix::fs::symlink(program, link)
 }
 
-/// Whether both have the size and time of the same file: a hard link and a copy do.
+/// Returns whether both files have the same size and modification time, as a hard link or a copy
+/// does.
 #[cfg(not(unix))]
 fn leads_to(link: &Path, program: &Path) -> bool {
     let build = |path| {
@@ -91,8 +94,8 @@ fn leads_to(link: &Path, program: &Path) -> bool {
     build(link).is_some_and(|found| build(program) == Some(found))
 }
 
-/// A hard link, since Windows lets only administrators make symbolic ones; a copy where the program
-/// is on another disk.
+/// Creates a hard link, because only administrators may create symbolic links on Windows. Copies
+/// the program instead if it is on another disk.
 #[cfg(not(unix))]
 fn make_link(program: &Path, link: &Path) -> io::Result<()> {
     fs::hard_link(program, link).or_else(|_| fs::copy(program, link).map(drop))
@@ -104,7 +107,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn commands_lead_to_the_program_that_took_the_place_of_this_one() {
+    fn commands_point_to_the_program_that_replaced_this_one() {
         let replaced = Path::new("/usr/bin/havre (deleted)");
         assert_eq!(installed(replaced), Path::new("/usr/bin/havre"));
         let own = std::env::current_exe().expect("a path");
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_put_for_scripts_and_again_once_the_program_changed() {
+    fn commands_are_created_and_then_updated_when_the_program_changes() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (safe, bin) = (dir.path().join("safe"), dir.path().join("safe/bin"));
         let command = bin.join(format!("safekit{EXE_SUFFIX}"));

@@ -1,5 +1,5 @@
-//! For editors of a module that runs: its files, and what a change of them would mean. Nothing here
-//! changes what is installed, staged or active.
+//! Supports the editing of an active module: returns its files, and previews the effects of a
+//! change. Nothing here modifies an installed, staged or active folder.
 
 use std::{
     path::Path,
@@ -25,11 +25,12 @@ use crate::packages::{
     fit::ConfigText,
 };
 
-/// Previews share one temporary folder, so that crashes leave no more than one behind.
+/// Lets only one preview run at a time. All previews share one temporary folder, so that crashes
+/// leave at most one folder behind.
 static PREVIEW: Mutex<()> = Mutex::new(());
 
 impl ModuleFolders {
-    /// Packs the folder that the daemon runs; `None` if it runs no such module.
+    /// Packs the active folder of a module. Returns `None` if the module is not active.
     ///
     /// # Errors
     /// The folder cannot be read.
@@ -38,10 +39,10 @@ impl ModuleFolders {
         found.map(|(_, id)| Ok((id, packed(&self.active_dir().join(name))?))).transpose()
     }
 
-    /// The findings in a text, were it the configuration of that module.
+    /// Checks `text` as if it were the configuration of module `name`, and returns the diagnostics.
     ///
     /// # Errors
-    /// No module can have that name, or the other modules cannot be read.
+    /// The name is not a valid module name, or the other modules cannot be read.
     pub fn check_text(
         &self,
         name: &str,
@@ -62,10 +63,11 @@ impl ModuleFolders {
         }
     }
 
-    /// What applying a package would do. The folder that the result names is gone.
+    /// Returns what applying a package would change. The folder named in the result is temporary
+    /// and has already been removed.
     ///
     /// # Errors
-    /// It could not be applied here.
+    /// The package could not be applied on this node.
     pub fn preview(
         &self,
         name: &str,
@@ -74,15 +76,16 @@ impl ModuleFolders {
         cluster: &ClusterConfig,
     ) -> Result<ConfigurationPreview, ModuleError> {
         check_name(name)?;
-        let _turn = PREVIEW.lock().unwrap_or_else(PoisonError::into_inner);
+        let _lock = PREVIEW.lock().unwrap_or_else(PoisonError::into_inner);
         let unpacked = self.unpack(".preview", package)?;
-        self.outlook_of(unpacked.path(), name, id, cluster)
+        self.preview_of(unpacked.path(), name, id, cluster)
     }
 
-    /// As [`preview`](Self::preview), for a change of the active module of that name.
+    /// Like [`preview`](Self::preview), but for a change to the active module `name`.
     ///
     /// # Errors
-    /// It could not be applied here, or names a new directory that does not exist.
+    /// The package could not be applied on this node, or it adds a replicated directory that does
+    /// not exist.
     pub fn preview_change(
         &self,
         name: &str,
@@ -107,8 +110,9 @@ impl ModuleFolders {
     }
 }
 
-/// A misspelt directory would stop the application and keep it from starting again. Those that are
-/// replicated now are not looked at: they are this daemon's own mounts.
+/// Reports newly replicated directories that do not exist. A misspelt directory would stop the
+/// application and prevent it from starting again. Directories that are already replicated are not
+/// checked, because they are this daemon's own mounts.
 fn missing_directories(
     source: ConfigText<'_>,
     old: &ModuleConfig,
@@ -120,13 +124,15 @@ fn missing_directories(
     let added = directories(new).filter(|dir| !directories(old).any(|old| dir.starts_with(old)));
     let finding = |dir: &Path| {
         let message = format!("there is no directory {} on this node", dir.display());
-        let remedy = "correct the name, or make it on both nodes first";
+        let remedy = "correct the name, or create the directory on both nodes first";
         fit::finding(source, &dir.to_string_lossy(), Severity::Error, message, remedy)
     };
     added.filter(|dir| !dir.is_dir()).map(finding).collect()
 }
 
 impl EarlierConfiguration {
+    /// Packs this configuration.
+    ///
     /// # Errors
     /// The folder cannot be read.
     pub fn pack(&self) -> Result<Package, ModuleError> {
@@ -134,7 +140,7 @@ impl EarlierConfiguration {
     }
 }
 
-/// A folder that is or was active, without what applying has added to it.
+/// Packs a current or former active folder, without the files that were added when it was applied.
 fn packed(dir: &Path) -> Result<Package, ModuleError> {
     let mut package = Package::of_folder(dir).map_err(failed(dir))?;
     package.files.retain(|path, _| path != "id" && path != EXPANDED);

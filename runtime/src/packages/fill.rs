@@ -1,13 +1,13 @@
-//! Values of macros given at installation: `havre module install X.safe --set NAME=VALUE`.
+//! Sets the values of macros at installation: `havre module install X.safe --set NAME=VALUE`.
 //!
-//! Only the values are replaced; the rest of the text stays as its author wrote it.
+//! Only the values are replaced. The rest of the text stays as its author wrote it.
 
 use super::ModuleError;
 
-/// The text with the values of these macros.
+/// Returns `text` with the named macros set to the given values.
 ///
 /// # Errors
-/// [`ModuleError::NoMacro`]: the text has no macro of such a name.
+/// [`ModuleError::NoMacro`] if the text does not define one of the macros.
 pub fn filled(text: &str, values: &[(String, String)]) -> Result<String, ModuleError> {
     let mut text = text.to_owned();
     for (name, value) in values {
@@ -22,7 +22,9 @@ pub fn filled(text: &str, values: &[(String, String)]) -> Result<String, ModuleE
     Ok(text)
 }
 
-/// Replaces the lines of an element by one for each entry of `list`, made after that with `sample`.
+/// Expands a template line into one line for each entry of the comma-separated `list`. The template
+/// is the line that contains both `element` and `sample`. In each copy, an entry takes the place of
+/// `sample`. Other lines that contain `element` are removed.
 pub fn repeated(text: &str, element: &str, sample: &str, list: &str) -> String {
     let lines = |line: &str| match (line.contains(element), line.contains(sample)) {
         (false, _) => line.to_owned(),
@@ -32,12 +34,12 @@ pub fn repeated(text: &str, element: &str, sample: &str, list: &str) -> String {
     text.split_inclusive('\n').map(lines).collect()
 }
 
-/// A value as it stands between quotes of either kind.
+/// Escapes a value for use in an XML attribute with either kind of quotes.
 pub fn escaped(value: &str) -> String {
     value.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;").replace('\'', "&apos;")
 }
 
-/// The macros of a configuration: name, and where the value stands.
+/// Returns the name of each macro in a configuration, and the byte range of its value.
 pub fn macros(text: &str) -> Vec<(String, std::ops::Range<usize>)> {
     let mut found = Vec::new();
     let mut at = 0;
@@ -63,7 +65,8 @@ pub fn macros(text: &str) -> Vec<(String, std::ops::Range<usize>)> {
     found
 }
 
-/// Length of the element at the beginning: up to the first `>` that is in no value.
+/// Returns the length of the tag at the start of `text`, up to the first `>` outside an attribute
+/// value.
 fn element_end(text: &str) -> Option<usize> {
     let mut quote = None;
     for (index, c) in text.char_indices() {
@@ -77,7 +80,7 @@ fn element_end(text: &str) -> Option<usize> {
     None
 }
 
-/// Where the value of an attribute stands, between its quotes.
+/// Returns the byte range of an attribute's value, without its quotes.
 fn attribute(element: &str, name: &str) -> Option<std::ops::Range<usize>> {
     let mut at = 0;
     while let Some(found) = element[at..].find(name).map(|offset| at + offset) {
@@ -113,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_macro_that_is_not_there_is_told_with_those_that_are() {
+    fn the_error_for_an_unknown_macro_lists_the_known_ones() {
         let text = "<safe><macro name=\"IP\" value=\"\"/><macro name=\"DIR\" value=\"\"/></safe>";
         let error = set(text, "VIP", "x").expect_err("there is none").to_string();
         assert!(error.contains("VIP") && error.contains("IP, DIR"), "{error}");

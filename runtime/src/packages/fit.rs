@@ -1,6 +1,6 @@
-//! What in a configuration does not fit its machine: the operating system, virtual disks, and
-//! virtual addresses that are in no network of its cards. `core` makes the checks that are the same
-//! everywhere.
+//! Checks a configuration against the machine on which it is to run. The checks cover the operating
+//! system, the limits of virtual disks, and whether each virtual IP address is in the subnet of a
+//! network interface. The checks that are the same on every machine are in `core`.
 
 mod classes;
 mod disks;
@@ -24,15 +24,15 @@ use crate::{
     system::host::HostSystem,
 };
 
-/// Leading bits that two IPv4 addresses of one site share at least: a guess.
+/// Two IPv4 addresses are assumed to be at the same site if they share this many leading bits.
 const SITE_BITS_V4: u8 = 16;
-/// The same of IPv6 (RFC 6177).
+/// Two IPv6 addresses are at the same site if they share this many leading bits (RFC 6177).
 const SITE_BITS_V6: u8 = 48;
 
-/// Where a module shall run.
+/// The environment in which a module is to run.
 pub struct ModuleSurroundings<'a> {
     pub system: HostSystem,
-    /// `None` if the nodes are unknown; then addresses are not checked.
+    /// The cluster's configuration. If `None`, the nodes are unknown and addresses are not checked.
     pub(crate) cluster: Option<&'a ClusterConfig>,
     pub(crate) neighbours: NodeOccupancy<'a>,
 }
@@ -46,7 +46,8 @@ impl<'a> ModuleSurroundings<'a> {
         Self { system, cluster, neighbours: NodeOccupancy { ports, ..Default::default() } }
     }
 
-    /// Those of the parser's findings that hold here, and what else does not fit.
+    /// Returns the parser's diagnostics that apply to this system, together with the results of the
+    /// machine-specific checks.
     pub fn check(
         &self,
         file: &Path,
@@ -73,7 +74,7 @@ impl<'a> ModuleSurroundings<'a> {
     }
 }
 
-/// A `userconfig.xml` and its text, in which findings get their line and column.
+/// The path and text of a `userconfig.xml`, from which diagnostics get their line and column.
 #[derive(Clone, Copy)]
 pub(super) struct ConfigText<'a> {
     pub(super) file: &'a Path,
@@ -87,7 +88,8 @@ pub(super) fn finding(
     message: String,
     remedy: &str,
 ) -> Diagnostic {
-    // A value that comes from a macro is not in the text: its place is then the first line.
+    // A value that comes from a macro does not occur in the text, so its diagnostic points to line
+    // 1.
     let before = text.find(word).map_or("", |at| &text[..at]);
     let line = before.matches('\n').count() + 1;
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
@@ -119,7 +121,7 @@ impl MachineNetworks {
         Self::of(&trie, &routes, &v6)
     }
 
-    /// Reads the tables of Linux (proc_pid_net(5)); elsewhere there are none.
+    /// Parses Linux's network tables (proc_pid_net(5)). On other systems the tables are empty.
     fn of(trie: &str, routes: &str, v6: &str) -> Self {
         let mut machine = Self::default();
         let mut last: Option<IpAddr> = None;
@@ -158,7 +160,7 @@ impl MachineNetworks {
     }
 }
 
-/// Whether two addresses begin with the same bits.
+/// Returns whether the first `bits` bits of two addresses are equal.
 fn share(a: IpAddr, b: IpAddr, bits: u8) -> bool {
     let (difference, length) = match (a, b) {
         (IpAddr::V4(a), IpAddr::V4(b)) => (u128::from(u32::from(a) ^ u32::from(b)), 32),
@@ -169,8 +171,9 @@ fn share(a: IpAddr, b: IpAddr, bits: u8) -> bool {
     difference.checked_shr(rest).unwrap_or(0) == 0
 }
 
-/// On a node, a virtual address must be in a network of one of its cards. Elsewhere, only an
-/// address that has nothing in common with those of the nodes is reported.
+/// Warns about virtual IP addresses that are probably unreachable. On a node, the address must be
+/// in a subnet of one of the network interfaces. On any other machine, an address is reported only
+/// if it shares no site prefix with the nodes' addresses.
 fn far_addresses(
     file: &Path,
     text: &str,
@@ -191,15 +194,15 @@ fn far_addresses(
     };
     let nics = config.interfaces.iter().filter(|nic| nic.name.is_none());
     let far = nics.flat_map(|nic| &nic.addresses).filter(|one| !reached(one.addr));
-    let tell = |one: &havre_core::config::module::VirtualAddrConfig| {
+    let warning_for = |one: &havre_core::config::module::VirtualAddrConfig| {
         let addr = one.addr;
         let where_ = if is_node { "this node" } else { "the nodes of cluster.xml" };
-        let message = format!("the virtual address {addr} is in no network of {where_}");
-        let remedy = "use a free address of the nodes' network, or name the card: \
-                      <interface name=\"...\">";
+        let message = format!("the virtual IP address {addr} is not in any network of {where_}");
+        let remedy = "use a free address in the nodes' network, or name the network interface: \
+            <interface name=\"...\">";
         finding(ConfigText { file, text }, &addr.to_string(), Severity::Warning, message, remedy)
     };
-    far.map(tell).collect()
+    far.map(warning_for).collect()
 }
 
 #[cfg(test)]
@@ -242,22 +245,26 @@ mod tests {
     }
 
     #[test]
-    fn an_address_in_whose_network_no_card_is_is_told_on_a_node() {
+    fn on_a_node_an_address_outside_all_its_subnets_is_reported() {
         let node = MachineNetworks::of(TRIE, ROUTES, V6);
         assert_eq!(node.addresses.len(), 2, "{node:?}");
         for good in [vip("10.77.0.100", ""), vip("fd00::9", ""), vip("10.9.9.9", "name=\"eth1\"")] {
             assert_eq!(found(&good, &node), [""; 0]);
         }
         for far in ["10.77.1.100", "192.168.5.5", "fd01::9"] {
-            let told = found(&vip(far, ""), &node);
-            let message = format!("the virtual address {far} is in no network of this node");
-            assert!(told.len() == 1 && told[0].contains(&message), "{told:?}");
-            assert!(told[0].starts_with("u.xml:2:") && told[0].contains("warning"), "{told:?}");
+            let warnings = found(&vip(far, ""), &node);
+            let message =
+                format!("the virtual IP address {far} is not in any network of this node");
+            assert!(warnings.len() == 1 && warnings[0].contains(&message), "{warnings:?}");
+            assert!(
+                warnings[0].starts_with("u.xml:2:") && warnings[0].contains("warning"),
+                "{warnings:?}"
+            );
         }
     }
 
     #[test]
-    fn elsewhere_only_an_address_of_another_site_is_told() {
+    fn on_other_machines_only_an_address_of_another_site_is_reported() {
         let elsewhere = MachineNetworks::default();
         assert_eq!(found(&vip("10.77.200.1", ""), &elsewhere), [""; 0]);
         assert_eq!(found(&vip("fd01::9", ""), &elsewhere), [""; 0]);

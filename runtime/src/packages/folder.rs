@@ -1,4 +1,4 @@
-//! Folders that are copied and replaced as a whole.
+//! Copies, compares and replaces module folders as a whole.
 
 use std::{
     collections::BTreeMap,
@@ -13,14 +13,15 @@ use crate::system::{
     store::{create_private_dir, rename, sync_dir, when_released},
 };
 
-/// Entries of a module's folder, and levels below it; more is no module.
+/// The maximum number of entries in a module's folder, and its maximum depth.
 const ENTRIES_MAX: usize = 10_000;
 const DEPTH_MAX: usize = 16;
 
-/// Copies the folder `from` over `to`, with the module's number in the file `id`. `to` is the old
-/// or the new folder, never a mixture; if a crash leaves none, the old one is in `NAME.old`.
+/// Replaces the folder `to` with a copy of `from`, and writes the module id to the file `id`. `to`
+/// is always either the old or the new folder, never a mixture. If `to` is missing after a crash,
+/// the old folder is in `NAME.old`.
 ///
-/// `extra`: further files, by relative path.
+/// `extra` lists additional files to write, with their relative paths.
 pub(super) fn replace(
     from: &Path,
     to: &Path,
@@ -45,14 +46,16 @@ pub(super) fn replace(
     }
     rename(new.path(), to).map_err(failed(to))?;
     sync_dir(parent).map_err(failed(parent))?;
-    // The new folder is in force, whether or not the old one can go now.
+    // The new folder is in effect, even if the old folder cannot be removed now.
     drop(TemporaryFolder(old));
     Ok(())
 }
 
-/// Windows neither renames nor removes a folder in which a program stands.
+/// On Windows, adds a remedy to an error. Windows cannot rename or remove a folder while it is a
+/// program's working directory.
 fn in_use(error: io::Error) -> io::Error {
-    let remedy = "if a program runs in it, stop the module; let scripts use `start /d FOLDER`";
+    let remedy = "if a program is running in this folder, stop the module; in scripts, start \
+        programs in another folder with `start /d FOLDER`";
     if cfg!(windows) { io::Error::new(error.kind(), format!("{error}; {remedy}")) } else { error }
 }
 
@@ -61,7 +64,7 @@ fn in_use(error: io::Error) -> io::Error {
 pub(super) struct TemporaryFolder(PathBuf);
 
 impl TemporaryFolder {
-    /// Makes room for a folder of that name; removes what a crash may have left there.
+    /// Reserves `path` for a temporary folder, and removes anything that a crash left there.
     pub(super) fn new(path: PathBuf) -> Result<Self, ModuleError> {
         remove(&path)?;
         Ok(Self(path))
@@ -74,12 +77,12 @@ impl TemporaryFolder {
 
 impl Drop for TemporaryFolder {
     fn drop(&mut self) {
-        // What cannot be removed now is removed when the name is used again.
+        // If the folder cannot be removed now, it is removed when its name is next used.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// Removes a folder, if it is there.
+/// Removes a folder if it exists.
 pub(super) fn remove(path: &Path) -> Result<(), ModuleError> {
     match when_released(|| fs::remove_dir_all(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(path)(in_use(error))),
@@ -87,8 +90,8 @@ pub(super) fn remove(path: &Path) -> Result<(), ModuleError> {
     }
 }
 
-/// Copies a folder with the permissions of its files. Links are followed: what they point to may
-/// not exist where the copy is used.
+/// Copies a folder, with the permissions of its files. Symbolic links are followed, because their
+/// targets may not exist where the copy is used.
 fn copy(from: &Path, to: &Path, depth: usize, budget: &mut usize) -> Result<(), ModuleError> {
     let too_much = || failed(from)(io::Error::other("too many files or levels for a module"));
     if depth == 0 {
@@ -108,8 +111,9 @@ fn copy(from: &Path, to: &Path, depth: usize, budget: &mut usize) -> Result<(), 
     sync_dir(to).map_err(failed(to))
 }
 
-/// Copies a file with its permissions, durably. What was written is flushed before the file is
-/// closed: Windows flushes only through a handle that may write, and the copy may be read-only.
+/// Copies a file durably, with its permissions. The copy is flushed through the handle that wrote
+/// it. Windows can flush only a writable handle, and a read-only copy could not be opened for
+/// writing again.
 fn copy_file(source: &Path, target: &Path) -> io::Result<()> {
     let mut from = plain::open(source)?;
     let metadata = from.metadata()?;
@@ -126,9 +130,9 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// The files that differ between an active folder and another one, by relative path, and whether
-/// each of the two has them. The expanded configuration does not count: it is made anew for each
-/// active folder.
+/// Returns the files that differ between an active folder and another folder, keyed by relative
+/// path. Each value says whether the file exists in `active` and in `other`. The expanded
+/// configuration is ignored, because it is generated for each active folder.
 pub(super) fn differing(
     active: &Path,
     other: &Path,
@@ -143,7 +147,7 @@ pub(super) fn differing(
         .collect())
 }
 
-/// Every file of a folder by its relative path, as digests.
+/// Returns the digest of every file in a folder, keyed by relative path.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, blake3::Hash>, ModuleError> {
     let mut found = BTreeMap::new();
     let mut pending = vec![dir.to_owned()];

@@ -1,5 +1,5 @@
-//! Earlier configurations: the last three of each module that were applied, and a package of each
-//! module that was removed.
+//! Keeps the last three configurations that were applied for each module. Also keeps a backup
+//! package of each module that was removed.
 
 use std::{
     fs, io,
@@ -14,25 +14,25 @@ use crate::{
     system::store::{create_private_dir, write_private},
 };
 
-/// Earlier configurations of one module that are kept.
+/// The number of earlier configurations that are kept for each module.
 pub const KEPT: usize = 3;
-/// Letters of the date and time at the end of a kept configuration's name.
+/// The length of the timestamp at the end of a saved configuration's name.
 const STAMP_CHARS: usize = 19;
-/// Pause before the next look whether a name is free.
+/// If a timestamped name is already taken, a new name is tried after this delay.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A configuration that was applied before.
+/// A configuration that was active earlier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EarlierConfiguration {
-    /// When it was replaced: `2026-01-31_12-00-00`, UTC.
+    /// The time at which it was replaced, in UTC, such as `2026-01-31_12-00-00`.
     pub label: String,
-    /// Its folder.
+    /// The folder in which it is saved.
     pub dir: PathBuf,
 }
 
-/// A path of its own in `dir` for what is put aside now. Names tell seconds apart: this waits until
-/// the second of an earlier one is over.
-fn free(dir: &Path, name: &str, extension: &str) -> PathBuf {
+/// Returns an unused path in `dir`. The file name contains the current time. Timestamps have a
+/// resolution of one second, so if the path is taken, this function waits for the next second.
+fn unused_path(dir: &Path, name: &str, extension: &str) -> PathBuf {
     loop {
         let now: String = stamp(SystemTime::now()).chars().take(STAMP_CHARS).collect();
         let now = now.replace(' ', "_").replace(':', "-");
@@ -44,13 +44,14 @@ fn free(dir: &Path, name: &str, extension: &str) -> PathBuf {
     }
 }
 
-/// Copies a folder that is about to be replaced, and removes the copies beyond the last [`KEPT`].
+/// Saves a copy of a folder that is about to be replaced, and removes all but the newest [`KEPT`]
+/// copies.
 pub(super) fn keep(kept: &Path, name: &str, dir: &Path) -> Result<(), ModuleError> {
     if !dir.is_dir() {
         return Ok(());
     }
     create_private_dir(kept).map_err(failed(kept))?;
-    let target = free(kept, name, "");
+    let target = unused_path(kept, name, "");
     let id = fs::read_to_string(dir.join("id")).unwrap_or_default();
     folder::replace(dir, &target, id.trim(), &[])?;
     let all = list(kept, name)?;
@@ -60,7 +61,7 @@ pub(super) fn keep(kept: &Path, name: &str, dir: &Path) -> Result<(), ModuleErro
     Ok(())
 }
 
-/// The kept configurations of a module, newest first.
+/// Returns the saved configurations of a module, newest first.
 pub(super) fn list(kept: &Path, name: &str) -> Result<Vec<EarlierConfiguration>, ModuleError> {
     let entries = match fs::read_dir(kept) {
         Ok(entries) => entries,
@@ -72,7 +73,8 @@ pub(super) fn list(kept: &Path, name: &str) -> Result<Vec<EarlierConfiguration>,
         let dir = entry.map_err(failed(kept))?.path();
         let file = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let label = file.strip_prefix(name).and_then(|rest| rest.strip_prefix('_'));
-        // The name of another module may begin alike, and half-made copies have an extension.
+        // Check the label's format. Another module's name may begin with this module's name, and
+        // temporary copies have an extension.
         let plain = |label: &&str| {
             label.len() == STAMP_CHARS
                 && label.chars().all(|c| c.is_ascii_digit() || "-_".contains(c))
@@ -85,10 +87,10 @@ pub(super) fn list(kept: &Path, name: &str) -> Result<Vec<EarlierConfiguration>,
     Ok(found)
 }
 
-/// Packs a folder that is about to be removed, durably.
+/// Saves a folder durably as a package, before the folder is removed.
 pub(super) fn back_up(backups: &Path, name: &str, dir: &Path) -> Result<PathBuf, ModuleError> {
     create_private_dir(backups).map_err(failed(backups))?;
-    let target = free(backups, name, ".safe");
+    let target = unused_path(backups, name, ".safe");
     let bytes = Package::of_folder(dir).and_then(|package| package.to_zip());
     let bytes = bytes.map_err(failed(dir))?;
     write_private(&target, &bytes).map_err(failed(&target))?;

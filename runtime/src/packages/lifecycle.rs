@@ -1,12 +1,12 @@
-//! From a package to a module that runs, and back: install, stage, apply, restore, remove.
+//! The lifecycle of a module's files: install, stage, apply, restore and remove.
 //!
 //! ```text
 //! package or folder --install--> STATE/modules/NAME --apply--> STATE/active/NAME
 //!                                      ^                            |
 //!                                      +--restore-- STATE/lastconfig/NAME_DATE_TIME
 //! ```
-//! A configuration that comes from another node is staged in `STATE/staged/NAME` first: it is
-//! complete, durable and checked there before any node applies it.
+//! A configuration that comes from another node is first *staged*: it is checked and stored durably
+//! in `STATE/staged/NAME` before any node applies it.
 
 use std::{
     fs, io,
@@ -36,40 +36,42 @@ use crate::{
     },
 };
 
-/// What would happen if a configuration were applied.
+/// The changes that applying a configuration would make.
 #[derive(Debug)]
 pub struct ConfigurationPreview {
-    /// The module as it would be.
+    /// The module with the new configuration.
     pub module: InstalledModule,
-    /// What differs from the one that is active; empty if none is.
+    /// The differences from the active configuration. The list is empty if the module is not
+    /// active.
     pub changes: Vec<ConfigurationChange>,
-    /// Whether the module must be stopped for it.
+    /// Whether the module must be stopped before the configuration can be applied.
     pub needs_stop: bool,
-    /// Whether a configuration of it is active now.
+    /// Whether the module has an active configuration now.
     pub active: bool,
 }
 
-/// What became of an installation.
+/// The result of installing a module.
 #[derive(Debug)]
 pub struct Installation {
     pub id: ModuleId,
     pub dir: PathBuf,
-    /// Findings that do not keep it from being used.
+    /// The diagnostics that do not prevent the module from being used.
     pub notices: Vec<Diagnostic>,
-    /// What must be filled in before it can be applied; then there is no `module` yet.
+    /// The blank values that must be filled in before the module can be applied.
     pub missing: Vec<Diagnostic>,
-    /// The module, if it is complete.
+    /// The parsed module. It is `None` if any values are `missing`.
     pub module: Option<InstalledModule>,
 }
 
-/// What is done with a configuration whose author left values blank.
+/// Whether to accept a configuration in which the author left values blank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BlankValues {
     Refused,
     Taken,
 }
 
-/// The folder with `conf` and `bin`, if it is the only such one inside the folder that was named.
+/// Returns the module's folder for the path that a user gave. If `from` is not a module but exactly
+/// one of its subfolders is a module, returns that subfolder. Otherwise returns `from`.
 pub(super) fn inner_folder(from: &Path) -> PathBuf {
     if configuration_of(from).is_file() {
         return from.to_owned();
@@ -82,10 +84,10 @@ pub(super) fn inner_folder(from: &Path) -> PathBuf {
     }
 }
 
-/// The files of a `.safe` package or of a module's folder, with these values of macros.
+/// Reads a `.safe` package or a module's folder, and sets the given macro values.
 ///
 /// # Errors
-/// It cannot be read, or has no macro of such a name.
+/// The module cannot be read, or does not define one of the macros.
 pub fn package_at(from: &Path, values: &[(String, String)]) -> Result<Package, ModuleError> {
     let mut package = if from.is_file() {
         Package::read(&plain::read(from, PACKAGE_BYTES_MAX).map_err(failed(from))?)?
@@ -103,7 +105,7 @@ pub fn package_at(from: &Path, values: &[(String, String)]) -> Result<Package, M
     Ok(package)
 }
 
-/// A notice about a package as a whole.
+/// Creates a notice that concerns a whole package.
 fn notice(package: &Path, message: String) -> Diagnostic {
     let (file, remedy) = (package.to_owned(), String::new());
     Diagnostic {
@@ -117,7 +119,7 @@ fn notice(package: &Path, message: String) -> Diagnostic {
     }
 }
 
-/// Names each script that SafeKit would call and Havre never does.
+/// Returns a notice for each script in `bin` that SafeKit would call but Havre does not.
 fn never_called(bin: &Path) -> Vec<Diagnostic> {
     let entries = fs::read_dir(bin).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
@@ -126,11 +128,12 @@ fn never_called(bin: &Path) -> Vec<Diagnostic> {
 }
 
 impl ModuleFolders {
-    /// Copies a module in and checks it: a folder, or a `.safe` package. Installing again keeps
-    /// the number unless another is given. Nothing changes if the configuration is wrong.
+    /// Checks and installs a module from a folder or a `.safe` package. Reinstalling keeps the
+    /// module id unless `id` is given. If the configuration is invalid, nothing changes.
     ///
     /// # Errors
-    /// It is no module, its configuration is wrong, or it collides with an installed module.
+    /// `from` is not a module, its configuration is invalid, or it conflicts with an installed
+    /// module.
     pub fn install(
         &self,
         name: &str,
@@ -142,12 +145,11 @@ impl ModuleFolders {
         Ok(done.module.expect("blanks are refused"))
     }
 
-    /// As [`install`](Self::install), with values for macros of its configuration. A configuration
-    /// with blank values is installed too, so that they can be filled in; it cannot be applied
-    /// before.
+    /// Like [`install`](Self::install), but also sets macro values. A configuration with blank
+    /// values is installed too, so that the user can fill them in. It cannot be applied until then.
     ///
     /// # Errors
-    /// As `install`; or there is no macro of such a name.
+    /// The same as for `install`, or the configuration does not define one of the macros.
     pub fn install_filled(
         &self,
         name: &str,
@@ -174,7 +176,8 @@ impl ModuleFolders {
         let unpacked = self.unpack(name, &Package { files, notices: Vec::new() })?;
         let mut done = self.install_folder(name, unpacked.path(), id, how);
         if let Err(ModuleError::Config(errors)) = &mut done {
-            // The temporary folder is gone when they are read.
+            // Point the errors at the source, because the temporary folder is gone by the time the
+            // user reads them.
             errors.0.iter_mut().for_each(|one| one.file = configuration_of(&inner));
         }
         let mut done = done?;
@@ -185,9 +188,11 @@ impl ModuleFolders {
         Ok(done)
     }
 
-    /// Keeps other installations from choosing a number until the result is dropped. It locks the
-    /// state directory itself, so that a refused module leaves no file. Windows cannot do that.
-    fn lock_numbers(&self) -> Result<Option<fs::File>, ModuleError> {
+    /// Takes a lock, so that only one installation at a time chooses a module id. The lock is held
+    /// until the result is dropped. The lock is on the state directory itself, so that a refused
+    /// module leaves no lock file behind. Windows cannot lock a directory, so no lock is taken
+    /// there.
+    fn lock_ids(&self) -> Result<Option<fs::File>, ModuleError> {
         let lock = || {
             create_private_dir(&self.state_dir)?;
             let directory = fs::File::open(&self.state_dir)?;
@@ -206,7 +211,7 @@ impl ModuleFolders {
         if !configuration_of(from).is_file() {
             return Err(ModuleError::NotAModule(from.to_owned()));
         }
-        let _numbers = self.lock_numbers()?;
+        let _id_lock = self.lock_ids()?;
         let id = choose_id(name, id, &self.installed()?)?;
         let target = self.installed_dir().join(name);
         let (module, missing) =
@@ -227,8 +232,8 @@ impl ModuleFolders {
         let mut notices = module.as_ref().map_or(Vec::new(), |module| module.notices.clone());
         notices.extend(told.into_iter().map(|text| notice(from, text)));
         notices.extend(never_called(&target.join("bin")));
-        // The findings name the folder that was read, which may be a temporary one: let them name
-        // the installed file, where it can be edited.
+        // The diagnostics name the folder that was read, which may be temporary. Point them at the
+        // installed file instead, which the user can edit.
         let file = configuration_of(&target);
         let read = configuration_of(from);
         notices
@@ -244,18 +249,18 @@ impl ModuleFolders {
         Ok(Installation { id, dir: target, notices, missing: missing.collect(), module })
     }
 
-    /// Makes the installed folder of a module the one that the daemon runs. The one before is
-    /// kept among the last three.
+    /// Copies a module's installed folder to its active folder. The previous active folder is saved
+    /// as one of the last three configurations.
     ///
     /// # Errors
-    /// The module is not installed, its configuration is wrong, or it collides with an active
-    /// module; what runs stays as it is.
+    /// The module is not installed, its configuration is invalid, or it conflicts with an active
+    /// module. The active folder is then unchanged.
     pub fn apply(
         &self,
         name: &str,
         cluster: &ClusterConfig,
     ) -> Result<InstalledModule, ModuleError> {
-        let id = self.number_of(name)?;
+        let id = self.id_of(name)?;
         let from = self.installed_dir().join(name);
         let checked = self.read_beside(&from, name, id, &self.active_dir(), cluster)?;
         let target = self.active_dir().join(name);
@@ -265,21 +270,21 @@ impl ModuleFolders {
         Ok(InstalledModule { dir: target, ..checked })
     }
 
-    /// What [`apply`](Self::apply) would do. Changes nothing.
+    /// Returns what [`apply`](Self::apply) would change, without changing anything.
     ///
     /// # Errors
-    /// As `apply`.
+    /// The same as for `apply`.
     pub fn outlook(
         &self,
         name: &str,
         cluster: &ClusterConfig,
     ) -> Result<ConfigurationPreview, ModuleError> {
-        let id = self.number_of(name)?;
+        let id = self.id_of(name)?;
         let dir = self.installed_dir().join(name);
-        self.outlook_of(&dir, name, id, cluster)
+        self.preview_of(&dir, name, id, cluster)
     }
 
-    pub(super) fn outlook_of(
+    pub(super) fn preview_of(
         &self,
         dir: &Path,
         name: &str,
@@ -302,7 +307,8 @@ impl ModuleFolders {
         let told = !changes.is_empty();
         for (file, (before, after)) in folder::differing(&active, dir)? {
             let place = file.display().to_string().replace(MAIN_SEPARATOR, "/");
-            // A package has no `id`, and the changes of the configuration are listed already.
+            // Skip the file `id`, which packages do not contain. Also skip the configuration file
+            // if its changes are already listed.
             if place == "id" || (place == CONFIGURATION && told) {
                 continue;
             }
@@ -314,11 +320,13 @@ impl ModuleFolders {
             changes.push(ConfigurationChange { place, from, to, live: true });
         }
         let before = self.read_beside(&active, name, id, &self.active_dir(), cluster);
-        let same_number = numbered(&self.active_dir())?.contains(&(name.to_owned(), id));
-        // An active configuration that cannot be read any more can only be replaced as a whole.
-        let needs_stop = !same_number
-            || before.map_or(true, |before| needs_stop(&before.config, &module.config));
-        // With a witness, the nodes' promises last for one time-out: changing it needs a stop.
+        let same_id = numbered(&self.active_dir())?.contains(&(name.to_owned(), id));
+        // If the active configuration can no longer be read, the changes are unknown, so a stop is
+        // needed.
+        let needs_stop =
+            !same_id || before.map_or(true, |before| needs_stop(&before.config, &module.config));
+        // With a witness, changing the heartbeat timeout needs a stop. The lease, and the
+        // secondary's promise not to take over, both last for that timeout.
         if needs_stop && changes.iter().all(|change| change.live) {
             let times = changes.iter_mut().filter(|change| change.place.ends_with(" timeout"));
             times.for_each(|change| change.live = false);
@@ -326,10 +334,10 @@ impl ModuleFolders {
         Ok(ConfigurationPreview { module, changes, needs_stop, active: true })
     }
 
-    /// Stores a module that came from another node, checked and ready to be applied.
+    /// Checks and stores a package that came from another node, so that it is ready to be applied.
     ///
     /// # Errors
-    /// It is no module, or could not be applied here.
+    /// The package is not a module, or could not be applied on this node.
     pub fn stage(
         &self,
         name: &str,
@@ -340,7 +348,7 @@ impl ModuleFolders {
         check_name(name)?;
         let id = choose_id(name, Some(id), &self.installed()?)?;
         let unpacked = self.unpack(name, package)?;
-        let mut outlook = self.outlook_of(unpacked.path(), name, id, cluster)?;
+        let mut outlook = self.preview_of(unpacked.path(), name, id, cluster)?;
         let staged = self.staged_dir().join(name);
         folder::replace(unpacked.path(), &staged, &id.0.to_string(), &[])?;
         outlook.module.dir = staged;
@@ -358,10 +366,11 @@ impl ModuleFolders {
         Ok(scratch)
     }
 
-    /// Installs and applies what was staged; says whether a configuration was active before.
+    /// Installs and applies the staged configuration. Returns the module, and whether an active
+    /// configuration was replaced.
     ///
     /// # Errors
-    /// Nothing is staged, or a disk fails; then what runs stays as it is.
+    /// Nothing is staged, or the disk fails. The active folder is then unchanged.
     pub fn apply_staged(
         &self,
         name: &str,
@@ -379,9 +388,9 @@ impl ModuleFolders {
         Ok((module, replaced))
     }
 
-    /// Undoes [`apply_staged`](Self::apply_staged) in the active folder: brings back the
-    /// configuration that was replaced, or removes the module if it had none. The installed folder
-    /// stays as it is.
+    /// Undoes [`apply_staged`](Self::apply_staged) in the active folder. Restores the configuration
+    /// that was replaced, or removes the active folder if there was none. The installed folder is
+    /// not changed.
     ///
     /// # Errors
     /// The disk fails.
@@ -403,7 +412,8 @@ impl ModuleFolders {
         folder::remove(&self.staged_dir().join(name))
     }
 
-    /// The configurations of a module that were applied before the present one, newest first.
+    /// Returns the configurations of a module that were active before the current one, newest
+    /// first.
     ///
     /// # Errors
     /// The folder cannot be read.
@@ -411,10 +421,10 @@ impl ModuleFolders {
         history::list(&self.kept_dir(), name)
     }
 
-    /// Makes an earlier configuration the installed one; the newest unless a label is given.
+    /// Installs an earlier configuration: the one with `label`, or the newest if no label is given.
     ///
     /// # Errors
-    /// There is none, or its configuration is wrong for the cluster of today.
+    /// There is no such configuration, or it is invalid for the current cluster.
     pub fn restore(
         &self,
         name: &str,
@@ -432,7 +442,7 @@ impl ModuleFolders {
         let id = id.and_then(|id| id.trim().parse().ok());
         let done = self.install_folder(name, &chosen.dir, id, (cluster, BlankValues::Refused))?;
         let module = done.module.expect("blanks are refused");
-        // The expanded copy is made anew when the configuration is applied.
+        // Remove the expanded copy, which is generated again when the configuration is applied.
         let copy = module.dir.join(EXPANDED);
         match fs::remove_file(&copy) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(&copy)(error)),
@@ -440,7 +450,8 @@ impl ModuleFolders {
         }
     }
 
-    /// Removes a module from those that the daemon runs; it stays installed.
+    /// Removes a module's active folder, so that the daemon no longer runs the module. The module
+    /// stays installed.
     ///
     /// # Errors
     /// The disk fails.
@@ -451,26 +462,28 @@ impl ModuleFolders {
         folder::remove(&active)
     }
 
-    /// Removes an installed module that is not active, with everything that Havre noted about its
-    /// data; the data themselves stay. Returns the package in which it is kept.
+    /// Removes an installed module that is not active, together with Havre's records about its
+    /// data. The application's data is not touched. Returns the path of the module's backup
+    /// package.
     ///
     /// # Errors
-    /// It is not installed, or is active.
+    /// The module is not installed, or is active.
     pub fn uninstall(&self, name: &str) -> Result<PathBuf, ModuleError> {
-        let id = self.number_of(name)?;
+        let id = self.id_of(name)?;
         if self.is_active(name) {
             return Err(ModuleError::Active(name.to_owned()));
         }
         let dir = self.installed_dir().join(name);
         let package = history::back_up(&self.state_dir.join("backup"), name, &dir)?;
-        // Another module may get the number or the name: it must not inherit a past.
+        // Delete the records, so that a later module with the same id or name does not inherit
+        // them.
         ModuleRecords::open(&self.state_dir)?.forget(id)?;
         folder::remove(&self.state_dir.join("volume").join(name))?;
         folder::remove(&dir)?;
         Ok(package)
     }
 
-    /// Whether the module is configured, so that the daemon runs it.
+    /// Returns whether the module has an active folder, which means that the daemon runs it.
     pub fn is_active(&self, name: &str) -> bool {
         self.active_dir().join(name).is_dir()
     }
@@ -478,9 +491,9 @@ impl ModuleFolders {
     /// Packs the installed folder of a module.
     ///
     /// # Errors
-    /// It is not installed, or too large for a package.
+    /// The module is not installed, or is too large for a package.
     pub fn pack(&self, name: &str) -> Result<(ModuleId, Package), ModuleError> {
-        let id = self.number_of(name)?;
+        let id = self.id_of(name)?;
         let dir = self.installed_dir().join(name);
         let mut package = Package::of_folder(&dir).map_err(failed(&dir))?;
         package.files.remove("id");
@@ -488,7 +501,7 @@ impl ModuleFolders {
         Ok((id, package))
     }
 
-    fn number_of(&self, name: &str) -> Result<ModuleId, ModuleError> {
+    fn id_of(&self, name: &str) -> Result<ModuleId, ModuleError> {
         let installed = self.installed()?;
         if let Some((_, id)) = installed.iter().find(|(other, _)| other == name) {
             return Ok(*id);

@@ -1,5 +1,6 @@
-//! Programs of a module that its configuration names, or that its scripts seem to be, and that will
-//! not run: they are missing in `bin`, or have another name than Havre looks for.
+//! Warns about a module's programs that will not run. There are two cases. The configuration may
+//! name a program that is missing from `bin`. Or a file in `bin` may look like a script, but not
+//! have the name that Havre calls.
 
 use std::{fs, path::Path};
 
@@ -19,7 +20,7 @@ use crate::{
     system::{host::HostSystem, plain},
 };
 
-/// The findings, if `file` lies in a module's folder.
+/// Returns the warnings. Returns none if `file` is not inside a module's folder.
 pub(super) fn check(
     file: &Path,
     text: &str,
@@ -49,8 +50,9 @@ pub(super) fn check(
         let names = files.filter_map(|entry| entry.file_name().into_string().ok());
         found.extend(names.filter_map(|name| {
             if is_batch_file(&name) && has_misread_letters(&bin.join(&name)) {
-                let message = format!("bin/{name} has letters in UTF-8, which cmd.exe misreads");
-                return Some(warn("<user", message, "write `chcp 65001 >nul` before them"));
+                let message =
+                    format!("bin/{name} contains non-ASCII UTF-8 text, which cmd.exe misreads");
+                return Some(warn("<user", message, "write `chcp 65001 >nul` before that text"));
             }
             let script = meant(&name).filter(|script| lacks(script))?;
             let script = if system == HostSystem::Windows {
@@ -59,7 +61,7 @@ pub(super) fn check(
                 script.to_owned()
             };
             let message = format!("bin/{name} never runs: Havre runs {script}");
-            Some(warn("<user", message, &format!("call it {script}")))
+            Some(warn("<user", message, &format!("rename the file to {script}")))
         }));
     }
     found
@@ -71,7 +73,7 @@ fn has_misread_letters(path: &Path) -> bool {
     !text.trim_start_matches('\u{feff}').is_ascii() && !text.contains("65001")
 }
 
-/// The script that a file is probably meant to be.
+/// Guesses which script a misnamed file was meant to be, and returns that script's name.
 fn meant(name: &str) -> Option<&'static str> {
     let plain = name.to_lowercase().replace('-', "_");
     let plain = plain.split('.').next()?;
@@ -88,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_that_will_not_run_are_told() {
+    fn programs_that_will_not_run_are_reported() {
         const CLUSTER: &str = r#"<cluster><lans><lan name="default"><node name="a" addr="10.0.0.1"/>
             <node name="b" addr="10.0.0.2"/></lan></lans></cluster>"#;
         const MODULE: &str = r#"<safe><service mode="mirror"><heart><heartbeat name="default"/>
@@ -100,19 +102,19 @@ mod tests {
         let cluster = cluster::parse(&file, CLUSTER).expect("the cluster is correct").value;
         let config = module::parse(&file, MODULE, &cluster, &BTreeMap::new());
         let config = config.expect("the module is correct").value;
-        let told = || {
+        let messages = || {
             check(&file, MODULE, &config, HostSystem::Linux)
                 .iter()
                 .map(|d| d.message.clone())
                 .collect()
         };
-        assert_eq!(told(), [""; 0], "outside of a module's folder nothing is known");
+        assert_eq!(messages(), [""; 0], "nothing is checked outside a module's folder");
 
         fs::create_dir(&bin).expect("makes bin");
         for script in ["check_door", "start-prim", "stop_prim", "Stop_Prim.sh"] {
             fs::write(bin.join(script), "").expect("writes a script");
         }
-        let mut found: Vec<String> = told();
+        let mut found: Vec<String> = messages();
         found.sort();
         assert_eq!(
             found,
@@ -126,7 +128,10 @@ mod tests {
             fs::write(bin.join(script), "").expect("writes a script");
         }
         let found = check(&file, MODULE, &config, HostSystem::Windows);
-        assert!(found.iter().map(|one| &one.remedy).eq(["call it stop_prim.cmd"; 2]), "{found:?}");
+        assert!(
+            found.iter().map(|one| &one.remedy).eq(["rename the file to stop_prim.cmd"; 2]),
+            "{found:?}"
+        );
 
         for (text, warnings) in [("cd Données", 1), ("chcp 65001\ncd Données", 0)] {
             fs::write(bin.join("stop_prim.cmd"), text).expect("writes a script");

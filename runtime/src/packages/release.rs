@@ -1,6 +1,6 @@
-//! Modules that were made for a later Havre.
+//! Detects modules that were written for a later release of Havre.
 //!
-//! A module says what it needs in a macro, because every release can read one:
+//! A module declares the release that it needs in a macro, because every release can parse macros:
 //! `<macro name="NEEDS_HAVRE" value="0.3"/>`.
 
 use std::path::Path;
@@ -13,8 +13,8 @@ use crate::packages::fit::ConfigText;
 const MACRO: &str = "NEEDS_HAVRE";
 const OWN: &str = env!("CARGO_PKG_VERSION");
 
-/// Has `parse` read a configuration unless it needs a later release, and says so where that may be
-/// the cause of its errors.
+/// Calls `parse`, unless the configuration declares that it needs a later release. If parsing fails
+/// on an unknown name, adds a hint that the module may need a later release.
 pub fn parsed<T>(
     file: &Path,
     text: &str,
@@ -28,7 +28,7 @@ pub fn parsed<T>(
         let hint = found.iter().find(|one| may_be_new(one)).map(|one| Diagnostic {
             severity: Severity::Notice,
             message: format!("this name is unknown to Havre {OWN}"),
-            remedy: "if the module was made for a later one, update Havre on all nodes".to_owned(),
+            remedy: "if the module is for a later release, update Havre on all nodes".to_owned(),
             ..one.clone()
         });
         found.extend(hint);
@@ -44,10 +44,10 @@ fn unmet_need(text: &str) -> Option<(String, &'static str)> {
     let (_, place) = fill::macros(text).into_iter().find(|(name, _)| name == MACRO)?;
     let needed = text[place].trim();
     match numbers(needed) {
-        None => Some((format!("{MACRO} is no version"), "write it like 0.2 or 1.4.1")),
+        None => Some((format!("{MACRO} is not a version"), "write it like 0.2 or 1.4.1")),
         later if later > numbers(OWN) => Some((
             format!("the module needs Havre {needed} or later, and this is {OWN}"),
-            "update Havre on all nodes first, or take the module that was made for this release",
+            "update Havre on all nodes first, or use the module that was made for this release",
         )),
         Some(_) => None,
     }

@@ -1,12 +1,13 @@
-//! Scripts that belong to the configuration of a module, not to its states.
+//! Runs a module's configuration scripts. Unlike its other scripts, they run when the configuration
+//! changes, not when the state changes.
 //!
-//! | script | when it runs, on every node that takes the configuration |
+//! | script | when it runs, on every node that receives the configuration |
 //! |---|---|
-//! | `confcheck` | before any node applies it: another status than 0 refuses it |
-//! | `config`, `postconfig` | after it was applied, in this order |
-//! | `deconfig` | before it is taken away |
+//! | `confcheck` | before any node applies the configuration; a non-zero status rejects it |
+//! | `config`, `postconfig` | after the configuration was applied, in this order |
+//! | `deconfig` | before the configuration is removed |
 //!
-//! They get the environment of the other scripts, and may run for [`SETUP_LIMIT`] each.
+//! They get the same environment as the other scripts, and each may run for [`SETUP_LIMIT`].
 
 use std::{
     fs::{self, File},
@@ -26,24 +27,24 @@ use crate::system::{
     script::{launch, output_text, windows_tool},
 };
 
-/// How long such a script may run.
+/// The timeout of each configuration script.
 pub const SETUP_LIMIT: Duration = Duration::from_secs(60);
 
-/// Pause between two checks whether a script has ended.
+/// The interval between checks of whether a script has exited.
 const POLL: Duration = Duration::from_millis(10);
-/// What is kept of its output.
+/// The limits on how much of each script's output is kept.
 const OUTPUT_BYTES_MAX: u64 = 32 * 1024;
 const LINES_MAX: usize = 200;
 
-/// Scripts of SafeKit that are never called, and what there is instead.
+/// The SafeKit scripts that Havre never calls, each with what replaces it.
 const NEVER_CALLED: [(&str, &str); 3] = [
-    ("update", "what may change while the module runs does so by `havre module config`"),
-    ("state", "`havre state` needs no help of the module"),
-    ("level", "`havre level` needs no help of the module"),
+    ("update", "`havre module config` applies the changes that a running module allows"),
+    ("state", "`havre state` needs no script"),
+    ("level", "`havre level` needs no script"),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// The names are the scripts' file names.
+// Each variant is named after the script's file.
 pub enum SetupScript {
     Confcheck,
     Config,
@@ -62,17 +63,17 @@ impl SetupScript {
     }
 }
 
-/// What scripts of a configuration said and how they ended.
+/// The output and result of configuration scripts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SetupReport {
-    /// What they printed, line by line, each with the script's name before it.
+    /// The output lines, each prefixed with the script's name.
     pub lines: Vec<String>,
-    /// The first that failed, and how.
+    /// The name of the script that failed, and how it failed.
     pub failure: Option<String>,
 }
 
 impl SetupReport {
-    /// The failure with all that was printed before it; `None` if all went well.
+    /// Returns the failure, followed by all output lines. Returns `None` if every script succeeded.
     pub fn complaint(&self) -> Option<String> {
         let failure = self.failure.as_ref()?;
         let lines: String = self.lines.iter().map(|line| format!("\n    {line}")).collect();
@@ -80,7 +81,7 @@ impl SetupReport {
     }
 }
 
-/// Says that a file of `bin` is a script that SafeKit would call and Havre never does, if so.
+/// Returns a notice if `file` is a script that SafeKit would call but Havre does not.
 pub fn diagnosis(file: &Path) -> Option<Diagnostic> {
     let name = if cfg!(windows) { file.file_stem() } else { file.file_name() }?.to_str()?;
     let known = NEVER_CALLED.iter().find(|(known, _)| *known == name);
@@ -102,12 +103,13 @@ pub fn diagnosis(file: &Path) -> Option<Diagnostic> {
     })
 }
 
-/// Runs those of the scripts that the module has, up to the first that fails. Blocks.
+/// Runs `scripts` in order and stops at the first failure. Scripts that the module does not have
+/// are skipped. Blocks until the scripts have exited.
 ///
-/// They come from the module's own folder, which need not be the active one.
+/// The scripts are taken from `module.dir`, which need not be the active folder.
 pub fn run(state_dir: &Path, module: &InstalledModule, scripts: &[SetupScript]) -> SetupReport {
     let mut report = SetupReport::default();
-    // Without <user>, no script of a module runs.
+    // A module without a <user> element runs no scripts.
     if module.config.user.is_none() {
         return report;
     }
@@ -141,7 +143,7 @@ enum ScriptFailure {
     TimedOut,
 }
 
-/// Runs one script to its end, or to its limit: what it printed, and how it failed.
+/// Runs one script until it exits or times out. Returns its output and its result.
 fn run_one(
     state_dir: &Path,
     module: &InstalledModule,
@@ -169,13 +171,14 @@ fn run_one(
     for variable in PRIVATE_VARIABLES {
         command.env_remove(variable);
     }
-    // A group of its own, so that everything it started ends at the limit.
+    // Use a new process group, so that a timeout also kills the script's children.
     #[cfg(unix)]
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     let begun = Instant::now();
     let mut child = loop {
         match command.spawn() {
-            // A process that is being started elsewhere may hold the script open for a moment.
+            // While another thread spawns a process, that process may briefly keep the script file
+            // open for writing.
             Err(error)
                 if error.kind() == io::ErrorKind::ExecutableFileBusy
                     && begun.elapsed() < Duration::from_secs(1) =>
@@ -195,7 +198,8 @@ fn run_one(
     Ok((output_text(&bytes), ended))
 }
 
-/// Waits for the end of a process; `None`: it did not come in time, and the process was killed.
+/// Waits up to `limit` for a process to exit. On timeout, kills the process and its children and
+/// returns `None`.
 pub(crate) fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     let end = Instant::now() + limit;
     while Instant::now() < end {
@@ -205,7 +209,7 @@ pub(crate) fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<Exit
         std::thread::sleep(POLL);
     }
     let pid = child.id().to_string();
-    // The process itself is killed below, whatever becomes of this.
+    // Kill the children. A failure is ignored, because the process itself is killed below.
     let _ = if cfg!(windows) {
         windows_tool("taskkill.exe").args(["/F", "/T", "/PID", &pid]).stdout(Stdio::null()).status()
     } else {
@@ -216,7 +220,7 @@ pub(crate) fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<Exit
     Ok(None)
 }
 
-/// A file that takes what a script prints; removed when it has been read.
+/// The temporary file that captures a script's output. It is removed on drop.
 struct ScriptOutput(PathBuf);
 
 impl Drop for ScriptOutput {

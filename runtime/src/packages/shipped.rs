@@ -1,4 +1,4 @@
-//! The modules that come with Havre, found by their bare names.
+//! Looks up a shipped module by its name. Shipped modules are those that come with Havre.
 
 use std::{
     fs, io,
@@ -7,17 +7,18 @@ use std::{
 
 use super::{ModuleError, configuration_of, failed, lifecycle::inner_folder};
 
-/// The package or folder that a user means: what is there under that path, or else the module of
-/// that name in `shipped`.
+/// Resolves a user's argument to a package or module folder. If `given` is not the path of a
+/// package or a module folder, it is looked up as the name of a module in the folder `shipped`.
 ///
 /// # Errors
-/// There is neither.
+/// `given` is neither such a path nor the name of a shipped module.
 pub fn locate(given: &Path, shipped: &Path) -> Result<PathBuf, ModuleError> {
     let inner = inner_folder(given);
     if given.is_file() || configuration_of(&inner).is_file() {
         return Ok(given.to_owned());
     }
-    // Also beside a folder of that name that is no module: `samba` in /etc.
+    // A folder may have the name of a shipped module without being a module, such as `samba` in
+    // /etc. Such a folder does not hide the shipped module.
     let known = names(shipped);
     let name = given.to_str().map(|name| name.strip_suffix(".safe").unwrap_or(name));
     if let Some(name) = known.iter().find(|known| Some(known.as_str()) == name) {

@@ -125,7 +125,7 @@ fn numbers_are_unique_and_kept() {
     assert!(matches!(install("x", Some(0)), Err(ModuleError::Id(0))));
 }
 
-/// A mirror with an address, so that modules can collide.
+/// Returns a mirror configuration with a virtual IP address, so that modules can conflict.
 fn with_address(addr: &str) -> String {
     let vip = format!(
         "<vip><interface_list><interface><real_interface><virtual_addr addr=\"{addr}\"/>\
@@ -148,7 +148,11 @@ fn a_package_is_installed_packed_and_installed_again() {
     assert!(module.notices.iter().any(|n| n.message.starts_with("web/index.html left out")));
     assert!(module.dir.join("bin/start_prim").is_file());
     let (id, packed) = modules.pack("db").expect("packs");
-    assert_eq!((id, packed.files.len()), (ModuleId(1), 2), "the number is not in the package");
+    assert_eq!(
+        (id, packed.files.len()),
+        (ModuleId(1), 2),
+        "the package does not contain the module id"
+    );
     fs::write(&file, b"PK damaged").expect("writes");
     let error = modules.install("web", &file, None, &cluster()).expect_err("damaged");
     assert!(matches!(error, ModuleError::Package(_)), "{error}");
@@ -163,14 +167,14 @@ fn a_template_is_installed_to_be_filled_in_and_applied_only_then() {
         let source = folder(&with_address(blank));
         assert!(
             modules.install("db", source.path(), None, &cluster()).is_err(),
-            "is asked for one"
+            "`install` refuses blank values"
         );
         let done = modules.install_filled("db", source.path(), (None, &[]), &cluster());
         let done = done.expect("installs");
         let file = done.dir.join("conf/userconfig.xml");
         assert!(done.module.is_none() && done.missing.iter().all(|one| one.file == file));
-        let told = modules.apply("db", &cluster()).expect_err("a blank").to_string();
-        assert!(told.contains(&format!("addr=\"{blank}\"")), "{told}");
+        let error_text = modules.apply("db", &cluster()).expect_err("a blank").to_string();
+        assert!(error_text.contains(&format!("addr=\"{blank}\"")), "{error_text}");
         fs::write(&file, with_address("10.9.9.9")).expect("writes");
         modules.apply("db", &cluster()).expect("it is filled in");
     }
@@ -178,7 +182,10 @@ fn a_template_is_installed_to_be_filled_in_and_applied_only_then() {
     let wrong = folder("<safe><servce/></safe>");
     let done =
         ModuleFolders::of(state.path()).install_filled("db", wrong.path(), (None, &[]), &cluster());
-    assert!(matches!(done, Err(ModuleError::Config(_))), "an error is no blank");
+    assert!(
+        matches!(done, Err(ModuleError::Config(_))),
+        "an error is not treated as a blank value"
+    );
 }
 
 #[test]
@@ -194,7 +201,7 @@ fn a_folder_with_one_module_in_it_means_that_module() {
     let module = modules.install("db", outer.path(), None, &cluster()).expect("installs");
     let script = fs::read_to_string(module.dir.join("bin/start_prim")).expect("reads");
     assert_eq!(script, "#!/bin/sh\nexit 0\n");
-    assert!(module.notices.iter().any(|one| one.message.contains("line ends")));
+    assert!(module.notices.iter().any(|one| one.message.contains("line endings")));
 }
 
 #[test]
@@ -208,7 +215,10 @@ fn scripts_find_the_configuration_with_its_macros_expanded() {
     let active = modules.apply("db", &cluster()).expect("applies");
     let copy = fs::read_to_string(active.dir.join("conf/safeconf.xml")).expect("reads");
     assert!(copy.contains("<heartbeat name=\"default\""), "{copy}");
-    assert!(!modules.differs("db").expect("compares"), "the copy is no difference");
+    assert!(
+        !modules.differs("db").expect("compares"),
+        "the expanded copy does not count as a difference"
+    );
 }
 
 #[test]
@@ -219,11 +229,11 @@ fn modules_that_share_an_address_are_not_installed_beside_each_other() {
     modules.install("db", source.path(), None, &cluster()).expect("installs");
     modules.install("db", source.path(), None, &cluster()).expect("installs again");
     let error = modules.install("web", source.path(), None, &cluster()).expect_err("collides");
-    assert!(error.to_string().contains("10.9.9.9 is one of module db"), "{error}");
+    assert!(error.to_string().contains("10.9.9.9 is already used by module db"), "{error}");
 }
 
 #[test]
-fn the_last_three_configurations_are_kept_and_come_back() {
+fn the_last_three_configurations_are_kept_and_can_be_restored() {
     let state = tempfile::tempdir().expect("a temporary directory");
     let modules = ModuleFolders::of(state.path());
     let file = state.path().join("modules/db/conf/userconfig.xml");
@@ -235,7 +245,7 @@ fn the_last_three_configurations_are_kept_and_come_back() {
         let edited = GOOD.replace("<heart>", &format!("<heart timeout=\"{}s\">", second + 5));
         fs::write(&file, &edited).expect("writes");
         modules.apply("db", &cluster()).expect("applies");
-        // Names tell seconds apart; the test does not wait for them.
+        // Rename the copy, so that the next `apply` need not wait a second for a new timestamp.
         let newest = modules.earlier("db").expect("reads").remove(0).dir;
         let name = format!("db_2026-01-0{}_00-00-00", second + 1);
         fs::rename(&newest, kept.join(name)).expect("renames");
@@ -283,7 +293,7 @@ fn a_number_that_cannot_be_read_is_reported_with_its_file() {
 }
 
 #[test]
-fn a_removed_module_leaves_a_package_and_no_past() {
+fn a_removed_module_leaves_a_backup_package_and_no_records() {
     let state = tempfile::tempdir().expect("a temporary directory");
     let modules = ModuleFolders::of(state.path());
     modules.install("db", folder(GOOD).path(), None, &cluster()).expect("installs");
@@ -317,13 +327,13 @@ fn what_is_staged_is_applied_or_forgotten_as_a_whole() {
     modules.apply("db", &cluster()).expect("it is installed");
     assert!(modules.apply_staged("db", &cluster()).is_err(), "nothing is staged any more");
 
-    let hasty = GOOD.replace("<heart>", "<heart timeout=\"5s\">");
-    let package = Package::of_folder(folder(&hasty).path()).expect("reads");
+    let short_timeout = GOOD.replace("<heart>", "<heart timeout=\"5s\">");
+    let package = Package::of_folder(folder(&short_timeout).path()).expect("reads");
     let outlook = modules.stage("db", 9, &package, &cluster()).expect("stages");
     assert!(outlook.active && !outlook.needs_stop);
     assert_eq!(outlook.changes[0].to_string(), "<service><heart> timeout: 30s -> 5s");
-    let (hasty, replaced) = modules.apply_staged("db", &cluster()).expect("applies");
-    assert!(replaced && hasty.revision != module.revision);
+    let (short_timeout, replaced) = modules.apply_staged("db", &cluster()).expect("applies");
+    assert!(replaced && short_timeout.revision != module.revision);
     modules.take_back("db", replaced).expect("brings the one before back");
     let active = modules.active(&cluster()).expect("reads");
     assert_eq!(active[&ModuleId(9)].revision, module.revision);
@@ -336,7 +346,7 @@ fn what_is_staged_is_applied_or_forgotten_as_a_whole() {
 }
 
 #[test]
-fn an_editor_is_kept_from_replicating_a_directory_that_does_not_exist() {
+fn a_preview_refuses_a_new_directory_that_does_not_exist() {
     let (state, data) = (tempfile::tempdir().expect("a directory"), folder(GOOD));
     let modules = ModuleFolders::of(state.path());
     let id = modules.install("db", data.path(), None, &cluster()).expect("installs").id;

@@ -1,5 +1,5 @@
-//! What the packet filters of farms counted, read from the operating system when somebody asks for
-//! a node's state. No decision depends on it, so `core` does not know it.
+//! The counters of the farms' packet filters, which are read from the operating system for each
+//! status request. They are not part of `core`, because no decision depends on them.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -7,50 +7,53 @@ use havre_core::ids::ModuleId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The packet filter of one network card.
+/// The packet filter on one network interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FilterStatus {
     pub interface: String,
-    /// `native` (in the driver), `generic` (in the kernel), `inherited` (as an earlier daemon
-    /// attached it); `None`: not attached.
+    /// How the filter is attached: `native` (in the driver), `generic` (in the kernel) or
+    /// `inherited` (by an earlier daemon). It is absent if the filter is not attached.
     pub mode: Option<String>,
     pub groups: Vec<GroupPackets>,
 }
 
-/// Packets to virtual addresses since the filter was attached, by verdict.
+/// Counts the packets sent to virtual IP addresses since the filter was attached. There is one
+/// count for each verdict (the filter's decision about a packet).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupPackets {
-    /// The load-balancing group; `None`: packets that no rule gives to a group, of all modules on
-    /// this card.
+    /// The load-balancing group. If it is absent, the counts cover the packets that no rule assigns
+    /// to a group. Those counts are summed over all modules on this network interface.
     pub group: Option<String>,
-    /// Packets by verdict: `accepted`, `foreign`, `denied` and so on, all of them, also those
-    /// that are 0.
+    /// The number of packets for each verdict (`accepted`, `foreign`, `denied` and so on). Verdicts
+    /// with a count of 0 are included.
     pub packets: BTreeMap<String, u64>,
 }
 
 type FilterRead = dyn Fn(ModuleId) -> anyhow::Result<Vec<FilterStatus>> + Send + Sync;
 
-/// Reads what the filters of a module counted.
+/// Reads the counters of a module's packet filters.
 #[derive(Clone)]
 pub struct FilterReader(Arc<FilterRead>);
 
 impl FilterReader {
-    /// `read` may block for some milliseconds, while a filter is being changed.
+    /// Wraps the function `read`, which may block for a few milliseconds while a filter is being
+    /// changed.
     pub fn new(
         read: impl Fn(ModuleId) -> anyhow::Result<Vec<FilterStatus>> + Send + Sync + 'static,
     ) -> Self {
         Self(Arc::new(read))
     }
 
-    /// For systems without packet filters.
+    /// Returns a reader for systems that have no packet filters.
     pub fn none() -> Self {
         Self::new(|_| Ok(Vec::new()))
     }
 
-    /// The filters of a module, one per network card; empty if it has none.
+    /// Returns the status of a module's filters, one for each network interface. The list is empty
+    /// if the module has no filters.
     ///
     /// # Errors
-    /// The kernel does not give the numbers; the text says why.
+    /// The kernel does not return the counters. The message says why.
     pub fn read(&self, module: ModuleId) -> anyhow::Result<Vec<FilterStatus>> {
         (self.0)(module)
     }

@@ -1,19 +1,19 @@
-//! The operating systems of nodes: where things are, how programs are named, and what messages
-//! tell people to type.
+//! The conventions that differ between Linux and Windows: default paths, the names of programs, and
+//! the commands that messages tell users to type.
 
 use std::{
     env, fmt,
     path::{Path, PathBuf},
 };
 
-/// Who may give every command.
+/// The name of the user who may run every command.
 pub const ROOT: &str = either("root", "Administrator");
-/// The same as the first word of a sentence.
+/// [`ROOT`], capitalised for the start of a sentence.
 pub const ROOT_FIRST: &str = either("Root", "Administrator");
-/// As whom the daemon runs scripts.
+/// The user account under which the daemon runs scripts.
 pub const DAEMON_USER: &str = either("root", "SYSTEM");
 
-// Those for Windows mean the same in cmd.exe and in PowerShell.
+// The Windows commands work in both cmd.exe and PowerShell.
 pub const START_DAEMON: &str = either("systemctl start havre", "net start Havre");
 pub const RESTART_DAEMON: &str = either("systemctl restart havre", "havre service restart");
 pub const START_WITNESS: &str =
@@ -22,7 +22,7 @@ pub const ENABLE_DAEMON: &str = either("systemctl enable --now havre", "havre se
 pub const SHOW_TRACE: &str =
     either("journalctl -u havre", "powershell Get-EventLog Application -Source Havre -Newest 50");
 
-/// Of what Windows can run, in the order in which they are looked for.
+/// The file extensions that Windows can run, in search order.
 const ENDINGS: [&str; 5] = ["exe", "cmd", "bat", "ps1", "vbs"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -34,7 +34,8 @@ pub enum HostSystem {
 impl HostSystem {
     pub const OWN: Self = either(Self::Linux, Self::Windows);
 
-    /// The file in `bin` that runs under this name. On Windows the name may lack its ending.
+    /// Returns the file in `bin` that is executed for the program `name`, or `None` if there is no
+    /// such file. On Windows, `name` may omit the extension.
     pub fn find_program(self, bin: &Path, name: &str) -> Option<PathBuf> {
         let path = bin.join(name);
         let ending = path.extension().unwrap_or_default();
@@ -51,12 +52,12 @@ impl fmt::Display for HostSystem {
     }
 }
 
-/// The one for the system that this program is built for.
+/// Returns the value for the operating system that this program is built for.
 pub const fn either<T: Copy>(linux: T, windows: T) -> T {
     if cfg!(windows) { windows } else { linux }
 }
 
-/// The state directory unless `--state-dir` says otherwise.
+/// Returns the default state directory, which `--state-dir` overrides.
 pub fn state_dir() -> PathBuf {
     match env::var_os("ProgramData") {
         Some(data) if cfg!(windows) => Path::new(&data).join("Havre"),
@@ -64,7 +65,7 @@ pub fn state_dir() -> PathBuf {
     }
 }
 
-/// Where Havre's packages put the modules, each as `NAME.safe`.
+/// Returns the folder in which Havre's installers put the shipped modules, each as `NAME.safe`.
 pub fn shipped_dir() -> PathBuf {
     match HostSystem::OWN {
         HostSystem::Linux => "/usr/share/havre/modules".into(),
@@ -72,7 +73,7 @@ pub fn shipped_dir() -> PathBuf {
     }
 }
 
-/// A word as it must be typed in a shell, or on Windows in PowerShell.
+/// Quotes a word for the shell, or for PowerShell on Windows, if it needs quoting.
 pub fn quoted(word: &str) -> String {
     if word.chars().all(|c| c.is_alphanumeric() || either("/._-=:,@", r"\/._-=:").contains(c)) {
         return word.to_owned();
@@ -85,7 +86,7 @@ mod tests {
     use super::HostSystem::*;
 
     #[test]
-    fn windows_runs_only_files_with_an_ending_and_linux_only_the_very_name() {
+    fn windows_requires_an_extension_and_linux_the_exact_name() {
         let bin = tempfile::tempdir().expect("a temporary directory");
         for name in ["start", "stop.ps1", "stop.cmd", "v1.2.vbs", "check.PS1"] {
             std::fs::write(bin.path().join(name), "").expect("writes");

@@ -1,4 +1,5 @@
-//! Files that a user names: read only if they are plain ones, and only so much of them.
+//! Reads files whose paths come from a user. Only regular files are accepted, and only a limited
+//! number of bytes is read.
 
 use std::{
     fs::{self, File},
@@ -6,10 +7,12 @@ use std::{
     path::Path,
 };
 
-/// Reads a plain file, and of a larger one the first `most` bytes and one more.
+/// Reads a regular file, up to `most + 1` bytes. The extra byte lets the caller detect a file that
+/// is too large.
 ///
 /// # Errors
-/// It cannot be read, or is a folder, a pipe or a device, which may have no end.
+/// The file cannot be read, or is a folder, a pipe or a device. Reading a pipe or a device might
+/// never end.
 pub fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let most = u64::try_from(most).unwrap_or(u64::MAX);
@@ -17,13 +20,13 @@ pub fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Opens a plain file. Errors as [`read`].
+/// Opens a regular file. The errors are the same as for [`read`].
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     let kind = fs::metadata(path).map_err(|error| match fs::read_link(path) {
         Ok(target) if error.kind() == io::ErrorKind::NotFound => {
             let text = format!(
-                "a link to {}, which is not there; if its folder is a copy, copy it again with \
-                 `cp -rL`, which takes the files that links lead to",
+                "the file is a link to {}, which does not exist; if you copied the folder that \
+                 holds the link, copy it again with `cp -rL`, which follows links",
                 target.display()
             );
             io::Error::new(error.kind(), text)
@@ -41,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_no_end_is_refused_and_what_is_too_long_is_cut() {
+    fn special_files_are_refused_and_long_files_are_truncated() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let file = dir.path().join("f");
         fs::write(&file, b"abcdef").expect("writes");

@@ -1,4 +1,5 @@
-//! Questions of checkers. Those that need nothing but sockets are answered here, the others by
+//! Probes: the tests that a module's checkers run, such as connecting to a TCP port or looking for
+//! a process. Probes that need only sockets are implemented here. The others are delegated to
 //! [`SystemProbes`].
 
 mod checkers;
@@ -25,24 +26,25 @@ pub use tcp::connects;
 pub use self::error::ProbeError;
 use crate::system::script::ScriptPlace;
 
-/// Limit of a probe whose checker sets none.
+/// The timeout of a probe whose checker does not set one.
 const LIMIT_DEFAULT: Duration = Duration::from_secs(5);
 
 pub type CheckerKey = (ModuleId, CheckerId);
 
-/// What checkers ask of the operating system. Answers that are not `async` may block.
+/// The probes that depend on the operating system. Methods that are not `async` may block.
 #[expect(async_fn_in_trait, reason = "agents are single-threaded: futures need not be Send")]
 pub trait SystemProbes: Default + 'static {
-    /// What it takes to run the programs of one module.
+    /// The context needed to run the programs of one module.
     type Programs;
     type Processes: ProcessSearch;
 
-    /// Whether any of these hosts answers an echo request.
+    /// Returns whether any of the `targets` replies to an ICMP echo request.
     fn ping(targets: &[IpAddr], limit: Duration) -> bool;
 
     fn programs(place: ScriptPlace) -> Self::Programs;
 
-    /// Runs a checker's program to its end or its limit, and kills what it leaves behind.
+    /// Runs a checker's program until it exits or times out, and kills any processes that it leaves
+    /// behind.
     async fn run(
         &self,
         asker: CheckerKey,
@@ -52,7 +54,8 @@ pub trait SystemProbes: Default + 'static {
         limit: Option<Duration>,
     ) -> Finding;
 
-    /// As `run`; what a successful program leaves behind belongs to the module.
+    /// Like `run`, but for a repair program. If the program succeeds, the processes that it leaves
+    /// behind become part of the module.
     async fn repair(
         &self,
         asker: CheckerKey,
@@ -61,10 +64,10 @@ pub trait SystemProbes: Default + 'static {
         limit: Option<Duration>,
     ) -> Finding;
 
-    /// Kills the program of a checker, if it runs. Returns at once.
+    /// Kills a checker's program if it is running. Does not block.
     fn kill(&self, asker: CheckerKey);
 
-    /// The error says which expression is wrong.
+    /// Prepares a search for processes. If a regular expression is invalid, the error names it.
     fn processes(
         name: &str,
         name_regex: Option<&str>,
@@ -75,18 +78,20 @@ pub trait SystemProbes: Default + 'static {
 
     fn service(name: &str) -> Finding;
 
-    /// Reports the state of a service, at first and when it changes.
+    /// Reports the initial state of a service and every later change.
     async fn watch_service(name: String, report: impl Fn(Finding));
 
-    /// Whether the card with this address, or else with its network, has a link.
+    /// Checks the link of the network interface that has `addr`. If no interface has that address,
+    /// checks the interface whose subnet contains it.
     fn link_of(addr: IpAddr) -> Finding;
 
     fn is_set(addr: IpAddr) -> Finding;
 
-    /// Whether an address is set here, and no other host answers for it.
+    /// Checks that `addr` is set on this machine and that no other host uses it.
     fn held(addr: IpAddr) -> Finding;
 
-    /// Reports what `look` finds, at first and when cards or addresses have changed it.
+    /// Calls `look` and reports the result. Does so again whenever network interfaces or addresses
+    /// change.
     async fn watch_network(
         look: impl Fn() -> Finding + Clone + Send + 'static,
         report: impl Fn(Finding),
@@ -101,12 +106,12 @@ async fn first_address(name: &str) -> Result<IpAddr, ProbeError> {
 /// What `havre kill` does to the processes that it finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum KillLevel {
-    /// Only lists them.
+    /// Only lists the processes.
     Test,
-    /// Asks them to end.
+    /// Asks the processes to exit.
     #[value(name = "terminate", alias = "15")]
     Terminate,
-    /// Ends them.
+    /// Kills the processes.
     #[value(name = "9")]
     Kill,
 }

@@ -1,5 +1,5 @@
-//! What a module's scripts are told on every system: `[force] FROM TO ACTION` as arguments, and
-//! SafeKit's variables in their environment.
+//! The conventions for calling a module's scripts, which are the same on every system. Scripts get
+//! `[force] FROM TO ACTION` as arguments, and SafeKit's variables in their environment.
 
 mod lines;
 
@@ -15,28 +15,29 @@ use havre_core::effect::{ScriptCall, ScriptEnd};
 pub use self::lines::{ScriptLineSink, ScriptLines, decode_output_with, output_text};
 use crate::packages::{InstalledModule, PRIVATE_VARIABLES, places};
 
-/// The scripts of one module. All calls block.
+/// Runs the scripts of one module. All methods block.
 pub trait ScriptRunner: Send + Sync + 'static {
-    /// Runs a script to its end, or kills it with its children at its limit.
+    /// Runs a script until it exits. On timeout, kills the script and its children.
     fn run(&self, call: &ScriptCall) -> ScriptEnd;
 
-    /// Kills every process that the module's scripts started and that still runs; says how many.
-    /// Returns when they have ended, or fails after ten seconds.
+    /// Kills all remaining processes that the module's scripts have started, and returns their
+    /// number. Waits until they have exited, and fails after ten seconds.
     fn kill(&self) -> io::Result<u32>;
 
-    /// Kills the services that the scripts have started through the service manager, which `kill`
-    /// does not reach. Without this, they run until the forced stop script has ended them.
+    /// Kills the services that the scripts started through the service manager. `kill` does not
+    /// reach these services, so they would keep running until the stop script is run with `force`.
     fn kill_services(&self) {}
 }
 
-/// Where a module's scripts are, and what is in their environment.
+/// The location and environment of a module's scripts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScriptPlace {
-    /// Name of the module (`SAFEMODULE`).
+    /// The name of the module (`SAFEMODULE`).
     pub module: String,
-    /// Where scripts find the commands `safekit` and `havre` (`SAFE`). Made if need be.
+    /// The folder with the commands `safekit` and `havre` (`SAFE`). It is created if necessary.
     pub safe: PathBuf,
-    /// The same commands, where SafeKit keeps its own programs (`SAFEBIN`). Made if need be.
+    /// The folder in which SafeKit keeps its own programs (`SAFEBIN`). It contains the same
+    /// commands, and is created if necessary.
     pub safe_bin: PathBuf,
     /// The node's state directory (`SAFEVAR`, and `HAVRE_STATE_DIR` for the commands).
     pub safe_var: PathBuf,
@@ -46,14 +47,15 @@ pub struct ScriptPlace {
     pub user_conf: PathBuf,
     /// The module's working files (`SAFEUSERVAR`).
     pub user_var: PathBuf,
-    /// `<var>`s of the configuration.
+    /// The `<var>` elements of the configuration.
     pub variables: Vec<(String, String)>,
-    /// Whether what scripts print is kept.
+    /// Whether the scripts' output is logged.
     pub logging: bool,
 }
 
 impl ScriptPlace {
-    /// `None`: the module has no `<user>`, so no script runs.
+    /// Returns the script location of a module, or `None` if the module has no `<user>` element and
+    /// therefore runs no scripts.
     pub fn of(state_dir: &Path, module: &InstalledModule) -> Option<Self> {
         let user = module.config.user.as_ref()?;
         let places = places(state_dir, &module.name).map(|(_, path)| path);
@@ -71,7 +73,7 @@ impl ScriptPlace {
         })
     }
 
-    /// The environment of the module's programs.
+    /// Returns the environment of the module's programs.
     fn environment(&self) -> Vec<(String, OsString)> {
         let paths = [
             ("SAFE", &self.safe),
@@ -88,7 +90,7 @@ impl ScriptPlace {
         all
     }
 
-    /// Prepares a program of the module.
+    /// Builds the command that runs one of the module's programs.
     pub fn command(&self, path: &Path) -> Command {
         let mut command = launch(path);
         command.current_dir(&self.user_bin).envs(self.environment()).stdin(Stdio::null());
@@ -99,8 +101,9 @@ impl ScriptPlace {
     }
 }
 
-/// Prepares a program, with the interpreter that its ending asks for on Windows. The standard
-/// library gives `.cmd` and `.bat` to cmd.exe, and quotes their arguments so that they stay text.
+/// Builds the command that runs `path`. On Windows, the file's extension selects the interpreter.
+/// The standard library itself passes `.cmd` and `.bat` files to cmd.exe, and quotes their
+/// arguments so that cmd.exe does not interpret them.
 pub fn launch(path: &Path) -> Command {
     let ending = path.extension().filter(|_| cfg!(windows)).unwrap_or_default();
     let (interpreter, options): (_, &[_]) = match ending.to_ascii_lowercase().to_str() {
@@ -116,13 +119,14 @@ pub fn launch(path: &Path) -> Command {
     command
 }
 
-/// A program that comes with Windows, whatever `PATH` says.
+/// Builds the command for a program that comes with Windows, without consulting `PATH`.
 pub fn windows_tool(name: &str) -> Command {
     let root = std::env::var_os("SystemRoot").unwrap_or_else(|| r"C:\Windows".into());
     Command::new(Path::new(&root).join("System32").join(name))
 }
 
-/// `[force] FROM TO ACTION`, and `-Services "a, b"` if only some services are meant.
+/// Returns a script's arguments: `[force] FROM TO ACTION`, followed by `-Services "a, b"` if the
+/// call concerns only some services.
 pub fn arguments(call: &ScriptCall) -> Vec<String> {
     let force = call.force.then(|| "force".to_owned());
     let change = [call.from.to_string(), call.to.to_string(), call.action.word().to_owned()];

@@ -1,7 +1,7 @@
-//! Storage probes: one small write and a sync, which show whether a disk works.
+//! Storage probes. A probe tests whether a disk works by making one small write and syncing it.
 //!
-//! A probe overwrites one block of a file of its own in place. It therefore needs no room and no
-//! commit of the file system's journal, and a disk that is merely busy answers it soon.
+//! A probe overwrites one block of a dedicated file in place. It therefore needs no free space and
+//! no commit of the file system's journal, and completes quickly even on a busy disk.
 
 use std::{
     collections::BTreeMap,
@@ -16,23 +16,26 @@ use havre_core::{effect::Outcome, ids::ModuleId};
 
 /// The name of the file that a probe writes.
 pub const PROBE_FILE: &str = "probe";
-/// A file system with less free space counts as full.
-const ROOM_MIN_BYTES: u64 = 1 << 20;
+/// A file system counts as full if it has fewer free bytes than this.
+const FREE_BYTES_MIN: u64 = 1 << 20;
 const BLOCK: [u8; 4096] = [b'\n'; 4096];
 
-/// For each file system, who began the last probe that succeeded, and when.
+/// For each file system, the module that ran the last successful probe, and the time at which that
+/// probe began.
 static PASSED: Mutex<BTreeMap<u64, (ModuleId, Instant)>> = Mutex::new(BTreeMap::new());
 
-/// The probes of one module. They block for as long as the disk does, so each needs a thread.
+/// The storage probes of one module. A probe blocks until the disk responds, so each probe needs
+/// its own thread.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskProbe {
     pub module: ModuleId,
-    /// A probe of the same file system for another module will do if it is no older than this.
+    /// If another module has probed the same file system within this time, its successful result is
+    /// reused.
     pub max_age: Duration,
 }
 
 impl DiskProbe {
-    /// Probes the disk of a file, which is made if it is missing.
+    /// Probes the disk by writing the file `path`, which is created if it is missing.
     pub fn at(self, path: &Path) -> Outcome {
         let mut options = File::options();
         options.create(true).truncate(false).write(true);
@@ -41,13 +44,15 @@ impl DiskProbe {
         self.through(path, options.open(path))
     }
 
-    /// Probes a disk through a file that was opened for writing; `place` names it in the message.
+    /// Probes the disk through a file that is open for writing. `place` names the location in the
+    /// error message.
     pub fn through(self, place: &Path, file: io::Result<File>) -> Outcome {
         match file.and_then(|file| self.write(file)) {
             Err(error) if is_disk_failure(&error) => {
                 Outcome::Failed(format!("{}: {error}", place.display()))
             }
-            // The disk has answered. Whoever needs the room or the folder reports their lack.
+            // The disk responded. Other errors, such as a lack of space or a missing folder, are
+            // reported by the code that needs the space or the folder.
             _ => Outcome::Done,
         }
     }
@@ -66,14 +71,15 @@ impl DiskProbe {
     }
 }
 
-/// The outcome of the probes of several places. Each comes with its free bytes, if they are known.
+/// Takes the probe results of several locations and returns the worst outcome. Each item also
+/// carries the location's free bytes, if they are known.
 pub fn worst_of<'a>(probes: impl Iterator<Item = (&'a Path, Outcome, Option<u64>)>) -> Outcome {
     let mut worst = Outcome::Done;
     for (place, outcome, free_bytes) in probes {
         if outcome != Outcome::Done {
             return outcome;
         }
-        if free_bytes.is_some_and(|free| free < ROOM_MIN_BYTES) {
+        if free_bytes.is_some_and(|free| free < FREE_BYTES_MIN) {
             worst = Outcome::Full(place.display().to_string());
         }
     }
@@ -86,16 +92,17 @@ fn device_of(file: &File) -> io::Result<Option<u64>> {
 }
 
 #[cfg(windows)]
-#[expect(clippy::unnecessary_wraps, reason = "the other system can fail")]
+#[expect(clippy::unnecessary_wraps, reason = "the Unix version can fail")]
 fn device_of(_: &File) -> io::Result<Option<u64>> {
     Ok(None)
 }
 
-/// Whether an error says that the disk or its file system is broken, rather than full or misused.
+/// Returns whether an error means that the disk or its file system is broken, rather than full or
+/// misused.
 pub fn is_disk_failure(error: &io::Error) -> bool {
     /// EIO, ENXIO, ENODEV, EROFS, EBADMSG and EUCLEAN (corruption), ENOLINK, ESHUTDOWN, ETIMEDOUT,
-    /// ESTALE, EREMOTEIO. Source: Linux, include/uapi/asm-generic/errno*.h. ENOTCONN is left out,
-    /// because it comes from a stale mount of Havre's own, which the next start removes.
+    /// ESTALE, EREMOTEIO. Source: Linux, include/uapi/asm-generic/errno*.h. ENOTCONN is excluded,
+    /// because it comes from a stale mount of Havre's own. The next start removes that mount.
     #[cfg(unix)]
     const CODES: &[i32] = &[5, 6, 19, 30, 74, 117, 67, 108, 110, 116, 121];
     /// WRITE_PROTECT, NOT_READY, CRC, WRITE_FAULT, READ_FAULT, GEN_FAILURE, DEV_NOT_EXIST,
@@ -124,10 +131,12 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn only_a_broken_disk_fails_a_probe() {
-        let ends =
+        let outcome_of =
             |code| PROBE.through(Path::new("/data"), Err(io::Error::from_raw_os_error(code)));
         let (input_output, missing, full) = (5, 2, 28);
-        assert!(matches!(ends(input_output), Outcome::Failed(text) if text.starts_with("/data: ")));
-        assert_eq!([ends(missing), ends(full)], [Outcome::Done, Outcome::Done]);
+        assert!(
+            matches!(outcome_of(input_output), Outcome::Failed(text) if text.starts_with("/data: "))
+        );
+        assert_eq!([outcome_of(missing), outcome_of(full)], [Outcome::Done, Outcome::Done]);
     }
 }

@@ -1,12 +1,15 @@
-//! Small durable records: a file is replaced as a whole, or stays as it was.
+//! Stores small records durably and atomically: a record's file is either replaced completely or
+//! left unchanged.
 //!
-//! A record is written to a temporary file, synced, renamed over the old one, and the directory
-//! is synced: after [`Store::write`] returns, a power cut does not undo it. Each record carries a
-//! digest, so that rot is told apart from absence: a rotten record must never pass for a module
-//! that never ran here. On Windows two files take the place of the rename (`twin`).
+//! A record is written to a temporary file, which is synced and renamed over the old file. The
+//! directory is then synced, so a power cut cannot undo a [`Store::write`] that has returned. On
+//! Windows, two files are used instead of the rename (`twin`).
 //!
-//! The file is one line `havre-record 1 DIGEST`, then the content as it was given (JSON for all
-//! records of Havre, so that a technician can read them).
+//! Each record carries a digest, so that a corrupt record can be distinguished from a missing one.
+//! Otherwise, corruption could make a module look as if it had never run here.
+//!
+//! A file consists of the line `havre-record 1 DIGEST`, followed by the unmodified content. Havre's
+//! records are JSON, so that a technician can read them.
 
 mod modules;
 mod names;
@@ -28,18 +31,20 @@ pub use self::{
     private::{create_private_dir, hand_over, open_private, write_new_private, write_private},
 };
 
-/// Size of the file that is deleted to make room for a record when others have filled the disk.
+/// The size of the reserve file. If other programs have filled the disk, this file is deleted to
+/// free space for a record.
 const RESERVE_BYTES: usize = 64 * 1024;
-/// Size of the file through which an existing record is replaced on a full disk.
+/// The size of the spare file. On a full disk, a record is written into this file, which is then
+/// exchanged with the record's old file.
 const SPARE_BYTES: usize = 4096;
 const HEADING: &str = "havre-record 1 ";
 
-/// Why a record or the state directory cannot be used.
+/// The reason why a record or the state directory cannot be used.
 #[derive(Debug, Error)]
 pub enum StoreError {
     #[error(
         "{}: another havre daemon uses this state directory; give each its own --state-dir. A \
-         killed daemon also keeps it for as long as it waits for a disk that hangs",
+         killed daemon also keeps the directory locked while it waits for a hung disk",
         .0.display()
     )]
     InUse(PathBuf),
@@ -70,14 +75,15 @@ pub struct Store {
     dir: PathBuf,
 }
 
-/// Keeps other daemons out of a state directory until it is dropped.
+/// An exclusive lock on a state directory, which keeps other daemons out until it is dropped.
 #[derive(Debug)]
 pub struct StateLock {
     _file: File,
 }
 
 impl StateLock {
-    /// Takes the state directory for this process. Creates it (mode 0700) if it is missing.
+    /// Locks the state directory for this process. Creates the directory (mode 0700) if it is
+    /// missing.
     ///
     /// # Errors
     /// [`StoreError::InUse`], or the directory cannot be created.
@@ -86,7 +92,7 @@ impl StateLock {
         let path = state_dir.join("lock");
         let file = open_private(&path).map_err(StoreError::io(&path))?;
         #[cfg(unix)]
-        warn_of_onlookers(state_dir);
+        warn_if_accessible_to_others(state_dir);
         match file.try_lock() {
             Ok(()) => Ok(Self { _file: file }),
             Err(TryLockError::WouldBlock) => Err(StoreError::InUse(state_dir.to_owned())),
@@ -94,7 +100,7 @@ impl StateLock {
         }
     }
 
-    /// Whether a daemon or a witness runs on the state directory.
+    /// Returns whether a daemon or a witness has locked the state directory.
     pub fn is_taken(state_dir: &Path) -> bool {
         let file = File::open(state_dir.join("lock"));
         file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
@@ -102,18 +108,18 @@ impl StateLock {
 }
 
 impl Store {
-    /// Opens a directory of records; creates it (mode 0700) if it is missing.
+    /// Opens a directory of records, and creates it (mode 0700) if it is missing.
     ///
     /// # Errors
-    /// It cannot be created.
+    /// The directory cannot be created.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, StoreError> {
         let dir = dir.into();
         create_private_dir(&dir).map_err(StoreError::io(&dir))?;
         Ok(Self { dir })
     }
 
-    /// Replaces a record. When this returns `Ok`, a power cut does not undo it. After an error the
-    /// old record stands or the new one, as after a power cut at that moment.
+    /// Replaces a record. Once this returns `Ok`, a power cut cannot undo the change. After an
+    /// error, the store contains either the old or the new record, as it would after a power cut.
     ///
     /// # Errors
     /// The disk is full or failing.
@@ -127,21 +133,24 @@ impl Store {
             return Ok(());
         }
         if written.as_ref().is_err_and(full) && fs::remove_file(self.reserve()).is_ok() {
-            // The reserve is for this moment: a takeover must be recorded even if the disk is full.
+            // The reserve file has been deleted, so retry in the space that it freed. A failover
+            // must be recorded even if the disk is full.
             written = sync_dir(&self.dir).and_then(|()| write(&path, &bytes));
         } else if written.is_ok() && !self.reserve().exists() {
-            // If there is no room for a reserve now, the next record tries again.
+            // If there is no space for a reserve now, the next write tries again.
             let _ = write_private(&self.reserve(), &[0; RESERVE_BYTES]);
         }
         if cfg!(target_os = "linux") && written.is_ok() && !self.spare().exists() {
-            // Without it, the reserve is still there.
+            // If the spare file cannot be created, the reserve file still allows a write on a full
+            // disk.
             let _ = write_private(&self.spare(), &[0; SPARE_BYTES]);
         }
         written.map_err(StoreError::io(&path))
     }
 
-    /// Overwrites the spare file with a record and exchanges the two. That frees no block and no
-    /// inode that another program could take, so it works again and again.
+    /// Overwrites the spare file with a record, and then exchanges it with the record's file. No
+    /// block or inode is freed, so another program cannot take the space. The exchange can
+    /// therefore be repeated indefinitely on a full disk.
     #[cfg(target_os = "linux")]
     fn exchange_with_spare(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         use std::{
@@ -152,10 +161,11 @@ impl Store {
         use rustix::fs::{CWD, RenameFlags, renameat_with};
 
         static IN_USE: Mutex<()> = Mutex::new(());
-        let _alone = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
-        // A record that does not exist yet needs the reserve.
+        let _lock = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
+        // A record that does not exist yet must use the reserve instead.
         fs::metadata(path)?;
-        // An exchange that is not durable would leave this file under a record's name.
+        // Make the previous exchange durable first. Otherwise a power cut could undo that exchange,
+        // and the spare file that is overwritten here would be a record again.
         sync_dir(&self.dir)?;
         let mut file = File::options().write(true).open(self.spare())?;
         file.write_all(bytes)?;
@@ -170,8 +180,8 @@ impl Store {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Whether the next record can probably be written. It writes nothing, so it never waits for a
-    /// busy disk.
+    /// Returns whether the next record can probably be written. It writes nothing, so it never
+    /// waits for a busy disk.
     fn looks_writable(&self) -> bool {
         #[cfg(unix)]
         if rustix::fs::access(&self.dir, rustix::fs::Access::WRITE_OK).is_err() {
@@ -188,8 +198,8 @@ impl Store {
         self.dir.join("reserve")
     }
 
-    /// Makes the records durable as they are now. A process that was killed in the middle of a
-    /// write leaves a record that can be read, but that a power cut would take back.
+    /// Makes the current records durable. If a process was killed during a write, its record may be
+    /// readable although a power cut would still undo it.
     ///
     /// # Errors
     /// The disk is failing.
@@ -202,7 +212,7 @@ impl Store {
         sync_dir(&self.dir).map_err(StoreError::io(&self.dir))
     }
 
-    /// Reads a record; `None` if there is none.
+    /// Reads a record. Returns `None` if it does not exist.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], or the disk fails.
@@ -220,10 +230,10 @@ impl Store {
         }
     }
 
-    /// Removes a record, if it is there.
+    /// Removes a record if it exists.
     ///
     /// # Errors
-    /// The operating system refuses.
+    /// The file cannot be removed, or the directory cannot be synced.
     pub fn remove(&self, name: &str) -> Result<(), StoreError> {
         let path = self.path(name);
         for path in [Some(path.clone()), cfg!(windows).then(|| twin::of(&path))].iter().flatten() {
@@ -235,7 +245,7 @@ impl Store {
         sync_dir(&self.dir).map_err(StoreError::io(&self.dir))
     }
 
-    /// Names of the records, in order.
+    /// Returns the sorted names of the records.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -261,7 +271,7 @@ fn framed(content: &[u8]) -> Vec<u8> {
     [format!("{HEADING}{}\n", blake3::hash(content).to_hex()).as_bytes(), content].concat()
 }
 
-/// The content of a record's file, if it is whole.
+/// Returns the content of a record's file, or `None` if the heading or digest is wrong.
 fn checked(bytes: &[u8]) -> Option<&[u8]> {
     let rest = bytes.strip_prefix(HEADING.as_bytes())?;
     let end = rest.iter().position(|byte| *byte == b'\n')?;
@@ -269,14 +279,15 @@ fn checked(bytes: &[u8]) -> Option<&[u8]> {
     (blake3::hash(content).to_hex().as_bytes() == digest).then_some(content)
 }
 
-/// Says if others than the owner can look into the state directory, as into one made by hand.
+/// Logs a warning if users other than the owner can access the state directory. This may happen if
+/// the directory was created manually.
 #[cfg(unix)]
-fn warn_of_onlookers(state_dir: &Path) {
+fn warn_if_accessible_to_others(state_dir: &Path) {
     if let Ok(metadata) = fs::metadata(state_dir)
         && std::os::unix::fs::PermissionsExt::mode(&metadata.permissions()) & 0o077 != 0
     {
         let dir = state_dir.display();
-        tracing::warn!("other users can look into {dir}: run `chmod 0700 {dir}`");
+        tracing::warn!("other users can access {dir}: run `chmod 0700 {dir}`");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Virtual addresses, as far as they are the same on every system: settings, and the order of
-//! additions and removals. A removal that overtakes a pending addition wins.
+//! Code for virtual IP addresses that all systems share. It covers their settings, and the ordering
+//! of additions and removals. A removal cancels any addition that is still pending.
 
 use std::{collections::BTreeMap, fmt, net::IpAddr, sync::Arc, time::Duration};
 
@@ -8,19 +8,22 @@ use havre_core::{
     status::VirtualIp,
 };
 
-/// The virtual addresses of one module.
+/// The virtual IP addresses of one module.
 pub trait AddressSet: Send + Sync + 'static {
-    /// Names the address, and says what to do.
+    /// An error whose message names the address and the remedy.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Whether there is an interface for an address. Nothing is set, and no other host is asked.
+    /// Checks that a network interface exists for the address. Sets nothing and contacts no other
+    /// host.
     fn look(&self, vip: &VirtualIp) -> Result<(), Self::Error>;
 
-    /// Notes an order to set an address, for [`carry_out`](Self::carry_out) on another thread: a
-    /// removal from now on overtakes it, whether that thread has begun or not.
+    /// Registers the intention to add an address, and returns a ticket for
+    /// [`carry_out`](Self::carry_out), which runs on another thread. Any later removal cancels the
+    /// addition, whether or not that thread has started.
     fn command(&self, addr: IpAddr) -> AddTicket;
 
-    /// Sets and announces an address, unless another host has it. Blocks, for seconds if one has.
+    /// Adds and announces an address, unless another host has it. The call blocks. If another host
+    /// has the address, it may take seconds.
     fn carry_out(
         &self,
         vip: &VirtualIp,
@@ -28,20 +31,21 @@ pub trait AddressSet: Send + Sync + 'static {
         look: DuplicateDetection,
     ) -> Result<(), Self::Error>;
 
-    /// Resets the connections of an address and removes it wherever it is set; `false` if it was
-    /// not set. Leftovers of an earlier run are removed in the same way.
+    /// Resets the connections of an address, and removes it from every interface that has it, even
+    /// if an earlier run added it. Returns `false` if the address was not set.
     fn remove(&self, addr: IpAddr) -> Result<bool, Self::Error>;
 
-    /// Announces an address again, at once and a few times more; nothing if it is not held.
+    /// Announces an address again, immediately and then a few more times. Does nothing if this node
+    /// does not hold the address.
     fn announce(&self, addr: IpAddr);
 }
 
-/// Delays of the repetitions that follow every announcement.
+/// Every announcement is repeated after each of these delays.
 ///
-/// The first ones replace lost frames. The last ones are for a switch port that carries nothing at
-/// first: a spanning tree takes 30 s to open one, 50 s if it has to find a new root (IEEE
-/// 802.1D-2004, table 17-1). Without them, a host that does not ask again would send to the former
-/// holder until its ARP entry ends, which routers keep for hours.
+/// The early repetitions replace lost frames. The late ones are for a switch port that does not
+/// forward traffic at first: spanning tree takes 30 s to open a port, or 50 s if it must elect a
+/// new root (IEEE 802.1D-2004, table 17-1). Without the late repetitions, a host would keep sending
+/// to the previous holder of the address until its ARP entry expires, which takes hours on routers.
 pub const REPETITIONS: [Duration; 8] = [
     Duration::from_millis(20),
     Duration::from_millis(100),
@@ -53,25 +57,25 @@ pub const REPETITIONS: [Duration; 8] = [
     Duration::from_millis(60_000),
 ];
 
-/// Repetition of announcements (`arp_reroute`).
+/// The periodic repetition of announcements (`arp_reroute`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AnnouncementRepetition {
     pub interval: Duration,
-    /// How long it goes on after the address was set.
+    /// How long the repetitions continue after the address was added.
     pub elapse: Duration,
 }
 
-/// How the addresses of one module are treated.
+/// The settings for the virtual IP addresses of one module.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VipSettings {
-    /// Reset the connections of an address before removing it.
+    /// Whether to reset the connections of an address before removing it.
     pub tcp_reset: bool,
-    /// Addresses whose announcements are repeated.
+    /// The addresses whose announcements are repeated periodically.
     pub reroute: BTreeMap<IpAddr, AnnouncementRepetition>,
 }
 
 impl VipSettings {
-    /// The settings that a module's configuration asks for.
+    /// Extracts the settings from a module's configuration.
     pub fn of(config: &ModuleConfig) -> Self {
         Self { tcp_reset: config.tcp_reset, reroute: reroute_of(&config.interfaces) }
     }
@@ -89,10 +93,11 @@ fn reroute_of(interfaces: &[InterfaceConfig]) -> BTreeMap<IpAddr, AnnouncementRe
     reroute
 }
 
-/// Whether a module may have its addresses at this moment; by default always.
+/// Checks whether a module may hold its addresses right now. The default always allows it.
 ///
-/// Asked directly before each order to the kernel: a thread of a daemon that was stopped and goes
-/// on may run before the one that finds out how late it is.
+/// The check is made immediately before each request to the kernel. This matters when a suspended
+/// daemon resumes after the module's deadline. The thread that adds an address may then run before
+/// any other thread has noticed the missed deadline.
 #[derive(Clone, Default)]
 pub struct AddressPermission(Option<Arc<dyn Fn() -> bool + Send + Sync>>);
 
@@ -112,16 +117,16 @@ impl fmt::Debug for AddressPermission {
     }
 }
 
-/// The place of one order among those that concern an address.
+/// The position of one addition in the sequence of requests for an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AddTicket(pub u64);
 
-/// How carefully to look for another host.
+/// How thoroughly to check that no other host has the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DuplicateDetection {
-    /// Nobody knows who had the address.
+    /// The previous holder of the address is unknown.
     Thorough,
-    /// The node that had it has just said that it gave it up.
+    /// The previous holder has just reported that it released the address.
     Quick,
 }
 
@@ -129,7 +134,7 @@ pub fn virtual_addresses(config: &ModuleConfig) -> impl Iterator<Item = IpAddr> 
     config.interfaces.iter().flat_map(|interface| &interface.addresses).map(|a| a.addr)
 }
 
-/// Whether the first `prefix` bits of two addresses are the same.
+/// Returns whether the first `prefix` bits of two addresses are equal.
 pub fn same_network(own: IpAddr, other: IpAddr, prefix: u8) -> bool {
     match (own, other) {
         (IpAddr::V4(own), IpAddr::V4(other)) => {
@@ -146,19 +151,20 @@ pub fn same_network(own: IpAddr, other: IpAddr, prefix: u8) -> bool {
     }
 }
 
-/// Whether hosts of other networks could reach this address.
+/// Returns whether hosts on other networks could reach this address.
 pub fn is_for_others(address: &IpAddr) -> bool {
     !address.is_loopback() && !matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local())
 }
 
-/// The first and the last address of an IPv4 network are no host's.
+/// Returns whether `address` can belong to a host. The first and last addresses of an IPv4 network
+/// cannot.
 pub fn is_host(address: IpAddr, prefix: u8) -> bool {
     let IpAddr::V4(address) = address else { return true };
     let hosts = u32::MAX.checked_shr(prefix.into()).unwrap_or(0);
     ![0, hosts].contains(&(address.to_bits() & hosts))
 }
 
-/// Sets all of them, or none.
+/// Adds all addresses. If one fails, the addresses that were already added are removed again.
 pub(crate) fn add_all(
     addresses: &impl AddressSet,
     all: &[(VirtualIp, AddTicket)],
@@ -177,7 +183,7 @@ pub(crate) fn add_all(
     Ok(())
 }
 
-/// Removes all of them, whatever happens to one.
+/// Removes all addresses, and continues even if one removal fails.
 pub(crate) fn remove_all(addresses: &impl AddressSet, all: &[VirtualIp]) -> anyhow::Result<()> {
     let errors: Vec<String> = all
         .iter()

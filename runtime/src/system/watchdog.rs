@@ -1,21 +1,22 @@
-//! The guard: a separate process that ends a module's service on this node when the daemon no
-//! longer says that it may go on.
+//! The watchdog: a separate process that fences a module on this node when the daemon stops
+//! renewing the module's deadline.
 //!
-//! A daemon that hangs, is stopped by a debugger or is killed cannot fence itself. It therefore
-//! writes after each step until when each module may serve (`Effect::Watchdog`); the guard removes the
-//! virtual addresses and kills the application when that moment passes without renewal, which is
-//! before the peer may take over. It speaks to nothing but the kernel.
+//! A daemon that hangs, is stopped by a debugger or is killed cannot fence itself. After each step,
+//! the daemon therefore writes a *deadline* for each module: the time until which the module may
+//! run its application (`Effect::Watchdog`). If a deadline passes without renewal, the watchdog
+//! removes the module's virtual IP addresses and kills its application. This happens before the
+//! peer is allowed to take over. The watchdog needs only the kernel to do this.
 //!
 //! ```text
-//!  daemon --(deadlines)--> memory --(read at each deadline)--> guard: VIP off, scripts killed
-//!     |---- a thread copies them to STATE/guard, for the next daemon ([`handover`])
-//!     \---- standard input of the guard: closed when the daemon is gone; a byte in it asks the
-//!           guard to read again which modules there are, which it confirms with one line
+//!  daemon --(deadlines)--> memory --(read at each deadline)--> watchdog: VIP off, scripts killed
+//!     |---- a thread copies the deadlines to STATE/guard, for the next daemon ([`handover`])
+//!     \---- the watchdog's standard input: closed when the daemon exits; a byte on it asks
+//!           the watchdog to reload the list of modules, which it confirms with one line
 //! ```
 //!
-//! The deadlines are in memory so that neither process waits for the disk of the state directory,
-//! which a snapshot may freeze for longer than a lease. Where there are no files in memory, as on
-//! Windows, both use `STATE/guard` itself.
+//! The deadlines are kept in memory, so that neither process waits for the disk of the state
+//! directory. A snapshot may freeze that disk for longer than a lease lasts. On systems without
+//! in-memory files, such as Windows, both processes use `STATE/guard` directly.
 
 mod file;
 mod handover;
@@ -42,23 +43,24 @@ use self::{
     handover::HandoverWriter,
 };
 
-/// The hidden command that runs the guard.
+/// The hidden subcommand that runs the watchdog.
 pub const COMMAND: &str = "guard";
-/// The line that the process writes once it is at work.
+/// The line that the watchdog prints when it is ready.
 const READY: &str = "ready";
 
-/// The daemon's side: a running guard, and the deadlines that it was told.
+/// The daemon's handle to a running watchdog, with the deadlines that were sent to it.
 #[derive(Debug)]
 pub struct Watchdog {
     file: WatchdogFile,
-    /// `None` if `file` is the one in the state directory.
+    /// Copies the deadlines to the state directory. It is `None` if `file` itself is in the state
+    /// directory.
     handover: Option<HandoverWriter>,
     deadlines: Deadlines,
     process: Child,
     pipes: WatchdogPipes,
 }
 
-/// The pipes to a guard's process; empty once they are closed.
+/// The pipes to the watchdog process. The value is `None` after they have been closed.
 #[derive(Debug, Clone)]
 pub struct WatchdogPipes(Arc<Mutex<Option<PipeEnds>>>);
 
@@ -70,32 +72,33 @@ impl WatchdogPipes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Makes the guard read the modules again; returns when it knows them.
+    /// Makes the watchdog reload the modules, and waits until it has done so.
     ///
     /// # Errors
-    /// It cannot read them, or there is no guard any more.
+    /// The watchdog cannot read the modules, or has exited.
     pub fn read_modules(&self) -> io::Result<()> {
         let mut pipes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (to, from) = pipes.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         to.write_all(b"r")?;
-        answer(from)
+        wait_until_ready(from)
     }
 }
 
-/// Waits until a guard says that it is ready.
-fn answer(from: &mut BufReader<ChildStdout>) -> io::Result<()> {
-    let mut answer = String::new();
-    from.read_line(&mut answer)?;
-    match answer.trim_end() {
+/// Waits until the watchdog reports that it is ready.
+fn wait_until_ready(from: &mut BufReader<ChildStdout>) -> io::Result<()> {
+    let mut line = String::new();
+    from.read_line(&mut line)?;
+    match line.trim_end() {
         READY => Ok(()),
-        "" => Err(io::Error::other("it has ended: see what it has written above")),
+        "" => Err(io::Error::other("the process has exited: see its output above")),
         text => Err(io::Error::other(text.to_owned())),
     }
 }
 
 impl Watchdog {
-    /// Starts a guard for the run of the daemon named `owner`, as a process of its own. It takes
-    /// over what an earlier run's guard still watches; see [`told`](Self::told).
+    /// Starts the watchdog process. `owner` identifies this run of the daemon. If the previous
+    /// run's watchdog still enforces deadlines, the new watchdog takes them over. See
+    /// [`told`](Self::told).
     ///
     /// # Errors
     /// The file cannot be created, or the process cannot be started.
@@ -111,15 +114,15 @@ impl Watchdog {
         program.arg(COMMAND).arg(state_dir).arg(owner.to_string());
         program.args(memory.iter().map(|(_, path)| path));
         let mut process = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        // The earlier run's guard ends when it reads the new owner's name: this one must be at work
-        // then.
+        // Wait until the new watchdog is ready, because the previous run's watchdog exits as soon
+        // as it reads the new owner.
         let to = process.stdin.take().expect("a pipe was asked for");
         let mut from = BufReader::new(process.stdout.take().expect("a pipe was asked for"));
-        answer(&mut from)?;
+        wait_until_ready(&mut from)?;
         let mut memory = memory.map(|(file, _)| WatchdogFile::new(file, owner));
         memory.iter_mut().try_for_each(|file| file.publish(&deadlines))?;
-        // This one write must have ended before a deadline is renewed, because it relieves the
-        // earlier guard, which would not learn of the renewal.
+        // This write must finish before any deadline is renewed. The write makes the previous
+        // watchdog exit. That watchdog would not see a renewal, and would fence the module.
         on_disk.publish(&deadlines)?;
         let (file, handover) = match memory {
             Some(file) => (file, Some(HandoverWriter::start(on_disk)?)),
@@ -133,21 +136,22 @@ impl Watchdog {
         self.pipes.clone()
     }
 
-    /// Until when each module may serve, as the guard was told last; at first, what the earlier
-    /// run's guard watched and had not ended.
+    /// Returns the deadlines that were last sent to the watchdog. Initially, these are the
+    /// unexpired deadlines of the previous run's watchdog.
     pub const fn told(&self) -> &Deadlines {
         &self.deadlines
     }
 
-    /// A view of what its file says, which follows every change.
+    /// Returns a live view of the deadlines in the watchdog's file.
     pub fn written(&self) -> PublishedDeadlines {
         self.file.written.clone()
     }
 
-    /// Sets until when some modules may serve; one with `None` serves nothing.
+    /// Updates the deadlines of the listed modules. `None` means that the module does not run its
+    /// application.
     ///
     /// # Errors
-    /// The file cannot be written. What it said before stands.
+    /// The file cannot be written. The previous deadlines then stay in force.
     pub fn tell(&mut self, changes: &[(ModuleId, Option<Instant>)]) -> io::Result<()> {
         for (module, until) in changes {
             match until {
@@ -162,8 +166,8 @@ impl Watchdog {
 }
 
 impl Drop for Watchdog {
-    /// Closes the pipes. The guard then ends as soon as nothing is left to guard; if that is now,
-    /// waits up to 100 ms for it.
+    /// Closes the pipes. The watchdog then exits as soon as no deadlines are left. If there are
+    /// none now, waits up to 100 ms for it to exit.
     fn drop(&mut self) {
         self.pipes.close();
         for _ in 0..100 {

@@ -1,11 +1,13 @@
-//! The block volume: virtual disks on a server. `havre_replication::blocks` decides.
+//! The block volume, which provides replicated virtual disks on a server. The decisions are made in
+//! `havre_replication::blocks`, and the code here performs the I/O.
 //!
 //! ```text
 //! initiator - crate::iscsi - source - workers - image    image - workers - target
 //!                              '----------- frames, under TLS -------------'
 //! ```
-//! One thread for each module (`thread`) owns sockets and roles; a few more wait for the disk.
-//! An operating system brings only [`ImageFile`]. See docs/internals/block.md.
+//! Each module has one thread (`thread`) that owns the sockets and the role. A few worker threads
+//! do the blocking disk I/O. Each operating system only has to implement [`ImageFile`]. See
+//! docs/internals/block.md.
 
 mod access;
 mod disks;

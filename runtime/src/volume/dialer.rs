@@ -1,4 +1,5 @@
-//! The source's connection, as a target sees it: made, used, and left in order.
+//! The connection from the target (the secondary) to the source (the primary). This file opens the
+//! connection, uses it and closes it cleanly.
 
 use std::{io, time::Duration};
 
@@ -15,28 +16,31 @@ use super::{
     stream::{StreamConnection, connection_in_words},
 };
 
-/// Time for connecting and the handshake.
+/// The time limit for connecting and for the TLS handshake.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
-/// Time in which the last messages must have reached the source before the connection is dropped.
+/// How long a closing connection is kept open so that its last messages reach the source.
 const LEAVE_LIMIT: Duration = Duration::from_secs(2);
-/// For the target's machine: longer than an attempt takes, so that its reason is known first.
+/// The timeout for the target's state machine. It is longer than a connection attempt, so that the
+/// reason for a failed attempt is known before the timeout expires.
 pub const ANSWER_LIMIT: Duration = CONNECT_LIMIT.saturating_add(LEAVE_LIMIT);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FromSource {
     Nothing,
-    /// Both ends have just proved who they are.
+    /// Both ends have just authenticated each other.
     Established,
     Bytes,
 }
 
-/// After an error, which is in words, the caller [drops](Self::drop_connection) the connection.
+/// The connection to the source. If a method fails, its error holds a message for the
+/// administrator, and the caller must [drop](Self::drop_connection) the connection.
 #[derive(Debug)]
 pub struct SourceConnection {
     link: PeerLink,
     pub connection: Option<StreamConnection>,
     connecting: Option<Instant>,
-    /// A connection whose last words are on their way.
+    /// A closing connection whose last messages are still being delivered, and the time at which to
+    /// drop it.
     leaving: Option<(StreamConnection, Instant)>,
 }
 
@@ -53,7 +57,7 @@ impl SourceConnection {
         Ok(())
     }
 
-    /// Ends the connection after what was sent on it.
+    /// Closes the connection after the queued messages have been sent.
     pub fn disconnect(&mut self, now: Instant) {
         self.connecting = None;
         if let Some(mut connection) = self.connection.take() {
@@ -77,7 +81,7 @@ impl SourceConnection {
         flushed.map_err(|error| failure(&error, self.link.peer))
     }
 
-    /// Takes what the socket has.
+    /// Reads the data that is available on the socket.
     pub fn receive(&mut self, now: Instant) -> Result<FromSource, ReplicationError> {
         self.leaving.take_if(|(connection, until)| connection.discard().is_err() || *until <= now);
         let explain = |error: io::Error| failure(&error, self.link.peer);

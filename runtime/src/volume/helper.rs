@@ -1,6 +1,8 @@
-//! A thread beside the module's own for what blocks: syncing whole file systems, reading for a
-//! resynchronisation. Jobs run one after the other; their results come back through a channel and
-//! wake the loop. The thread is there only while there is work, so that an idle module has none.
+//! A helper thread for the blocking work of a module's data path, such as syncing whole file
+//! systems and reading files for a resync.
+//!
+//! Jobs run one after the other. Their results come back through a channel and wake the data path's
+//! loop. The thread exists only while there is work, so an idle module has no helper thread.
 
 use std::{
     collections::VecDeque,
@@ -14,14 +16,15 @@ use std::{
     time::Duration,
 };
 
-/// How long the thread waits for more before it ends.
-const REST: Duration = Duration::from_secs(1);
-/// Pause before the kernel is asked again for a thread that it has refused.
+/// How long the thread waits for another job before it exits.
+const IDLE_LIMIT: Duration = Duration::from_secs(1);
+/// If the kernel refuses to create the thread, the next attempt follows after this delay.
 const RETRY: Duration = Duration::from_millis(10);
 
 type HelperJob<R> = Box<dyn FnOnce(&Sender<R>) + Send>;
 
-/// Jobs and their thread; what is queued is still done when this is dropped.
+/// A queue of jobs and the thread that runs them. The queued jobs still run if this value is
+/// dropped.
 pub struct HelperThread<R> {
     name: &'static str,
     shared: Arc<HelperState<R>>,
@@ -36,7 +39,7 @@ struct HelperState<R> {
     panicked: AtomicBool,
 }
 
-/// Tells the loop if the thread ends by a panic.
+/// Notifies the loop if the thread panics.
 struct PanicNotice<'a>(&'a AtomicBool, &'a Waker);
 
 impl Drop for PanicNotice<'_> {
@@ -50,13 +53,13 @@ impl Drop for PanicNotice<'_> {
 
 struct JobQueue<R> {
     jobs: VecDeque<HelperJob<R>>,
-    /// `None`: no thread runs, and the next job starts one.
+    /// The running thread. If this is `None`, the next job starts a thread.
     thread: Option<JoinHandle<()>>,
     closing: bool,
 }
 
 impl<R: Send + 'static> HelperThread<R> {
-    /// `name` is given to the thread.
+    /// Creates a helper whose thread will be called `name`.
     pub fn new(name: &'static str, waker: impl Into<Waker>) -> Self {
         let waker = waker.into();
         let (sender, results) = channel();
@@ -66,9 +69,10 @@ impl<R: Send + 'static> HelperThread<R> {
         Self { name, shared: Arc::new(shared), results }
     }
 
-    /// Queues a job; what it sends arrives in [`result`](Self::result).
+    /// Queues a job. The values that the job sends are returned by [`result`](Self::result).
     ///
-    /// Blocks while the kernel refuses a thread: the data path cannot go on safely without one.
+    /// This blocks for as long as the kernel refuses to create a thread, because the data path
+    /// cannot continue safely without the helper.
     pub fn run(&self, job: impl FnOnce(&Sender<R>) + Send + 'static) {
         let mut queue = self.shared.lock();
         queue.jobs.push_back(Box::new(job));
@@ -77,7 +81,7 @@ impl<R: Send + 'static> HelperThread<R> {
             match Builder::new().name(self.name.to_owned()).spawn(move || shared.work()) {
                 Ok(thread) => queue.thread = Some(thread),
                 Err(error) => {
-                    tracing::error!(%error, "no thread for the data path");
+                    tracing::error!(%error, "cannot start a helper thread for the data path");
                     std::thread::sleep(RETRY);
                 }
             }
@@ -85,9 +89,10 @@ impl<R: Send + 'static> HelperThread<R> {
         self.shared.changed.notify_one();
     }
 
-    /// What a job has sent, if anything.
+    /// Returns the next value that a job has sent, if there is any.
     ///
-    /// Panics if a job did: whoever waits for its result would wait for ever.
+    /// Panics if a job has panicked, because the caller would otherwise wait for that job's result
+    /// for ever.
     pub fn result(&self) -> Option<R> {
         assert!(!self.shared.panicked.load(Ordering::Acquire), "a job of {} panicked", self.name);
         self.results.try_recv().ok()
@@ -96,7 +101,7 @@ impl<R: Send + 'static> HelperThread<R> {
 
 impl<R> HelperState<R> {
     fn lock(&self) -> MutexGuard<'_, JobQueue<R>> {
-        // Jobs run without the lock: a panic in one leaves the queue whole.
+        // Jobs run without the lock, so a panic in a job leaves the queue intact.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -114,7 +119,7 @@ impl<R> HelperState<R> {
             if queue.closing {
                 return;
             }
-            let waited = self.changed.wait_timeout(queue, REST);
+            let waited = self.changed.wait_timeout(queue, IDLE_LIMIT);
             let (again, waited) = waited.unwrap_or_else(PoisonError::into_inner);
             queue = again;
             if waited.timed_out() && queue.jobs.is_empty() && !queue.closing {
@@ -153,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_has_ended_for_want_of_work_is_started_again() {
+    fn a_thread_that_exited_when_idle_is_started_again() {
         let helper = HelperThread::new("test", Waker::noop().clone());
         let queue = || helper.shared.lock();
         assert!(queue().thread.is_none(), "no work, no thread");
         for round in 0..2 {
             for n in 0..3 {
-                helper.run(move |done| done.send(3 * round + n).expect("somebody listens"));
+                helper.run(move |done| done.send(3 * round + n).expect("the receiver exists"));
             }
             let first = 3 * round;
             assert_eq!(results(&helper, 3), [first, first + 1, first + 2]);
@@ -168,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_queued_is_done_before_the_end() {
+    fn queued_jobs_run_before_the_helper_is_dropped() {
         let done = Arc::new(Mutex::new(0));
         let helper = HelperThread::<u32>::new("test", Waker::noop().clone());
         for _ in 0..5 {
@@ -180,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn the_panic_of_a_job_reaches_whoever_waits_for_its_result() {
+    fn the_panic_of_a_job_reaches_the_caller_that_waits_for_its_result() {
         let helper = HelperThread::<u32>::new("test", Waker::noop().clone());
         helper.run(|_| panic!("planned"));
         let waiting = std::panic::AssertUnwindSafe(|| results(&helper, 1));

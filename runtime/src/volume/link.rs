@@ -1,4 +1,5 @@
-//! Where the two data paths of a module meet, and how they know each other.
+//! The addresses at which the two data paths of a module connect to each other, and how they
+//! authenticate each other.
 
 use std::{
     io,
@@ -23,21 +24,21 @@ use crate::{
 
 #[derive(Debug, Clone)]
 pub struct PeerLink {
-    /// Where a source listens.
+    /// The address on which this node listens when it is the source.
     pub listen: SocketAddr,
-    /// Where a target connects.
+    /// The address to which this node connects when it is the target.
     pub peer: SocketAddr,
     pub security: ConnectionSecurity,
 }
 
 impl PeerLink {
-    /// Without TLS: only for data paths within one process.
+    /// Creates a link without TLS. Use it only for data paths within one process.
     pub const fn plain(listen: SocketAddr, peer: SocketAddr) -> Self {
         Self { listen, peer, security: ConnectionSecurity::Plain }
     }
 }
 
-/// Finds the link of each module of this node.
+/// Builds the [`PeerLink`] of each module on this node.
 pub struct PeerLinks {
     membership: ClusterMembership,
     peers: Peers,
@@ -71,17 +72,22 @@ impl PeerLinks {
         let security = ConnectionSecurity::Tls {
             client: self.security.client(),
             server: self.security.server(),
-            peer: self.security.name_of(peer.node).context("the peer's name")?,
+            peer: self
+                .security
+                .name_of(peer.node)
+                .context("cannot find the name of the other node")?,
             whereabouts: whereabouts.of_member(self.peers.clone(), peer.node),
         };
-        // A host name may stand for another address later, so for one this node listens on every
-        // address. Whoever connects must show a certificate.
+        // If this node is configured by host name, it listens on every address, because the name
+        // may resolve to another address later. That is safe because every client must present a
+        // certificate.
         let listen = SocketAddr::new(mine.unwrap_or_else(udp::everywhere), port);
         Ok(PeerLink { listen, peer: SocketAddr::new(expected, port), security })
     }
 
-    /// The address of a peer that `cluster.xml` names by a host name: the one that its daemon's
-    /// socket has, now and whenever it changes, with the port of the data path.
+    /// Locates a peer that `cluster.xml` specifies by host name. Returns the peer's current
+    /// address, and a [`PeerAddresses`] that supplies later addresses. Those have the IP address of
+    /// the peer's daemon and the port of the data path.
     fn whereabouts(&self, peer: NodeId, link: LinkId, port: u16) -> (IpAddr, PeerAddresses) {
         let peers = self.peers.clone();
         let now = peers.on(peer, link).first().map_or([0; 4].into(), SocketAddr::ip);
@@ -93,7 +99,8 @@ impl PeerLinks {
     }
 }
 
-/// Why the port that `attribute` of `<rfs>` sets cannot be opened, and what to do.
+/// Explains why a port cannot be opened, and what to do. `attribute` is the attribute of `<rfs>`
+/// that sets the port.
 pub(crate) fn port_in_words(error: &io::Error, address: SocketAddr, attribute: &str) -> String {
     let (ip, port) = (address.ip(), address.port());
     let look = if cfg!(windows) {
@@ -101,13 +108,13 @@ pub(crate) fn port_in_words(error: &io::Error, address: SocketAddr, attribute: &
     } else {
         format!("ss -ltnp 'sport = {port}'")
     };
-    let another = format!("choose another with <rfs {attribute}=\"...\">");
+    let another = format!("choose another port with <rfs {attribute}=\"...\">");
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
             "TCP port {port} is in use on {ip}: stop the other program (`{look}` shows it), or \
              {another}"
         ),
-        // Hyper-V and WinNAT reserve whole ranges.
+        // Hyper-V and WinNAT reserve whole port ranges.
         io::ErrorKind::PermissionDenied => {
             format!("TCP port {port} is reserved on {ip}: {another}")
         }

@@ -1,4 +1,5 @@
-//! The target's connection, as a source sees it: a port at which anybody may knock.
+//! The end of the replication connection on the source (the primary). Any host can connect to the
+//! port, so the code here must tell the target (the secondary) apart from unauthenticated clients.
 
 use std::{
     io,
@@ -24,16 +25,17 @@ use crate::network::transport::{
     visitors::{FailedConnections, UnverifiedConnection, must_go},
 };
 
-/// Time in which a new connection must have proven itself and said hello.
+/// The time within which a new connection must authenticate and send its `Hello` message.
 const HELLO_LIMIT: Duration = Duration::from_secs(10);
-/// How often a busy loop looks at connections that have not said hello.
-const LOOK_PERIOD: Duration = Duration::from_millis(10);
-/// Connections accepted at one look: fewer than may be there, so that each has its chance.
+/// A busy loop checks at this interval for new connections and for their `Hello` messages.
+const CHECK_PERIOD: Duration = Duration::from_millis(10);
+/// The maximum number of connections that one check accepts. It is less than the limit on
+/// unidentified connections, so that each connection gets a chance before it can be evicted.
 const ACCEPTED_MAX: usize = 16;
-/// Connections that may wait to be accepted.
+/// The maximum number of connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// A connection that has not said hello yet.
+/// A connection that has not sent a `Hello` yet.
 #[derive(Debug)]
 struct UnidentifiedConnection {
     connection: StreamConnection,
@@ -50,11 +52,11 @@ pub struct TargetConnection {
     pub connection: Option<StreamConnection>,
     outsiders: Vec<UnidentifiedConnection>,
     refusals: FailedConnections,
-    /// When connections without a hello are looked at next, if nothing wakes the loop before.
+    /// The time of the next check of unidentified connections, unless the loop is woken earlier.
     look_at: Instant,
-    /// Where the target is expected.
+    /// The address from which the target is expected to connect.
     expected: SocketAddr,
-    /// Why the target was not let in, if that is to be told.
+    /// The reason why the target was refused, if it must be reported to the administrator.
     pub complaint: Option<String>,
 }
 
@@ -73,12 +75,13 @@ impl TargetConnection {
         }
     }
 
-    /// Somebody may be waiting to be let in: the loop was woken.
+    /// Makes the next [`receive`](Self::receive) check for new connections, because a new
+    /// connection may be what woke the loop.
     pub fn look(&mut self) {
         self.look_at = Instant::ZERO;
     }
 
-    /// Lets the target connect.
+    /// Starts to accept connections from the target.
     pub fn listen(&mut self) -> Result<(), ReplicationError> {
         if self.listener.is_none() {
             let explain = |error: io::Error| ReplicationError::Connection {
@@ -93,16 +96,16 @@ impl TargetConnection {
 
     pub fn awaited(&self) -> impl Iterator<Item = PollFd<'_>> {
         let listener = self.listener.iter().map(|listener| PollFd::new(listener, PollFlags::IN));
-        let outsiders = self.outsiders.iter().map(|outsider| &outsider.connection);
+        let outsiders = self.outsiders.iter().map(|candidate| &candidate.connection);
         listener.chain(self.connection.iter().chain(outsiders).map(StreamConnection::awaited))
     }
 
     pub fn deadline(&self) -> Instant {
-        let outsiders = self.outsiders.iter().map(|outsider| outsider.until).min();
+        let outsiders = self.outsiders.iter().map(|candidate| candidate.until).min();
         earliest(outsiders, self.refusals.deadline()).unwrap_or(Instant::FAR_FUTURE)
     }
 
-    /// The next message of the target among those that have arrived.
+    /// Returns the next message that has arrived from the target, if there is any.
     pub fn message(&mut self) -> Result<Option<ToSource>, ReplicationError> {
         let Some(connection) = &mut self.connection else { return Ok(None) };
         let frame = split_frame(connection.input())?;
@@ -111,7 +114,8 @@ impl TargetConnection {
         Ok(Some(message))
     }
 
-    /// Where to append frames, if somebody is connected.
+    /// Returns the buffer to which outgoing frames are appended, or `None` if the target is not
+    /// connected.
     pub fn output(&mut self) -> Option<&mut Vec<u8>> {
         self.connection.as_mut().map(StreamConnection::output)
     }
@@ -122,20 +126,22 @@ impl TargetConnection {
         }
     }
 
-    /// Closes the connection after what was sent, as far as the socket takes it now.
+    /// Sends as much of the queued output as the socket accepts now, and closes the connection.
     pub fn disconnect(&mut self) {
         if let Some(mut connection) = self.connection.take() {
-            // The other end learns of it one way or the other.
+            // An error does not matter, because the target notices the closed connection in any
+            // case.
             let _ = connection.flush();
         }
     }
 
-    /// Takes the connection that has proved to be the target's and has said hello, if there is one.
+    /// Returns the target's new connection and its first message. Returns `None` if no new
+    /// connection has both authenticated as the target and sent a message.
     pub fn receive(&mut self, now: Instant) -> Option<(StreamConnection, ToSource)> {
         if now < self.look_at {
             return None;
         }
-        self.look_at = now + LOOK_PERIOD;
+        self.look_at = now + CHECK_PERIOD;
         self.accept(now);
         let greeted = if self.outsiders.is_empty() { None } else { self.greet(now) };
         if let Some(refused) = self.refusals.report(now) {
@@ -165,54 +171,55 @@ impl TargetConnection {
         }
     }
 
-    /// Keeps a new connection; an earlier one may have to make room.
-    fn admit(&mut self, outsider: UnidentifiedConnection) {
+    /// Stores a new connection. If there are too many, an earlier connection is evicted.
+    fn admit(&mut self, candidate: UnidentifiedConnection) {
         let visitor = |one: &UnidentifiedConnection| UnverifiedConnection {
             from: one.from,
             introduces_itself: one.connection.introduces_itself(),
         };
         let present: Vec<UnverifiedConnection> = self.outsiders.iter().map(visitor).collect();
-        if let Some(index) = must_go(&present, outsider.from, &[self.expected.ip()]) {
+        if let Some(index) = must_go(&present, candidate.from, &[self.expected.ip()]) {
             let gone = self.outsiders.remove(index);
-            self.refusals.count(gone.from, "it had to make room for further ones");
+            self.refusals
+                .count(gone.from, "the connection was closed to make room for newer connections");
         }
-        self.outsiders.push(outsider);
+        self.outsiders.push(candidate);
     }
 
-    /// Takes the first connection that has said hello from those that wait.
+    /// Removes and returns the first waiting connection that has sent its `Hello`.
     fn greet(&mut self, now: Instant) -> Option<(StreamConnection, ToSource)> {
         let mut greeted = None;
         let mut kept = Vec::new();
-        for mut outsider in std::mem::take(&mut self.outsiders) {
-            let connection = &mut outsider.connection;
+        for mut candidate in std::mem::take(&mut self.outsiders) {
+            let connection = &mut candidate.connection;
             let alive = connection.flush().and_then(|()| connection.fill());
             if let Err(error) = alive {
-                self.refuse(outsider.from, &error);
+                self.refuse(candidate.from, &error);
                 continue;
             }
             let hello = match split_frame::<ToSource>(connection.input()) {
                 Ok(Some((message, _, used))) => Some((message, used)),
                 Ok(None) => None,
                 Err(error) => {
-                    self.refusals.count(outsider.from, error);
+                    self.refusals.count(candidate.from, error);
                     continue;
                 }
             };
             match hello {
                 Some((message, used)) if greeted.is_none() && connection.is_established() => {
                     connection.consume(used);
-                    greeted = Some((outsider.connection, message));
+                    greeted = Some((candidate.connection, message));
                 }
-                _ if outsider.until > now => kept.push(outsider),
-                _ => self.refusals.count(outsider.from, "it said nothing"),
+                _ if candidate.until > now => kept.push(candidate),
+                _ => self.refusals.count(candidate.from, "the client sent no greeting in time"),
             }
         }
         self.outsiders = kept;
         greeted
     }
 
-    /// Counts a refused connection. Only a failure of the other node is shown to the administrator:
-    /// anybody may scan ports.
+    /// Counts a refused connection. The administrator is alerted only if the connection came from
+    /// the other node, because any host may scan ports.
     fn refuse(&mut self, from: IpAddr, error: &io::Error) {
         self.refusals.count(from, error);
         let distrust = error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());

@@ -1,17 +1,19 @@
-//! Decides whether the loop of a data path makes a sync itself.
+//! Decides whether the loop of a data path performs a sync itself or hands it to another thread.
 //!
-//! Handing a sync to the disk ring costs two changes of thread, which take as long as a fast disk
-//! does. So the loop makes the sync itself when it has nothing else to do and syncs are known to be
-//! short. On a slow disk it makes one now and then, to see whether that has changed.
+//! Handing a sync over, for example to the disk ring (io_uring), costs two thread switches. On a
+//! fast disk, those take as long as the sync itself. The loop therefore performs the sync itself if
+//! it has nothing else to do and syncs are known to be short. On a slow disk it occasionally
+//! performs a sync itself, to measure whether the disk has become faster.
 
 use std::time::Duration;
 
-/// Longest average sync that the loop makes itself.
+/// The loop performs syncs itself if their average duration is at most this.
 const SHORT: Duration = Duration::from_millis(1);
-/// On a slow disk, the loop makes one in this many syncs itself, to measure it.
+/// On a slow disk, the loop still performs one sync in this many itself, to measure the disk's
+/// speed.
 const PROBE_EVERY: u32 = 64;
 
-/// What is known of the disk.
+/// Tracks the average duration of a disk's syncs.
 #[derive(Debug, Default)]
 pub struct SyncPace {
     usual: Duration,
@@ -19,7 +21,7 @@ pub struct SyncPace {
 }
 
 impl SyncPace {
-    /// Whether the loop may make the next sync itself.
+    /// Returns whether the loop may perform the next sync itself.
     pub fn allows(&mut self) -> bool {
         if self.usual <= SHORT {
             return true;
@@ -28,7 +30,7 @@ impl SyncPace {
         self.left_out == 0
     }
 
-    /// Notes how long a sync took that the loop made itself.
+    /// Records the duration of a sync that the loop performed itself.
     pub fn took(&mut self, time: Duration) {
         self.usual = (self.usual * 7 + time) / 8;
         if self.usual > SHORT && time < SHORT / 2 {
@@ -42,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_disk_is_looked_at_now_and_then_and_believed_when_it_is_fast_again() {
+    fn a_slow_disk_is_measured_occasionally_and_one_fast_sync_resets_the_average() {
         let mut pace = SyncPace::default();
         assert!(pace.allows());
         pace.took(SHORT * 100);

@@ -1,4 +1,5 @@
-//! A module's data path as the agent's thread sees it: orders go in, news come out.
+//! The interface between the agent (the node's event loop) and a module's data path. The agent
+//! sends commands and receives events.
 
 use havre_core::{
     effect::{Outcome, VolumeEvent, VolumeRequest},
@@ -11,14 +12,15 @@ use crate::{node::agent::Inbox, packages::InstalledModule};
 /// The data path of one module.
 #[expect(async_fn_in_trait, reason = "agents are single-threaded: futures need not be Send")]
 pub trait DataPath: 'static {
-    /// Carries out one order. [`VolumeRequest::Fence`] and [`VolumeRequest::Probe`] may be asked
-    /// while another is pending.
+    /// Executes one command. [`VolumeRequest::Fence`] and [`VolumeRequest::Probe`] may be sent
+    /// while another command is pending.
     async fn command(&self, request: VolumeRequest) -> Outcome;
 
-    /// Whether the mounts of an earlier run stand, so that its application may still go on.
+    /// Returns whether the mounts of an earlier daemon still exist. If so, the application may
+    /// still be running.
     fn mounts_outlived(&self) -> bool;
 
-    /// Ends the data path while the agent goes on, and must not block it.
+    /// Stops the data path while the agent keeps running. It must not block the agent.
     async fn end(self)
     where
         Self: Sized,
@@ -26,21 +28,22 @@ pub trait DataPath: 'static {
     }
 }
 
-/// Opens the data path of a module; `None`: it replicates nothing. An error says what to do.
+/// Opens the data path of a module. Returns `None` if the module replicates nothing. An error says
+/// what to do.
 pub type DataPathOpener<V> = Box<dyn Fn(&InstalledModule) -> anyhow::Result<Option<V>>>;
 
-/// Passes the news of a data path on to the agent, until it is dropped.
+/// Forwards the events of a data path to the agent, until the relay is dropped.
 #[derive(Debug)]
 pub struct EventRelay(AbortHandle);
 
 impl EventRelay {
     pub fn start(
         module: ModuleId,
-        mut event: UnboundedReceiver<VolumeEvent>,
+        mut events: UnboundedReceiver<VolumeEvent>,
         inbox: Inbox,
     ) -> Self {
         let task = tokio::task::spawn_local(async move {
-            while let Some(event) = event.recv().await {
+            while let Some(event) = events.recv().await {
                 inbox.volume_event(module, event);
             }
         });
@@ -50,7 +53,8 @@ impl EventRelay {
 
 impl Drop for EventRelay {
     fn drop(&mut self) {
-        // News that it has not passed on yet must not be taken for that of a successor.
+        // Discard the remaining events, so that they are not mistaken for events of a later data
+        // path.
         self.0.abort();
     }
 }

@@ -1,12 +1,14 @@
-//! The durable records of a module's quarantine, shared by both kinds of volume and by the API.
+//! The durable records of a module's quarantine. The quarantine saves the files that a resync would
+//! otherwise destroy. Replicated directories, block volumes and the API all use these records.
 //!
 //! | record in `STATE/volume/AM` | written by | holds |
 //! |---|---|---|
 //! | `quarantine-duty` | data path | [`QuarantineDuty`], from before a resync until its end |
-//! | `quarantine-consent` | API | [`QuarantineConsent`], until the data path has taken it |
+//! | `quarantine-consent` | API | [`QuarantineConsent`], until the data path has used it |
 //! | `quarantine-folders` | both | the quarantine folders, and how much of each is acknowledged |
 //!
-//! The data paths move the files. `havre_core::replication::quarantine` decides when to ask.
+//! `AM` stands for the module's name. The data paths move the files, and
+//! `havre_core::replication::quarantine` decides when an administrator must confirm.
 
 mod client;
 mod listing;
@@ -32,25 +34,28 @@ const DUTY: &str = "quarantine-duty";
 const CONSENT: &str = "quarantine-consent";
 const FOLDERS: &str = "quarantine-folders";
 
-/// The API and a data path both read, change and write the record of folders.
+/// Serialises updates of the `quarantine-folders` record, which both the API and a data path
+/// modify.
 static FOLDERS_LOCK: Mutex<()> = Mutex::new(());
 
 /// The folders of the modules for which [`QuarantineRecords::has_question`] is true.
 static WITH_QUESTION: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// The obligation to quarantine what a resync overwrites or deletes. It outlasts interruptions and
-/// restarts, and ends when the resync is complete or this node becomes primary.
+/// The obligation to quarantine the files that a resync overwrites or deletes. It survives
+/// interruptions and restarts, and ends when the resync is complete or this node becomes primary.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineDuty {
-    /// Name of the quarantine folder: a generation.
+    /// The name of the quarantine folder, which is the name of a generation.
     pub name: String,
-    /// The replicated directories to which it applies, with both sides as far as they are known.
+    /// The replicated directories to which the duty applies, each with the known sizes of both
+    /// nodes' copies.
     pub directories: BTreeMap<PathBuf, CopyReplacement>,
-    /// It covers a reason that applies to all directories, such as a split brain.
+    /// Whether the reason for the quarantine applies to all directories, as a split brain does.
     pub covers_history: bool,
-    /// The sizes were compared and gave no concern, or an administrator has confirmed.
+    /// Whether the resync may proceed. It may if the sizes of the copies raised no concern, or if
+    /// an administrator has confirmed the resync.
     pub is_cleared: bool,
-    /// The resync is paused until an administrator answers this.
+    /// If this is set, the resync is paused until an administrator answers the question.
     pub question: Option<QuarantineQuestion>,
 }
 
@@ -59,7 +64,7 @@ pub struct QuarantineDuty {
 pub enum QuarantineConsent {
     /// Replace the copy, and quarantine the files that differ.
     Quarantine,
-    /// Replace the copy, and keep nothing further of it.
+    /// Replace the copy without quarantining any more of its files.
     Discard,
 }
 
@@ -78,7 +83,7 @@ pub struct QuarantineRecords {
 }
 
 impl QuarantineRecords {
-    /// `folder` is the state directory of the module's volume.
+    /// Opens the records in `folder`, which is the state directory of the module's volume.
     pub fn at(folder: &Path) -> Self {
         Self { folder: folder.to_owned() }
     }
@@ -87,7 +92,7 @@ impl QuarantineRecords {
         Self { folder: state_dir.join("volume").join(module) }
     }
 
-    /// The name of the module, for commands in messages.
+    /// Returns the name of the module, for use in the commands that messages suggest.
     pub fn module(&self) -> String {
         self.folder.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
@@ -110,8 +115,8 @@ impl QuarantineRecords {
         self.remove(DUTY)
     }
 
-    /// Whether the duty had a question when this process last read or saved it. This does not touch
-    /// the disk, so the node can report its status while the disk hangs.
+    /// Returns whether the duty had a question when this process last read or saved it. This does
+    /// not access the disk, so the node can report its status while the disk hangs.
     pub fn has_question(&self) -> bool {
         WITH_QUESTION.lock().unwrap_or_else(PoisonError::into_inner).contains(&self.folder)
     }
@@ -124,7 +129,7 @@ impl QuarantineRecords {
         };
     }
 
-    /// A consent that cannot be read counts as not given.
+    /// Returns the administrator's consent. A consent that cannot be read counts as not given.
     pub fn consent(&self) -> Option<QuarantineConsent> {
         self.read(CONSENT).ok().flatten()
     }
@@ -137,7 +142,7 @@ impl QuarantineRecords {
         self.remove(CONSENT)
     }
 
-    /// The question that waits for an answer.
+    /// Returns the question that is waiting for an administrator's answer, if there is one.
     pub fn open_question(&self) -> Option<QuarantineQuestion> {
         self.duty().ok()??.question.filter(|_| self.consent().is_none())
     }
@@ -160,7 +165,7 @@ impl QuarantineRecords {
         unacknowledged(folders)
     }
 
-    /// The folders that were not acknowledged when they were last counted.
+    /// Returns the folders that had unacknowledged entries when their entries were last counted.
     pub fn unacknowledged(&self) -> Vec<QuarantinedFiles> {
         unacknowledged(self.folders())
     }
@@ -181,23 +186,25 @@ impl QuarantineRecords {
         Ok(unacknowledged(folders))
     }
 
-    /// A damaged record only loses the acknowledgements, so the folders are reported again.
+    /// Returns the recorded folders. If the record is damaged, only the acknowledgements are lost,
+    /// and the folders are reported again.
     fn folders(&self) -> Vec<FolderRecord> {
         self.read(FOLDERS).ok().flatten().unwrap_or_default()
     }
 
-    /// Reads any JSON record of the volume's state directory.
+    /// Reads a JSON record in the volume's state directory.
     pub fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         let text = self.store()?.read(name).map_err(io::Error::other)?;
         Ok(text.map(|text| serde_json::from_slice(&text)).transpose()?)
     }
 
-    /// Replaces any JSON record of the volume's state directory, durably.
+    /// Durably replaces a JSON record in the volume's state directory.
     pub fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         self.store()?.write(name, &serde_json::to_vec(value)?).map_err(io::Error::other)
     }
 
-    /// Does not touch the disk if there is no such record, which is the case in most takeovers.
+    /// Removes a record. Nothing is written to the disk if the record does not exist, which is the
+    /// case in most failovers.
     pub fn remove(&self, name: &str) -> io::Result<()> {
         let store = self.store()?;
         if matches!(store.read(name), Ok(None)) {
@@ -230,7 +237,7 @@ mod tests {
         assert_eq!(records.unacknowledged(), folder(5));
         assert_eq!(records.acknowledge(&folder(5)).expect("it is saved"), []);
         assert_eq!(records.note_folders(folder(5)), []);
-        assert_eq!(records.note_folders(folder(2)), [], "somebody deleted three files");
+        assert_eq!(records.note_folders(folder(2)), [], "three files were deleted");
         assert_eq!(records.note_folders(folder(3)), folder(3));
         assert_eq!(records.acknowledge(&folder(2)).expect("it is saved"), folder(3));
     }

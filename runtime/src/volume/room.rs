@@ -1,22 +1,23 @@
-//! Tells a file system without free inodes from one without free blocks. Both answer `ENOSPC`, but
-//! `df -h` shows only the second.
+//! Distinguishes a file system that has run out of inodes from one that has run out of blocks. Both
+//! fail with `ENOSPC`, but `df -h` shows only the lack of blocks.
 
 use std::path::Path;
 
-/// A failed operation gives back the few inodes that it had taken.
+/// A file system with fewer free inodes than this counts as full. The limit is above zero because a
+/// failed operation releases the few inodes that it had allocated.
 #[cfg(unix)]
 const INODES_FEW: u64 = 8;
 
-/// What to do about a file system at `path` that has no room.
+/// Returns advice on what to do about the full file system at `path`.
 pub fn remedy(path: &Path) -> &'static str {
     if is_out_of_inodes(path) {
         "its file system has run out of inodes (see `df -i`): delete files there, or enlarge it"
     } else {
-        "make room on its file system"
+        "free some space on its file system"
     }
 }
 
-/// Whether the file system of `path`, which need not exist, can take no further files.
+/// Returns whether the file system of `path` has run out of inodes. The path itself need not exist.
 #[cfg(unix)]
 pub fn is_out_of_inodes(path: &Path) -> bool {
     let about = path.ancestors().find_map(|path| rustix::fs::statvfs(path).ok());
@@ -29,7 +30,8 @@ const fn lacks_inodes(about: &rustix::fs::StatVfs) -> bool {
     about.f_files > 0 && about.f_favail < INODES_FEW
 }
 
-/// The bytes that an ordinary user can put into new files; `None` if the file system does not tell.
+/// Returns the number of bytes that an unprivileged user can write to new files, or `None` if the
+/// file system does not report its size.
 #[cfg(unix)]
 pub fn usable_bytes(about: &rustix::fs::StatVfs) -> Option<u64> {
     let blocks = if lacks_inodes(about) { 0 } else { about.f_bavail };

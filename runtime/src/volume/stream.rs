@@ -1,13 +1,14 @@
-//! One TCP connection between the two data paths, nonblocking, under TLS 1.3.
+//! A non-blocking TCP connection with TLS 1.3 between the data paths of the two nodes.
 //!
-//! The connection is driven by the poll loop of the module's thread: [`StreamConnection::fill`]
-//! takes what the socket has, [`StreamConnection::flush`] gives it what was queued. What is queued
-//! between two flushes leaves in one write (corked), the socket itself never delays
-//! (`TCP_NODELAY`). Frames are those of `havre_core::replication::stream`; how much may be queued
-//! is bounded by the source's window.
+//! The poll loop of the module's thread drives the connection. [`StreamConnection::fill`] reads
+//! from the socket, and [`StreamConnection::flush`] writes the queued data to it. Everything that
+//! is queued between two flushes is sent in one write, and the socket adds no delay
+//! (`TCP_NODELAY`). `havre_core::replication::stream` defines the frames. The source's window
+//! limits how much data can be queued.
 //!
-//! Both sides authenticate: the certificate must be signed by the cluster's own authority *and*
-//! name the node that is expected, so that another node of the cluster cannot take a peer's place.
+//! Both sides authenticate. A certificate must be signed by the cluster's CA (certificate
+//! authority) *and* name the expected node, so that another node of the cluster cannot pose as the
+//! peer.
 
 use std::{
     io::{self, BufRead as _, ErrorKind, Read as _, Write as _},
@@ -37,41 +38,44 @@ mod tests;
 pub use outgoing::OutgoingFrame;
 use outgoing::OutgoingQueue;
 
-/// Bytes read from the socket in one go.
+/// The maximum number of bytes in one read from the socket.
 const READ_BYTES: usize = 128 << 10;
-/// Bytes after which one [`StreamConnection::fill`] ends: they are used while the processor's
-/// second cache has them.
+/// [`StreamConnection::fill`] returns after this many bytes, so that the caller processes them
+/// while they are still in the CPU's second-level cache.
 const FILL_BYTES_MAX: usize = 64 << 10;
-/// Plain bytes handed to TLS before it must have written them.
+/// The maximum amount of plaintext that is passed to TLS at a time. TLS gets more only after it has
+/// written that data to the socket.
 const TLS_CHUNK: usize = 128 << 10;
-/// Length of the source's TLS records. No multiple of a page: buffers of 16 KiB come to lie a few
-/// bytes more than whole pages apart, and between such the C library copies 25 times slower on
-/// AMD's Zen 3 (measured: 1.6 against 40 GB/s).
+/// The length of the source's TLS records. It is deliberately not a multiple of the page size. With
+/// records of 16 KiB, the distance between two buffers ends up a few bytes above a multiple of the
+/// page size. On AMD's Zen 3, the C library copies between such buffers 25 times more slowly
+/// (measured: 1.6 GB/s instead of 40 GB/s).
 const RECORD_BYTES: usize = 15_000;
-/// Silence of the network after which the kernel gives the connection up.
+/// The kernel closes the connection if the peer does not respond for this long.
 #[cfg(target_os = "linux")]
 const USER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How the two data paths trust each other.
+/// How the two data paths authenticate each other.
 #[derive(Debug, Clone)]
 pub enum ConnectionSecurity {
-    /// Not at all: tests within one process only.
+    /// No authentication or encryption. This is only for tests within one process.
     Plain,
-    /// TLS 1.3 in both directions.
+    /// TLS 1.3 with mutual authentication.
     Tls {
-        /// Presents this node's certificate when it connects.
+        /// The configuration for outgoing connections, which presents this node's certificate.
         client: Arc<rustls::ClientConfig>,
-        /// Presents this node's certificate when it is connected to; asks for the peer's.
+        /// The configuration for incoming connections, which presents this node's certificate and
+        /// requires the peer's.
         server: Arc<rustls::ServerConfig>,
         /// The name that the peer's certificate must carry.
         peer: ServerName<'static>,
-        /// Where the peer is by now, if its address may change.
+        /// The current addresses of the peer, if its address can change.
         whereabouts: PeerAddresses,
     },
 }
 
 impl ConnectionSecurity {
-    /// Where to look for the peer that was expected there.
+    /// Returns the address at which to try the peer, whose configured address is `expected`.
     fn find(&self, expected: SocketAddr) -> SocketAddr {
         match self {
             Self::Plain => expected,
@@ -80,13 +84,13 @@ impl ConnectionSecurity {
     }
 }
 
-/// One connection; see the module's description.
+/// A connection between the two data paths. See the documentation at the top of this file.
 #[derive(Debug)]
 pub struct StreamConnection {
     socket: TcpStream,
     session: StreamSession,
     connecting: bool,
-    /// What one read of the socket gave.
+    /// The buffer for the raw bytes of one read from the socket.
     wire: Vec<u8>,
     input: Vec<u8>,
     input_start: usize,
@@ -101,8 +105,8 @@ enum StreamSession {
 }
 
 impl StreamConnection {
-    /// Begins to connect to the source at `to`, or where it is by now, from the local address
-    /// `from`.
+    /// Starts to connect to the source from the local address `from`. The source's address is `to`,
+    /// unless it is known to have changed.
     pub fn connect(
         to: SocketAddr,
         from: Option<SocketAddr>,
@@ -137,7 +141,8 @@ impl StreamConnection {
         let session = match security {
             ConnectionSecurity::Plain => StreamSession::Plain,
             ConnectionSecurity::Tls { server, peer, whereabouts, .. } => {
-                // A clone has the peer's certificate, and its stream would replace the peer's.
+                // Reject a cloned machine. It has the peer's certificate, so its stream would
+                // otherwise replace the real peer's stream.
                 if whereabouts.is_refused(socket.peer_addr()?.ip()) {
                     return Err(io::Error::other("a second machine claims to be the other node"));
                 }
@@ -167,7 +172,7 @@ impl StreamConnection {
         })
     }
 
-    /// Whether the other end is connected and has proven who it is.
+    /// Returns whether the other end is connected and authenticated.
     pub fn is_established(&self) -> bool {
         !self.connecting
             && match &self.session {
@@ -177,8 +182,8 @@ impl StreamConnection {
             }
     }
 
-    /// Whether the other end has begun to identify itself. Under TLS that takes more than some
-    /// bytes.
+    /// Returns whether the other end has started to identify itself. With TLS, the client must have
+    /// sent a server name. Arbitrary bytes are not enough.
     pub fn introduces_itself(&self) -> bool {
         match &self.session {
             StreamSession::Plain => !self.input().is_empty(),
@@ -187,17 +192,18 @@ impl StreamConnection {
         }
     }
 
-    /// Where to append frames that the next [`flush`](Self::flush) sends.
+    /// Returns the buffer to which outgoing frames are appended. The next [`flush`](Self::flush)
+    /// sends them.
     pub fn output(&mut self) -> &mut Vec<u8> {
         self.output.bytes()
     }
 
-    /// Appends a frame that is kept elsewhere too.
+    /// Queues a frame that is shared with its owner, without copying it.
     pub fn send(&mut self, frame: Arc<OutgoingFrame>) {
         self.output.frame(frame);
     }
 
-    /// Whether the loop must wait until the socket takes more.
+    /// Returns whether the loop must wait for the socket to become writable.
     pub fn wants_write(&self) -> bool {
         self.connecting
             || match &self.session {
@@ -211,15 +217,15 @@ impl StreamConnection {
             }
     }
 
-    /// What the loop waits for on this connection's behalf.
+    /// Returns the poll entry for this connection.
     pub fn awaited(&self) -> PollFd<'_> {
         let writing = if self.wants_write() { PollFlags::OUT } else { PollFlags::empty() };
         PollFd::new(&self.socket, PollFlags::IN | writing)
     }
 
-    /// Gives the socket what it takes now.
+    /// Writes as much of the queued data as the socket accepts now.
     ///
-    /// Fails if the connection is gone or the peer is not who it must be.
+    /// Fails if the connection is lost or the peer is not the expected node.
     pub fn flush(&mut self) -> io::Result<()> {
         if self.connecting && !self.finish_connecting()? {
             return Ok(());
@@ -275,10 +281,10 @@ impl StreamConnection {
         Ok(!self.connecting)
     }
 
-    /// Takes what the socket has now; says whether anything came.
+    /// Reads the data that is available now, and returns whether there was any.
     ///
-    /// Fails if the connection is gone (an orderly end is `UnexpectedEof`) or the peer is not who
-    /// it must be.
+    /// Fails if the connection is lost or the peer is not the expected node. A clean close is
+    /// reported as `UnexpectedEof`.
     pub fn fill(&mut self) -> io::Result<bool> {
         if self.connecting && !self.finish_connecting()? {
             return Ok(false);
@@ -295,7 +301,7 @@ impl StreamConnection {
                 StreamSession::Plain => self.input.extend_from_slice(wire),
                 StreamSession::Client(tls) => {
                     let taken = take_wire(tls, wire, &mut self.input, |_| Ok(()));
-                    taken.inspect_err(|_| say_why(tls, &mut self.socket))?;
+                    taken.inspect_err(|_| send_alert(tls, &mut self.socket))?;
                 }
                 StreamSession::Server { tls, peer, verified } => {
                     let taken = take_wire(tls, wire, &mut self.input, |tls| {
@@ -305,14 +311,15 @@ impl StreamConnection {
                         }
                         Ok(())
                     });
-                    taken.inspect_err(|_| say_why(tls, &mut self.socket))?;
+                    taken.inspect_err(|_| send_alert(tls, &mut self.socket))?;
                 }
             }
             match read {
-                // What arrived before the end counts: the next call reports the end.
+                // The stream has ended or failed. First deliver the data that arrived earlier. The
+                // next call reports the end.
                 Ok(0) | Err(_) if self.input.len() > before => break,
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                // The socket is empty: asking again would only say so.
+                // A short read means that the socket is empty, so another read is unnecessary.
                 Ok(count) if count < READ_BYTES => break,
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -323,12 +330,12 @@ impl StreamConnection {
         Ok(self.input.len() > before)
     }
 
-    /// Sends what is queued and says that nothing follows. Keep the connection and
-    /// [`discard`](Self::discard) what arrives until that fails: closing it at once would make
-    /// the kernel throw away what the other end has not read.
+    /// Sends the queued data and signals the end of the stream. The caller must keep the connection
+    /// and call [`discard`](Self::discard) until `discard` fails. Closing the socket immediately
+    /// would make the kernel drop data that the other end has not read yet.
     pub fn finish(&mut self) {
-        // Queued bytes go first, because nothing after the notice is read. Failures do not matter:
-        // the connection is given up.
+        // Flush first, because the other end reads nothing after the close notification. Errors are
+        // ignored, because the connection is being closed anyway.
         let _ = self.flush();
         match &mut self.session {
             StreamSession::Plain => {}
@@ -339,27 +346,28 @@ impl StreamConnection {
         let _ = self.socket.shutdown(std::net::Shutdown::Write);
     }
 
-    /// Takes what arrives and forgets it.
+    /// Reads the available data and discards it.
     pub fn discard(&mut self) -> io::Result<()> {
         self.fill()?;
         self.consume(self.input().len());
         Ok(())
     }
 
-    /// What arrived and was not consumed.
+    /// Returns the received bytes that have not been consumed.
     pub fn input(&self) -> &[u8] {
         &self.input[self.input_start..]
     }
 
-    /// Lends the buffer, and says where in it [`input`](Self::input) lies.
+    /// Lends the input buffer to the caller, with the range that holds [`input`](Self::input).
     pub fn lend_input(&mut self) -> (Vec<u8>, Range<usize>) {
         let arrived = self.input_start..self.input.len();
         (std::mem::take(&mut self.input), arrived)
     }
 
-    /// Takes that buffer back, of whose input `used` bytes are done.
+    /// Takes back the buffer from [`lend_input`](Self::lend_input), and consumes `used` bytes of
+    /// its input.
     pub fn return_input(&mut self, input: Vec<u8>, used: usize) {
-        assert!(self.input.is_empty(), "nothing is read meanwhile");
+        assert!(self.input.is_empty(), "nothing is read while the buffer is lent");
         self.input = input;
         self.consume(used);
     }
@@ -370,28 +378,27 @@ impl StreamConnection {
     }
 }
 
-/// Why a connection to the other data path at `peer` failed, and what to do.
+/// Explains why a connection to the other node's data path at `peer` failed, and what to do.
 pub fn connection_in_words(error: &io::Error, peer: SocketAddr) -> String {
     let inner = error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());
     match error.kind() {
         _ if inner => tls::explain(error, &format!("the other node ({})", peer.ip())).to_string(),
         io::ErrorKind::ConnectionRefused => format!(
-            "{peer} on the primary refuses connections: see `havre log` there, and let TCP port {} \
-             pass between the nodes",
+            "{peer} on the primary refuses connections: see `havre log` there, and allow TCP port \
+             {} between the nodes",
             peer.port()
         ),
         io::ErrorKind::TimedOut
         | io::ErrorKind::HostUnreachable
         | io::ErrorKind::NetworkUnreachable => format!(
-            "{peer} on the primary is not reached ({error}): let TCP port {} pass between the \
-             nodes",
+            "{peer} on the primary is not reachable ({error}): allow TCP port {} between the nodes",
             peer.port()
         ),
         _ => format!("{peer}: {error}"),
     }
 }
 
-/// Hands plain bytes to TLS if it has nothing left to write.
+/// Passes plaintext to TLS if TLS has nothing left to write.
 fn feed<Data>(
     tls: &mut rustls::ConnectionCommon<Data>,
     ready: bool,
@@ -404,7 +411,8 @@ fn feed<Data>(
     Ok(())
 }
 
-/// Has TLS take what came from the socket; `check` is called before anything is believed.
+/// Decrypts bytes from the socket into `input`. `check` is called before any decrypted data is
+/// accepted.
 fn take_wire<Data>(
     tls: &mut rustls::ConnectionCommon<Data>,
     mut wire: &[u8],
@@ -412,7 +420,7 @@ fn take_wire<Data>(
     mut check: impl FnMut(&rustls::ConnectionCommon<Data>) -> io::Result<()>,
 ) -> io::Result<()> {
     while !wire.is_empty() {
-        // It takes a few KiB at a time.
+        // rustls accepts only a few KiB at a time.
         tls.read_tls(&mut wire)?;
         tls.process_new_packets().map_err(io::Error::other)?;
         check(tls)?;
@@ -421,12 +429,14 @@ fn take_wire<Data>(
     Ok(())
 }
 
-/// Lets the other end know why this one hangs up, as far as the socket takes it now.
-fn say_why<Data>(tls: &mut rustls::ConnectionCommon<Data>, socket: &mut TcpStream) {
+/// Sends the pending TLS alert, which tells the other end why the connection is closed. It sends
+/// only as much as the socket accepts now.
+fn send_alert<Data>(tls: &mut rustls::ConnectionCommon<Data>, socket: &mut TcpStream) {
     while tls.wants_write() && tls.write_tls(socket).is_ok_and(|count| count > 0) {}
 }
 
-/// Copies what was decrypted. Reading into the buffer would clear its memory each time first.
+/// Appends the decrypted data to `input`. It copies from the reader's buffer, because `read` would
+/// require zeroing the destination first.
 fn drain_plain(mut reader: rustls::Reader<'_>, input: &mut Vec<u8>) -> io::Result<()> {
     loop {
         match reader.fill_buf() {
@@ -442,7 +452,8 @@ fn drain_plain(mut reader: rustls::Reader<'_>, input: &mut Vec<u8>) -> io::Resul
     }
 }
 
-/// Checks that a client's certificate names the expected node: rustls checks that of a server only.
+/// Checks that a client's certificate names the expected node. rustls checks the name only in a
+/// server's certificate.
 fn verify_peer(
     tls: &rustls::ConnectionCommon<ServerConnectionData>,
     peer: &ServerName<'static>,
@@ -450,7 +461,7 @@ fn verify_peer(
     let certificate = tls
         .peer_certificates()
         .and_then(<[_]>::first)
-        .ok_or_else(|| io::Error::other("the peer shows no certificate"))?;
+        .ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
     let parsed = ParsedCertificate::try_from(certificate).map_err(io::Error::other)?;
     rustls::client::verify_server_name(&parsed, peer).map_err(io::Error::other)
 }

@@ -1,11 +1,13 @@
-//! Runs the verification of a module's copies, for directories and block volumes alike.
+//! Runs the verification of a module's two copies (`havre verify`), for both directories and block
+//! volumes.
 //!
 //! ```text
 //!   API -- desk --> source: walk, schedule, pace -- stream --> target: reads, keeps the results
 //! ```
-//! What is asked and what counts as a difference is decided in `havre_replication::verify`. Both
-//! nodes keep the results in the record `verification` in `STATE/volume/AM`, so that they outlast a
-//! switchover. The record `verification-repair` holds what the secondary's next resync repairs.
+//! `havre_replication::verify` decides what is compared and what counts as a difference. Both nodes
+//! store the results in the record `verification` in `STATE/volume/AM` (`AM` is the module's name),
+//! so that the results survive a switchover. The record `verification-repair` lists the differences
+//! that the secondary's next resync repairs.
 
 mod client;
 mod desk;

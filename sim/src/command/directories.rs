@@ -1,4 +1,4 @@
-//! `havre-sim files`: the data path of directories on simulated file systems.
+//! The command `havre-sim files`, which tests directory replication on simulated file systems.
 
 use std::{
     fs,
@@ -16,7 +16,8 @@ use crate::files::{
     search::{FileFinding, FileSearch},
 };
 
-/// Seeds with which a script is run: they decide what its power cuts and disk errors do.
+/// The number of seeds with which each script runs. The seed decides the effects of the script's
+/// power cuts and disk errors.
 const SCRIPT_SEEDS: u64 = 16;
 
 #[derive(Debug, Subcommand)]
@@ -28,18 +29,19 @@ pub enum DirectoriesCommand {
     },
     /// Tries every short sequence of operations, at every step of a resync.
     Enumerate {
-        /// The number of operations. Above 2, only calls that change names and one write are used,
-        /// and each further one takes about 30 times as long.
+        /// The number of operations in a sequence. If this is more than 2, the search uses only one
+        /// kind of write, plus the calls that change file names. Each additional operation makes
+        /// the search about 30 times slower.
         #[arg(long, default_value_t = 2)]
         depth: usize,
-        /// Divides the work into so many parts.
+        /// The number of parts into which the search is divided.
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
         parts: u16,
         /// The part to try, counted from 0.
         #[arg(long, default_value_t = 0)]
         part: u16,
     },
-    /// Tries long scripts with power cuts, failovers and disk errors, drawn from seeds.
+    /// Tries long random scripts with power cuts, failovers and disk errors.
     Fuzz {
         #[arg(long, default_value_t = 1_000)]
         seeds: u64,
@@ -48,10 +50,10 @@ pub enum DirectoriesCommand {
     },
 }
 
-/// Runs a script with several seeds, and returns the first fault.
+/// Runs a script with several seeds, and returns the first failure that it finds.
 ///
 /// # Errors
-/// The file cannot be read, or is no script.
+/// Fails if the file cannot be read or is not a valid script.
 pub fn run_script(path: &Path) -> anyhow::Result<Option<FileFinding>> {
     let name = || path.display().to_string();
     let script: FileScript =
@@ -64,7 +66,7 @@ pub fn run_script(path: &Path) -> anyhow::Result<Option<FileFinding>> {
 }
 
 impl DirectoriesCommand {
-    /// Returns the exit code.
+    /// Runs the command and returns its exit code.
     pub fn perform(self) -> u8 {
         let (begun, mut code) = (Instant::now(), 0);
         let mut report = |FileFinding { script, options, fault }| {

@@ -1,4 +1,4 @@
-//! `havre-sim run`: scenario files, each with many sub-seeds.
+//! The command `havre-sim run`, which runs each scenario file with many seeds.
 
 use std::{path::PathBuf, time::Instant};
 
@@ -11,20 +11,20 @@ use crate::{
     scenario::{self, Scenario},
 };
 
-/// How scenario files are run.
+/// The options for running a batch of scenario files.
 #[derive(Debug, Clone, Copy)]
 pub struct ScenarioBatch {
     pub engine: Engine,
-    /// Sub-seeds per file, instead of what the file says.
+    /// The number of runs per file. If set, it overrides the number in the file.
     pub runs: Option<u32>,
-    /// Seed of the first sub-seed.
+    /// The base seed, from which the seed of each run is derived.
     pub base: u64,
 }
 
-/// The scenario files at and below these paths.
+/// Returns the scenario files among `paths` and in the directories below them.
 ///
 /// # Errors
-/// A folder cannot be read, or there are none.
+/// Fails if a directory cannot be read or if there are no scenario files.
 pub fn scenario_files(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in paths {
@@ -35,7 +35,7 @@ pub fn scenario_files(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 impl ScenarioBatch {
-    /// Prints a line for each file, and returns the exit code.
+    /// Runs the scenario files, prints one result line for each file, and returns the exit code.
     pub fn run(self, paths: &[PathBuf], results: &mut RunResults<'_>) -> u8 {
         let files = match scenario_files(paths) {
             Ok(files) => files,
@@ -82,7 +82,8 @@ impl ScenarioBatch {
                 println!("VIOLATED      {file}: {}: {}", violation.property, violation.text);
                 println!("              {repeat}");
                 if results.are_wanted() {
-                    // Runs that pass keep no timeline; the same seed gives this one again.
+                    // Timelines are not recorded by default, so repeat the failed seed with
+                    // recording on.
                     let options = RunOptions { record: true, stop_at_violation: false };
                     let report = fuzz::perform(self.engine, &scenario.plan, seed, options);
                     let run = FailedRun {
@@ -101,7 +102,7 @@ impl ScenarioBatch {
         }
     }
 
-    /// The verdict, and the number of runs that it took.
+    /// Runs a scenario, and returns its result and the number of runs.
     fn judge(self, scenario: &Scenario) -> (ScenarioResult, u32) {
         let Self { engine, runs, base } = self;
         let count = runs.unwrap_or_else(|| engine.runs_first(scenario.runs));

@@ -1,4 +1,5 @@
-//! `havre-sim fuzz` and `shrink`: fault plans drawn from seeds, and failing ones made small.
+//! Two `havre-sim` commands: `fuzz` runs fault plans that are generated from seeds, and `shrink`
+//! minimises a failing plan.
 
 use std::{
     io::IsTerminal,
@@ -20,12 +21,13 @@ use crate::{
     shrink,
 };
 
-/// Runs that are spent on making the first failing plan small.
+/// The maximum number of runs spent on shrinking the first failing plan.
 const SHRINK_RUNS: u32 = 500;
-/// Failing seeds that get a case and a page of their own: one bug may fail thousands.
+/// The maximum number of failing seeds that get their own test case and HTML page. The limit exists
+/// because one bug may fail thousands of seeds.
 const REPORTED_MAX: u64 = 20;
 
-/// Which seeds are run, and for how long.
+/// The seeds that the fuzzer runs, and its time budget.
 #[derive(Debug, Clone)]
 pub struct FuzzLimits {
     pub engine: Engine,
@@ -37,19 +39,20 @@ pub struct FuzzLimits {
 }
 
 impl FuzzLimits {
-    /// The kind of plans, in words that stay the same from run to run.
+    /// Returns a name for this kind of plan. The name does not depend on the seeds.
     fn plans(&self) -> String {
         format!("fuzz{}", self.recipe.flags().replace("--kind ", "").replace("--", ""))
     }
 
-    /// A command of `havre-sim` for one of the seeds.
+    /// Returns the command line that runs the `havre-sim` subcommand `verb` for one seed.
     fn command(&self, verb: &str, seed: u64) -> String {
         let (engine, flags) = (self.engine.name(), self.recipe.flags());
         format!("havre-sim {verb} --seed {seed} --engine {engine}{flags}")
     }
 }
 
-/// Runs the seeds and returns the exit code. A shrunk failure is written into `export`.
+/// Runs the seeds and returns the exit code. When a failing plan has been shrunk, it is saved as a
+/// scenario file in the directory `export`.
 pub fn fuzz_seeds(limits: &FuzzLimits, export: &Path, results: &mut RunResults<'_>) -> u8 {
     let count = limits.seeds.unwrap_or(if limits.budget.is_some() { u64::MAX } else { 1_000 });
     let first = limits.first;
@@ -109,15 +112,20 @@ fn note_failure(
     if !results.are_wanted() {
         return;
     }
-    // The run goes on, so that the page shows what followed; a panic there would cost the timeline.
+    // Continue past the violation so that the page shows what followed. If the run then panics, its
+    // timeline is lost. In that case, repeat the run and stop at the violation.
     let record = |stop_at_violation| {
         fuzz::perform(limits.engine, &plan, seed, RunOptions { record: true, stop_at_violation })
     };
     let whole = record(false);
     let report = if whole.timeline.is_empty() { record(true) } else { whole };
     let Some(violation) = report.violations.first() else { return };
-    let shrunk = if limits.keep_going { "" } else { ", shrunk to those that the violation needs" };
-    let about = format!("Faults drawn from a seed{shrunk}.");
+    let shrunk = if limits.keep_going {
+        ""
+    } else {
+        ", then reduced to the faults that are needed to cause the violation"
+    };
+    let about = format!("The faults were generated from a seed{shrunk}.");
     let run = FailedRun {
         scenario: &Scenario { plan, about, runs: 1, healed_line: None },
         timeline: &report.timeline,
@@ -131,7 +139,8 @@ fn note_failure(
     }
 }
 
-/// Returns the shrunk plan.
+/// Shrinks the failing plan of `seed`, prints the end of its timeline, and exports the plan as a
+/// scenario file. Returns the shrunk plan.
 fn explain_failure(limits: &FuzzLimits, seed: u64, property: Property, export: &Path) -> RunPlan {
     let engine = limits.engine;
     println!("  {}", limits.command("replay", seed));
@@ -164,7 +173,7 @@ fn exported(
     scenario::export(plan, &about, 200, &origin)
 }
 
-/// Prints the failing plan of a seed, made small, and returns the exit code.
+/// Shrinks the failing plan of a seed, prints the shrunk plan, and returns the exit code.
 pub fn shrink_seed(engine: Engine, plan: &RunPlan, seed: u64, runs: u32) -> u8 {
     let run = |plan: &RunPlan, options| fuzz::perform(engine, plan, seed, options);
     let report = run(plan, RunOptions { stop_at_violation: true, ..RunOptions::default() });
@@ -180,7 +189,7 @@ pub fn shrink_seed(engine: Engine, plan: &RunPlan, seed: u64, runs: u32) -> u8 {
     VIOLATED
 }
 
-/// Where an exported scenario came from.
+/// Returns the seed, engine and version that an exported scenario records as its origin.
 pub fn origin(engine: Engine, seed: u64) -> Vec<(&'static str, String)> {
     vec![
         ("seed", seed.to_string()),

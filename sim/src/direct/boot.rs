@@ -39,15 +39,15 @@ use crate::{
     volume::{SimVolume, VolumeConfig},
 };
 
-/// How long a source gathers marks before it clears them; shorter than in production, so that
-/// marks are cleared often within a short run.
+/// How long a replication source collects dirty regions before it clears them. The period is
+/// shorter than in production, so that even a short run clears dirty regions many times.
 const CHECKPOINT: Duration = Duration::from_secs(1);
 pub(super) const MODULE_NAME: &str = "ledger";
-/// How long a machine takes to boot, in microseconds.
+/// The minimum and maximum time that a machine takes to boot, in microseconds.
 const BOOT_US: (u64, u64) = (300_000, 2_000_000);
 
 impl DirectEngine<'_> {
-    /// Starts the daemon of a machine, unless it runs.
+    /// Starts the daemon of a machine, unless the daemon is already running.
     pub(super) fn daemon_starts(&mut self, host: HostId) {
         let now = self.now;
         let seed = self.seed;
@@ -60,7 +60,7 @@ impl DirectEngine<'_> {
             return;
         }
         machine.run += 1;
-        machine.strayed = machine.is_outsider;
+        machine.may_run_outsider_config = machine.is_outsider;
         machine.disk.settle_records();
         machine.inbox.clear();
         let local = machine.clock.local(now);
@@ -112,8 +112,8 @@ impl DirectEngine<'_> {
         self.node_input(host, NodeInput::Booted { incarnation, saved });
     }
 
-    /// Kills the daemon; the kernel, its page cache and the application live on. Returns false if
-    /// no daemon ran.
+    /// Kills the daemon. The kernel, its page cache and the application keep running. Returns
+    /// `false` if the daemon was not running.
     pub(super) fn crash(&mut self, host: HostId) -> bool {
         if !self.daemon_runs(host) {
             return false;
@@ -133,7 +133,7 @@ impl DirectEngine<'_> {
             self.os_loses_daemon(host);
         }
         self.hosted_changes(host, HostChange::Dies);
-        // The kernel closes what the process had open: the other end is told.
+        // The kernel closes the daemon's connections, and their peers see the close.
         for stream in self.streams.of(host) {
             self.close_stream(host, stream, true);
         }
@@ -159,7 +159,7 @@ impl DirectEngine<'_> {
         };
         let cut = machine.disk.power_cut();
         self.hosted_changes(host, HostChange::PowerFails);
-        self.streams.falls_silent(host);
+        self.streams.power_lost(host);
         for stream in self.streams.of(host) {
             self.close_stream(host, stream, false);
         }
@@ -167,14 +167,15 @@ impl DirectEngine<'_> {
         true
     }
 
-    /// The power returns: the machine boots and starts its daemon.
+    /// Restores the power, so that the machine boots and starts its daemon. Returns `false` if the
+    /// machine was already powered.
     pub(super) fn power_returns(&mut self, host: HostId) -> bool {
         let machine = &mut self.machines[host.index()];
         if machine.powered {
             return false;
         }
         machine.powered = true;
-        self.streams.speaks_again(host);
+        self.streams.power_restored(host);
         let machine = &mut self.machines[host.index()];
         let ppm = self.plan.setup.drift_of(host);
         let (low, high) = BOOT_US;
@@ -185,7 +186,8 @@ impl DirectEngine<'_> {
         true
     }
 
-    /// Freezes a machine. Returns the number of this pause, which ends it later.
+    /// Freezes a machine. Returns the ID of this pause for [`Self::resume`], or `None` if the
+    /// machine is not running.
     pub(super) fn pause(&mut self, host: HostId) -> Option<u32> {
         let machine = &mut self.machines[host.index()];
         if !machine.is_live() {
@@ -198,15 +200,15 @@ impl DirectEngine<'_> {
         Some(pause)
     }
 
-    /// Lets a paused machine go on. With the number of an earlier pause it does nothing: that pause
-    /// was ended by hand.
+    /// Resumes a paused machine. If `pause` is given, it must be the ID of the current pause. An
+    /// older ID is ignored, because a `resume` step has already ended that pause.
     pub(super) fn resume(&mut self, host: HostId, pause: Option<u32>) {
         let machine = &mut self.machines[host.index()];
         if !machine.paused || pause.is_some_and(|pause| machine.pauses != pause) {
             return;
         }
         machine.paused = false;
-        // What the process sees first after a pause is not defined: its timers or its inbox.
+        // After a pause, a real process may see either its timers or its queued inputs first.
         if machine.draw(0, 1) == 0 {
             machine
                 .inbox
@@ -224,7 +226,8 @@ impl DirectEngine<'_> {
 
 /// Builds the configuration of a node and of its data path.
 ///
-/// A stranger is a node whose module is configured differently from that of the other nodes.
+/// If `is_outsider` is set, this node gets a module configuration that differs from that of the
+/// other nodes.
 pub(super) fn daemon_config(
     plan: &RunPlan,
     host: HostId,
@@ -233,8 +236,8 @@ pub(super) fn daemon_config(
     let setup = &plan.setup;
     let mut config = match &setup.farm {
         Some(farm) if is_outsider => {
-            // Different powers give different shares: a node that applied them would take clients
-            // of others.
+            // Different powers (load weights) give different shares of the clients. If the outsider
+            // applied its shares, it would take clients from other nodes.
             let powers = (1..=u32::from(farm.nodes)).collect();
             super::farm::node_config(setup, &FarmSetup { powers, ..farm.clone() }, host)
         }
@@ -244,7 +247,7 @@ pub(super) fn daemon_config(
     for module in config.modules.values_mut() {
         module.signature += u64::from(is_outsider);
     }
-    // A farm replicates nothing, but its node has a data path all the same.
+    // A farm replicates nothing, but a simulated farm node still has a data path.
     let rfs = module_config(setup).rfs.expect("the module of a mirror replicates");
     let volume = VolumeConfig {
         module: MODULE,
@@ -258,8 +261,8 @@ pub(super) fn daemon_config(
     (config, volume)
 }
 
-/// Reads what a starting daemon finds on its machine: its records, and until when a guard lets an
-/// application run on.
+/// Reads the state that a starting daemon finds on its machine. This is the saved records and, if
+/// the application is still running, its watchdog deadline.
 pub(super) fn saved_state(machine: &SimulatedMachine) -> SavedState {
     let mut saved = SavedState::default();
     if let Some(bytes) = machine.disk.peek_file(&record_name(MODULE))
@@ -272,7 +275,8 @@ pub(super) fn saved_state(machine: &SimulatedMachine) -> SavedState {
     {
         saved.checks.insert(MODULE, record);
     }
-    // A real daemon sees mounts and the guard's deadline, and not whether the application runs.
+    // A real daemon sees only the mounts and the watchdog deadline. It cannot see whether the
+    // application is running.
     if (machine.os.app != ApplicationState::Stopped || machine.os.address)
         && let Some(until) = machine.os.watchdog
     {
@@ -281,8 +285,8 @@ pub(super) fn saved_state(machine: &SimulatedMachine) -> SavedState {
     saved
 }
 
-/// What the simulated module has in common with a real one whose file says no more. An attribute
-/// that is new to the configuration has its default here.
+/// The base `userconfig.xml` of the simulated module. It is parsed like a real file, so omitted
+/// attributes get their default values. This also covers attributes that are added to Havre later.
 const MODULE_TEXT: &str = r#"<safe><service mode="mirror" boot="auto">
 <heart><heartbeat name="net0"/></heart>
 <vip><interface_list><interface check="off"><real_interface>
@@ -345,7 +349,7 @@ pub(super) fn module_config(setup: &ClusterSetup) -> ModuleConfig {
     if let (Some(rfs), Some(user), false) =
         (&mut config.rfs, &mut config.user, setup.product_limits)
     {
-        // Short limits let short runs reach them.
+        // Use short timeouts, so that they can expire within a short run.
         (rfs.lock_timeout, rfs.send_timeout) = (Duration::from_secs(20), Duration::from_secs(10));
         user.nice_stop_timeout = Duration::from_secs(5);
         user.force_stop_timeout = Duration::from_secs(5);
@@ -362,10 +366,10 @@ pub(super) fn module_config(setup: &ClusterSetup) -> ModuleConfig {
         PreferredHost::Node(host) => DefaultPrimary::Node(NodeId(u16::from(host.0))),
         PreferredHost::Last => DefaultPrimary::Last,
     };
-    service.maxloop = setup.watchdog.maxloop;
-    service.loop_interval = setup.watchdog.interval;
-    service.automatic_reboot = setup.watchdog.reboot;
-    service.maxloop_retry = setup.watchdog.retry;
-    service.on_start_failure = setup.watchdog.on_start_failure;
+    service.maxloop = setup.restart_limit.maxloop;
+    service.loop_interval = setup.restart_limit.interval;
+    service.automatic_reboot = setup.restart_limit.reboot;
+    service.maxloop_retry = setup.restart_limit.retry;
+    service.on_start_failure = setup.restart_limit.on_start_failure;
     config
 }

@@ -1,8 +1,10 @@
-//! What the checkers of a node find: simulated processes, ports, hosts, programs and modules.
+//! Simulates the things that a node's checkers monitor: processes, ports, hosts, programs and other
+//! modules.
 //!
-//! A *subject* is named like the resource of the checker that looks at it. Steps make it fail,
-//! work, or (another module) start again. What belongs to the application is repaired by its start
-//! scripts; other subjects are not.
+//! Such a monitored thing is called a *subject*. A subject is named after its checker's resource. A
+//! step of the plan can make a subject fail or work again. If the subject is another module, a step
+//! can also restart it. The application's start scripts repair only the subjects that belong to the
+//! application.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,24 +27,24 @@ use crate::{
     plan::{CheckCommand, CheckStep, ClusterSetup},
 };
 
-/// Least and most time that a probe takes, in microseconds.
-const ANSWER_US: (u64, u64) = (150, 3_000);
-/// How long a machine takes to come back after a reboot that its daemon ordered.
+/// The minimum and maximum duration of a probe, in microseconds.
+const PROBE_US: (u64, u64) = (150, 3_000);
+/// How long a machine stays powered off when its daemon reboots it.
 const REBOOT_US: u64 = 1_000_000;
-/// Least and most time before the system reports a watched change, in microseconds.
-const TELL_US: (u64, u64) = (50, 2_000);
+/// The minimum and maximum delay before the system reports a watched change, in microseconds.
+const NOTIFY_US: (u64, u64) = (50, 2_000);
 
-/// What checkers look at on one machine.
+/// The state of the subjects that checkers monitor on one machine.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CheckedSubjects {
     failing: BTreeSet<String>,
-    /// Subjects about which nothing can be found out, as if the service manager hung.
+    /// The subjects whose state cannot be determined, as if the service manager hung.
     silent: BTreeSet<String>,
     starts: BTreeMap<String, u64>,
     watched: BTreeSet<CheckerId>,
-    /// Probes that have not answered yet.
-    asked: BTreeMap<OpId, CheckerId>,
-    /// Probes that reported a failure.
+    /// The probes that have not completed yet.
+    pending_probes: BTreeMap<OpId, CheckerId>,
+    /// The number of probes that reported a failure.
     pub(super) hits: u64,
 }
 
@@ -51,10 +53,10 @@ impl CheckedSubjects {
         self.failing.is_empty() && self.silent.is_empty()
     }
 
-    /// Forgets watches and probes, which died with the daemon.
+    /// Forgets all watches and probes, because they end when the daemon dies.
     pub(super) fn lose_daemon(&mut self) {
         self.watched.clear();
-        self.asked.clear();
+        self.pending_probes.clear();
     }
 }
 
@@ -67,7 +69,7 @@ impl DirectEngine<'_> {
         self.checkers.get(usize::from(id.0))
     }
 
-    /// What a checker finds now.
+    /// Returns what the checker `id` finds now.
     fn finding(&mut self, host: HostId, id: CheckerId) -> Finding {
         let Some(checker) = self.checker(id) else { return Finding::Unable("unknown".into()) };
         let (name, probe) = (checker.resource.to_string(), checker.probe.clone());
@@ -89,14 +91,14 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Starts a probe of a checker; `limit_us` is its time limit.
+    /// Starts a probe for a checker. `limit_us` is the probe's timeout.
     pub(super) fn probe(&mut self, host: HostId, op: OpId, id: CheckerId, limit_us: Option<u64>) {
         let Some(checker) = self.checker(id) else { return };
         let (name, silent) = (checker.resource.to_string(), is_remote(&checker.probe));
         let machine = &mut self.machines[host.index()];
-        machine.os.subjects.asked.insert(op, id);
-        let answer = machine.draw(ANSWER_US.0, ANSWER_US.1);
-        // A dead host never answers, so the probe lasts until its time limit.
+        machine.os.subjects.pending_probes.insert(op, id);
+        let answer = machine.draw(PROBE_US.0, PROBE_US.1);
+        // A dead host never replies, so the probe lasts until its timeout.
         let dead = silent && machine.os.subjects.failing.contains(&name);
         let micros = if dead { limit_us.unwrap_or(answer) } else { answer };
         self.later(host, micros, MachineInput::Probed { op });
@@ -104,32 +106,32 @@ impl DirectEngine<'_> {
 
     /// Completes a probe, unless its checker was removed meanwhile.
     pub(super) fn probed(&mut self, host: HostId, op: OpId) {
-        let asked = self.machines[host.index()].os.subjects.asked.remove(&op);
-        if let Some(id) = asked {
+        let checker = self.machines[host.index()].os.subjects.pending_probes.remove(&op);
+        if let Some(id) = checker {
             let finding = self.finding(host, id);
             self.completed(host, op, Outcome::Probed(finding));
         }
     }
 
-    /// Begins to watch for a checker, and reports the present state.
+    /// Starts watching a checker's subject, and reports the subject's current state.
     pub(super) fn watch(&mut self, host: HostId, id: CheckerId) {
         self.machines[host.index()].os.subjects.watched.insert(id);
-        self.tell_watcher(host, id);
+        self.notify_watcher(host, id);
     }
 
-    /// Ends the watch and the probes of a checker.
+    /// Cancels the watch and the pending probes of a checker.
     pub(super) fn unwatch(&mut self, host: HostId, id: CheckerId) {
         let subjects = &mut self.machines[host.index()].os.subjects;
         subjects.watched.remove(&id);
-        subjects.asked.retain(|_, asking| *asking != id);
+        subjects.pending_probes.retain(|_, asking| *asking != id);
     }
 
-    fn tell_watcher(&mut self, host: HostId, id: CheckerId) {
-        let micros = self.machines[host.index()].draw(TELL_US.0, TELL_US.1);
+    fn notify_watcher(&mut self, host: HostId, id: CheckerId) {
+        let micros = self.machines[host.index()].draw(NOTIFY_US.0, NOTIFY_US.1);
         self.later(host, micros, MachineInput::Watched { checker: id });
     }
 
-    /// Tells the node what a watching checker finds now.
+    /// Reports the current state of a watched subject to the node.
     pub(super) fn watched(&mut self, host: HostId, checker: CheckerId) {
         if !self.machines[host.index()].os.subjects.watched.contains(&checker) {
             return;
@@ -141,12 +143,12 @@ impl DirectEngine<'_> {
         self.node_input(host, NodeInput::Checked { module: MODULE, checker, finding });
     }
 
-    /// Makes a subject fail, work or start again. Returns whether that changed anything.
+    /// Makes a subject fail, work, stop responding or restart. Returns whether its state changed.
     pub(super) fn subject_changes(&mut self, host: HostId, what: &str, to: CheckStep) -> bool {
         let subjects = &mut self.machines[host.index()].os.subjects;
         let changed = match to {
             CheckStep::Fails => subjects.failing.insert(what.to_owned()),
-            // `|`, not `||`: a subject may be in both sets, and must leave both.
+            // Use `|` and not `||`, because a subject may be in both sets and must leave both.
             CheckStep::Works => subjects.failing.remove(what) | subjects.silent.remove(what),
             CheckStep::Silent => subjects.silent.insert(what.to_owned()),
             CheckStep::Again => {
@@ -158,21 +160,21 @@ impl DirectEngine<'_> {
             if to != CheckStep::Again {
                 self.fact(Fact::Subject(host, what.to_owned(), to == CheckStep::Works));
             }
-            self.tell_watchers(host, what);
+            self.notify_watchers(host, what);
         }
         changed
     }
 
-    fn tell_watchers(&mut self, host: HostId, what: &str) {
+    fn notify_watchers(&mut self, host: HostId, what: &str) {
         let watched = self.machines[host.index()].os.subjects.watched.clone();
         for id in watched {
             if self.checker(id).is_some_and(|c| c.resource.as_str() == what) {
-                self.tell_watcher(host, id);
+                self.notify_watcher(host, id);
             }
         }
     }
 
-    /// A start script has ended: everything that belongs to the application works again.
+    /// Repairs the subjects that belong to the application, if `script` is a start script.
     pub(super) fn application_started(&mut self, host: HostId, script: ScriptName) {
         if matches!(script, ScriptName::StartPrim | ScriptName::StartSecond | ScriptName::StartBoth)
         {
@@ -180,7 +182,8 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Repairs every subject, except those whose checker has a class that `of` rejects.
+    /// Repairs the failed subjects. The predicate `of` selects them by the `CheckerClass` of their
+    /// checker. A subject without a checker is always repaired.
     pub(super) fn repair(&mut self, host: HostId, of: impl Fn(&CheckerClass) -> bool) {
         let own = |name: &&String| {
             let named = |c: &&CheckerSettings| c.resource.as_str() == *name;
@@ -194,14 +197,14 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Gives an order in the name of an external failure detector.
+    /// Sends a command on behalf of an external failure detector.
     pub(super) fn command_by(&mut self, host: HostId, module_command: ModuleCommand) {
         let detector = "detector".to_owned();
         let command = Command::ModuleBy { module: MODULE, command: module_command, detector };
         self.ask_node(host, command);
     }
 
-    /// Sets a resource or switches checks on a node, as an administrator would.
+    /// Sets a resource, or switches checks on or off, as an administrator would.
     pub(super) fn ask_about_checks(&mut self, host: HostId, what: &CheckCommand) {
         let command = match what {
             CheckCommand::Set(resource, state) => Command::SetResource {
@@ -218,13 +221,13 @@ impl DirectEngine<'_> {
         self.ask_node(host, command);
     }
 
-    /// Reboots a machine on its daemon's order: its power fails and returns.
+    /// Reboots a machine at its daemon's request, by cutting the power and restoring it later.
     pub(super) fn reboot(&mut self, host: HostId) {
         self.power_fails(host);
         self.at(self.now.plus_micros(REBOOT_US), SimulatedEvent::PowerReturns(host));
     }
 
-    /// Sends a command to the daemon of a node; it is lost if none runs.
+    /// Sends a command to the daemon of a node. The command is lost if the daemon is not running.
     pub(super) fn ask_node(&mut self, host: HostId, command: Command) {
         match &mut self.machines[host.index()].daemon {
             Daemon::Hosted(daemon) => daemon.port.command(command),
@@ -238,7 +241,8 @@ impl DirectEngine<'_> {
     }
 }
 
-/// Whether a failure shows as silence, which lasts until the probe's time limit.
+/// Returns whether the probe's subject is remote. The failure of a remote subject shows only as a
+/// timeout.
 const fn is_remote(probe: &Probe) -> bool {
     matches!(probe, Probe::Ping { .. } | Probe::Module { .. })
 }

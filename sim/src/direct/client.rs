@@ -1,4 +1,5 @@
-//! The client: transactions of a few writes and a barrier against whatever node has the address.
+//! The simulated client of a mirror. It sends transactions to the node that holds the virtual IP
+//! address. A transaction is a few writes followed by a barrier (the equivalent of `fsync`).
 
 use std::collections::BTreeMap;
 
@@ -12,11 +13,11 @@ use crate::{
     volume::{ApplicationCall, CallAnswer, CallId},
 };
 
-/// Most transactions that the client has open at once.
+/// The maximum number of transactions that the client has open at the same time.
 const OPEN_MAX: usize = 4;
-/// After this long the client tries another transaction beside the one that hangs.
+/// If a transaction hangs for this long, the client starts another transaction in parallel.
 const WAIT_LIMIT_US: u64 = 400_000;
-/// After this long it gives a transaction up.
+/// If a transaction hangs for this long, the client abandons it.
 const GIVE_UP_US: u64 = 20_000_000;
 
 #[derive(Debug, Clone)]
@@ -36,9 +37,11 @@ struct Transaction {
     writes: Vec<(u64, u64)>,
     pending: BTreeMap<CallId, (u64, u64)>,
     barrier: Option<CallId>,
-    /// Ordered by a step of the plan, which asks later whether the write succeeded.
-    noted: bool,
-    /// For a read: its call, the block, and the last write to it that was acknowledged before.
+    /// Whether a step of the plan requested this write. The plan later checks whether the write
+    /// succeeded.
+    is_from_plan: bool,
+    /// Set for a read: the call ID, the block and a tag. The tag identifies the last write to the
+    /// block that was acknowledged before the read began.
     read: Option<(CallId, u64, u64)>,
 }
 
@@ -60,8 +63,8 @@ impl SimulatedClient {
 }
 
 impl DirectEngine<'_> {
-    /// Drops transactions that hang or whose node restarted, and begins a new one if a node can be
-    /// reached.
+    /// Drops a transaction if it hangs or if its node has restarted. Then starts a new transaction
+    /// if a node is reachable.
     pub(super) fn client_turn(&mut self) {
         let load = self.plan.setup.load;
         let every = micros(load.every).max(1_000);
@@ -79,7 +82,7 @@ impl DirectEngine<'_> {
             return;
         }
         let waits = |open: &Transaction| now.since(open.began).as_micros() < WAIT_LIMIT_US.into();
-        // A connection to an application that has ended is reset, whatever its disk still owes.
+        // When the application exits, its connections are reset, even if disk I/O is still pending.
         let connected =
             |open: &&Transaction| machines[open.host.index()].os.app != ApplicationState::Stopped;
         let full = self.client.open.iter().filter(connected).count() >= OPEN_MAX;
@@ -87,10 +90,13 @@ impl DirectEngine<'_> {
             return;
         }
         let draws = self.client.chance.child(turn);
-        // In one turn of eight the application writes by itself, whether clients reach it or not.
-        let by_itself = draws.hits(1, 125_000);
-        let reachable: Vec<HostId> =
-            HostId::DATA.into_iter().filter(|host| self.is_reachable(*host, by_itself)).collect();
+        // In one turn out of eight, the application writes without a client request, so the write
+        // happens even if clients cannot reach the node.
+        let without_client = draws.hits(1, 125_000);
+        let reachable: Vec<HostId> = HostId::DATA
+            .into_iter()
+            .filter(|host| self.is_reachable(*host, without_client))
+            .collect();
         if reachable.is_empty() {
             return;
         }
@@ -98,7 +104,8 @@ impl DirectEngine<'_> {
         self.transact(host, draws);
     }
 
-    /// When the oldest transaction began that is open and that no acknowledgement has overtaken.
+    /// Returns the start time of the oldest transaction that is waiting for its barrier. Ignores
+    /// transactions that started before the latest acknowledgement.
     pub(super) fn commits_wait_since(&self) -> Option<SimTime> {
         let acknowledged = self.oracle().ledger().last_ack().map(|(at, _)| at);
         let waiting = self.client.open.iter().filter(|open| {
@@ -108,13 +115,13 @@ impl DirectEngine<'_> {
         waiting.map(|open| open.began).filter(|began| Some(*began) > acknowledged).min()
     }
 
-    fn is_reachable(&self, host: HostId, by_itself: bool) -> bool {
+    fn is_reachable(&self, host: HostId, without_client: bool) -> bool {
         let machine = &self.machines[host.index()];
         let client = self.net.is_open(0, HostId::C, host) && self.net.is_open(0, host, HostId::C);
         let writes = match machine.os.app {
-            ApplicationState::Runs => by_itself || (machine.os.address && client),
-            // An application commits while it recovers, before its start script has ended.
-            ApplicationState::Starting => by_itself,
+            ApplicationState::Runs => without_client || (machine.os.address && client),
+            // An application commits during its recovery, before its start script has finished.
+            ApplicationState::Starting => without_client,
             _ => false,
         };
         writes && machine.is_live() && matches!(machine.daemon, Daemon::Node(_) | Daemon::Hosted(_))
@@ -129,7 +136,7 @@ impl DirectEngine<'_> {
             writes: Vec::new(),
             pending: BTreeMap::new(),
             barrier: None,
-            noted: false,
+            is_from_plan: false,
             read: None,
         };
         if draws.hits(3, load.reads_ppm) {
@@ -159,8 +166,8 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// A program on a host writes a block, whether the host may write or not.
-    pub(super) fn writes_by_itself(&mut self, host: HostId) {
+    /// Writes a block as a local program on `host` would, even if the host is not allowed to write.
+    pub(super) fn write_without_client(&mut self, host: HostId) {
         self.control.wrote[host.index()] = None;
         let block = 0;
         let tag = self.oracle().ledger().next_tag();
@@ -173,7 +180,7 @@ impl DirectEngine<'_> {
             writes: vec![(block, tag)],
             pending: BTreeMap::from([(id, (block, tag))]),
             barrier: None,
-            noted: true,
+            is_from_plan: true,
             read: None,
         });
         self.volume_call(
@@ -192,8 +199,9 @@ impl DirectEngine<'_> {
         (first + draws.below(16 + number, load.hot_blocks)) % load.blocks
     }
 
-    /// Takes an answer of the data path. When all writes of a transaction are done, a barrier
-    /// follows; when that is done too, the transaction counts as acknowledged.
+    /// Handles a reply from the data path. When all writes of a transaction have completed, the
+    /// client sends a barrier. When the barrier has completed, the transaction counts as
+    /// acknowledged.
     pub(super) fn answered(&mut self, host: HostId, id: CallId, answer: CallAnswer) {
         let known = |open: &Transaction| {
             open.pending.contains_key(&id)
@@ -209,12 +217,12 @@ impl DirectEngine<'_> {
             }
             return;
         }
-        if open.noted {
+        if open.is_from_plan {
             let done = answer == CallAnswer::Done;
             self.control.wrote[host.index()] = Some(done);
         }
         if answer != CallAnswer::Done {
-            // The application gives the transaction up; what it wrote stays unacknowledged.
+            // The application abandons the transaction, and its writes stay unacknowledged.
             self.client.open.remove(index);
             return;
         }

@@ -1,4 +1,5 @@
-//! A host's own clock: `local = f(true time)`, with a rate that may differ from 1.
+//! The local clock of a simulated host. It may run faster or slower than the simulation's true
+//! time.
 
 use havre_core::time::Instant;
 
@@ -13,7 +14,7 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// A clock that shows `offset_ns` at `now` and runs `ppm` millionths fast.
+    /// Creates a clock that shows `offset_ns` at `now` and runs fast by `ppm` parts per million.
     pub(super) const fn new(now: SimTime, offset_ns: u64, ppm: i32) -> Self {
         Self { anchor: now, anchor_local_ns: offset_ns, ppm }
     }
@@ -22,16 +23,16 @@ impl Clock {
         u128::try_from(1_000_000 + i64::from(self.ppm)).expect("a clock runs forward")
     }
 
-    /// What it shows at `now`.
+    /// Returns the time that the clock shows at the true time `now`.
     pub(super) fn local(&self, now: SimTime) -> Instant {
         let elapsed = u128::from(now.as_micros() - self.anchor.as_micros()) * self.rate();
         Instant::from_nanos(self.anchor_local_ns + (elapsed / 1_000) as u64)
     }
 
-    /// The first moment at which it shows `local` or later.
+    /// Returns the first true time at which the clock shows `local` or later.
     pub(super) fn when(&self, local: Instant) -> SimTime {
         let wanted = local.as_nanos().saturating_sub(self.anchor_local_ns);
-        // Capped at 106 days: no run lasts that long.
+        // Cap the time at 106 days, which is longer than any run.
         let wanted = u128::from(wanted.min(u64::MAX / 2_000)) * 1_000;
         self.anchor.plus_micros(wanted.div_ceil(self.rate()) as u64)
     }

@@ -1,5 +1,8 @@
-//! Copies a node's machine, as a hypervisor does. Only the turmoil engine runs the copy: the direct
-//! engine has neither seals nor addresses by which a clone could be told from its original.
+//! Clones a node's machine, as a hypervisor does.
+//!
+//! Only the turmoil engine runs the clone. The direct engine simulates neither message
+//! authentication nor sender addresses, so its nodes could not distinguish a clone from the
+//! original.
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use crate::{
 };
 
 impl DirectEngine<'_> {
-    /// Boots a copy of a node's disk on a new machine. Returns false if the host is no node.
+    /// Boots a copy of a node's disk on a new machine. Returns `false` if the host is the witness.
     pub(super) fn clone_machine(
         &mut self,
         host: HostId,

@@ -1,4 +1,4 @@
-//! Whether a condition of a scenario holds now, and which hosts a selector means now.
+//! Evaluates the conditions of a scenario, and resolves selectors such as `primary` to hosts.
 
 use havre_core::{
     effect::{ModuleRecord, WitnessRecord},
@@ -16,8 +16,8 @@ use crate::{
 };
 
 impl DirectEngine<'_> {
-    /// The hosts that a selector means now, without those in `not` (the other side of a cut). A
-    /// host that is named outright is returned in any case.
+    /// Returns the hosts that `selector` currently matches, except the hosts in `not` (the other
+    /// side of a network cut). If the selector names a single host, that host is always returned.
     pub(super) fn hosts(&self, selector: Selector, not: &[HostId]) -> Vec<HostId> {
         let all: Vec<HostId> = match selector {
             Selector::Host(host) => return vec![host],
@@ -37,7 +37,7 @@ impl DirectEngine<'_> {
         all.into_iter().filter(|host| !not.contains(host)).collect()
     }
 
-    /// The first node whose application starts or runs.
+    /// Returns the first node whose application is starting or running.
     pub(super) fn primary(&self) -> Option<HostId> {
         self.plan.setup.nodes().into_iter().find(|host| self.runs(*host))
     }
@@ -75,8 +75,9 @@ impl DirectEngine<'_> {
         })
     }
 
-    /// Whether this node may be promoted without its peer: its copy is consistent and still on its
-    /// disk, and the witness has it on record as holding every acknowledged write.
+    /// Returns whether this node may be promoted without its peer. The node's copy must be
+    /// consistent and must still be on its disk. The witness must also have recorded that the node
+    /// holds every acknowledged write.
     fn may_serve(&self, host: HostId) -> bool {
         let witness = self.machines[HostId::W.index()].disk.peek_file(WITNESS_FILE);
         let witness: Option<WitnessRecord> =
@@ -89,7 +90,7 @@ impl DirectEngine<'_> {
         self.plan.setup.failover && on_record && !is_gone && self.record(host).is_some_and(whole)
     }
 
-    /// Whether every bucket of a farm is taken by exactly one node.
+    /// Returns whether every bucket of a farm is served by exactly one node.
     fn shares_whole(&self) -> bool {
         let nodes = self.plan.setup.nodes();
         let taken: Vec<_> = nodes.into_iter().map(|host| self.taken_by(host)).collect();
@@ -97,7 +98,7 @@ impl DirectEngine<'_> {
             .all(|bucket| taken.iter().filter(|set| set.contains(bucket)).count() == 1)
     }
 
-    /// Whether `condition` holds now.
+    /// Returns whether `condition` holds now.
     pub(super) fn holds(&self, condition: Condition) -> bool {
         let every = |who: Selector, test: &dyn Fn(HostId) -> bool| {
             let hosts = self.hosts(who, &[]);

@@ -1,4 +1,7 @@
-//! Performs the steps of a plan: when they fire, what they do, and what they hit.
+//! Runs the steps of a plan: schedules each step, performs its action, and counts its *hits*.
+//!
+//! A hit is an effect that a step really had, such as a message dropped by a cut link. A fault
+//! without hits has tested nothing.
 
 use crate::{
     chance::{Chance, DrawPurpose},
@@ -20,33 +23,38 @@ mod hits;
 
 use hits::{DirectedLink, StepHits};
 
-/// Pause between two looks at a condition.
+/// The interval between two evaluations of a condition.
 const CHECK_EVERY_US: u64 = 10_000;
 
-/// Where the plan stands.
+/// The progress of a run through its plan.
 #[derive(Debug, Clone)]
 pub(super) struct PlanProgress {
-    /// The step that waits for an event, and how many occurrences it has seen.
+    /// The step that is waiting for an event. The tuple holds the step's index, its trigger, and
+    /// how often that trigger has occurred so far.
     armed: Option<(usize, Trigger, u64)>,
-    /// What each step that fired has hit so far.
+    /// The hits of each step so far, or `None` if the step has not fired.
     probes: Vec<Option<StepHits>>,
-    /// When an `expect` or `hold` step fired.
+    /// The time at which each step fired. `expect` and `hold` steps measure their duration from it.
     since: Vec<SimTime>,
-    /// For each host, the step that makes its power fail inside its next disk operation.
-    pub(super) cut_in_write: Vec<Option<usize>>,
-    /// Inputs delayed by slow machines.
+    /// For each host, the index of a pending step that will cut the power during the host's next
+    /// disk operation.
+    pub(super) power_cut_in_write: Vec<Option<usize>>,
+    /// The number of inputs that were delayed on slowed machines.
     pub(super) slowed: u64,
-    /// Whether the last order to a node was refused.
+    /// For each host, whether its node refused the last command.
     pub(super) refused: Vec<bool>,
-    /// For each host, whether the last write that a step ordered succeeded; `None` until then.
+    /// For each host, whether the last write that a step requested has succeeded. The entry is
+    /// `None` until the write completes.
     pub(super) wrote: Vec<Option<bool>>,
-    /// How often the application was started.
+    /// For each host, the number of times that the application was started.
     pub(super) app_starts: Vec<u32>,
-    /// Set by the last step of a plan that has healed everything: the final state is judged too.
+    /// Set by the last step of a plan that has healed all faults. If set, the oracle also checks
+    /// the final state.
     pub(super) settled: bool,
-    /// Every fault is over: in fuzzed plans, faults that still wait for their event never fire.
+    /// Whether the `calm` step has ended all faults. If a fault of a fuzzed plan is still waiting
+    /// for its event at that point, the fault never fires.
     calmed: bool,
-    /// How often in a row an administrator found that no node could serve.
+    /// How many times in a row the simulated administrator has found that no node can serve.
     pub(super) stuck: u32,
 }
 
@@ -57,7 +65,7 @@ impl PlanProgress {
             armed: None,
             probes: vec![None; plan.steps.len()],
             since: vec![SimTime::ZERO; plan.steps.len()],
-            cut_in_write: vec![None; hosts],
+            power_cut_in_write: vec![None; hosts],
             slowed: 0,
             refused: vec![false; hosts],
             wrote: vec![None; hosts],
@@ -82,7 +90,8 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Arms a step whose predecessor is done: its delay, or the wait for its event, begins now.
+    /// Arms a step when the previous step has finished. From now on, the step waits for its delay
+    /// to pass or for its event to occur.
     fn prepare_step(&mut self, index: usize) {
         match self.plan.steps.get(index).map(|step| &step.when) {
             Some(When::After(span)) => self.at(self.now + *span, SimulatedEvent::Step(index)),
@@ -91,7 +100,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Schedules the armed step if this fact is the event that it waits for.
+    /// Schedules the armed step if `fact` is the event that the step is waiting for.
     pub(super) fn triggered(&mut self, fact: &Fact) {
         if let Fact::AppRuns(host) = fact {
             self.control.app_starts[host.index()] += 1;
@@ -108,19 +117,19 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Carries out a step and notes what it hit.
+    /// Performs a step and records its hits.
     pub(super) fn perform_step(&mut self, index: usize) {
         let plan = self.plan;
         let step = &plan.steps[index];
         let late = self.control.calmed && matches!(step.when, When::Event { .. });
         if late && !plan.every_fault_must_hit {
-            // A fault of a fuzzed plan that waited for its event until after the calm.
+            // Skip this fault of a fuzzed plan, because its event came after the `calm` step.
             return;
         }
         let text = crate::scenario::step_text(step);
         self.fact(Fact::Step { index, text });
         self.control.since[index] = self.now;
-        let probe = match &step.action {
+        let step_hits = match &step.action {
             PlanAction::Expect { .. } | PlanAction::Hold { .. } => {
                 self.control.probes[index] = Some(StepHits::Fixed(1));
                 return self.check_step(index);
@@ -130,25 +139,25 @@ impl DirectEngine<'_> {
                 StepHits::Fixed(1)
             }
             action => {
-                // Arm the next step first: its event may happen while this one is carried out.
+                // Arm the next step first, because its event may happen during the current step.
                 self.prepare_step(index + 1);
-                let probe = self.strike(index, action);
-                self.control.probes[index] = Some(probe);
+                let step_hits = self.strike(index, action);
+                self.control.probes[index] = Some(step_hits);
                 return;
             }
         };
-        self.control.probes[index] = Some(probe);
+        self.control.probes[index] = Some(step_hits);
     }
 
-    /// Performs an action that is no step of the plan: no span ends it.
+    /// Performs an action immediately, outside the plan. The action must not have a duration.
     pub(super) fn act_now(&mut self, action: &PlanAction) {
         self.strike(usize::MAX, action);
     }
 
     fn strike(&mut self, index: usize, action: &PlanAction) -> StepHits {
-        self.note_apart();
+        self.note_disconnections();
         let hits = self.act(index, action);
-        self.note_apart();
+        self.note_disconnections();
         hits
     }
 
@@ -200,7 +209,7 @@ impl DirectEngine<'_> {
             }
             PlanAction::Drift { who, ppm } => self.each(*who, |direct, host| {
                 direct.machines[host.index()].clock.set_rate(direct.now, *ppm);
-                // The new rate moves every deadline: schedule them again.
+                // The new clock rate moves every deadline, so reschedule the timers.
                 direct.works(host, MachineInput::Wake);
                 direct.works(host, MachineInput::WakeVolume);
             }),
@@ -229,7 +238,7 @@ impl DirectEngine<'_> {
             PlanAction::Ask { who, what } => {
                 self.each(*who, |direct, host| direct.ask_about_checks(host, what))
             }
-            PlanAction::Write(who) => self.each(*who, Self::writes_by_itself),
+            PlanAction::Write(who) => self.each(*who, Self::write_without_client),
             _ => StepHits::Fixed(1),
         }
     }
@@ -238,7 +247,7 @@ impl DirectEngine<'_> {
         match action {
             PlanAction::PowerCut { who, in_write: true, .. } => {
                 self.each(*who, |direct, host| {
-                    direct.control.cut_in_write[host.index()] = Some(index);
+                    direct.control.power_cut_in_write[host.index()] = Some(index);
                 });
                 StepHits::Fixed(0)
             }
@@ -280,7 +289,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Applies `act` to each selected machine and counts every one as hit.
+    /// Applies `act` to each selected machine, and counts one hit per machine.
     fn each(&mut self, who: Selector, mut act: impl FnMut(&mut Self, HostId)) -> StepHits {
         self.each_hit(who, |direct, host| {
             act(direct, host);
@@ -288,7 +297,7 @@ impl DirectEngine<'_> {
         })
     }
 
-    /// Applies `act` to each selected machine; `act` returns whether it hit anything.
+    /// Applies `act` to each selected machine, and counts a hit each time `act` returns `true`.
     fn each_hit(
         &mut self,
         who: Selector,
@@ -334,7 +343,7 @@ impl DirectEngine<'_> {
         StepHits::disks(self, hosts, !matches!(fault, DiskStep::Faults(_)))
     }
 
-    /// Spoils a block of which the other node has a good copy.
+    /// Corrupts one block on `host`. It chooses a block that is intact on the other node.
     fn rot(&mut self, host: HostId) {
         use crate::oracle::ObservedCluster;
         let chance = Chance::new(self.seed, DrawPurpose::Fault, self.events);
@@ -369,7 +378,7 @@ impl DirectEngine<'_> {
         self.cut(links)
     }
 
-    /// The links between two sides on one network, or on all.
+    /// Returns the links between two groups of hosts, on the network `only` or on all networks.
     fn links(
         &self,
         from: Selector,
@@ -404,13 +413,13 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Takes back the effect of a step whose span is over.
+    /// Undoes a step whose duration has elapsed.
     pub(super) fn undo_step(&mut self, index: usize, host: HostId) {
-        self.note_apart();
+        self.note_disconnections();
         match &self.plan.steps[index].action {
             PlanAction::Slow { .. } => self.machines[host.index()].lag_us = 0,
             PlanAction::Disk { .. } => self.set_disk_faults(host, DiskFaults::default()),
-            // The same links: the roles may have changed.
+            // Use the recorded links, because the selectors may match other hosts by now.
             PlanAction::Weather { .. } => {
                 if let Some(StepHits::Sent(links, _)) = &self.control.probes[index] {
                     for (net, from, to) in links {
@@ -420,10 +429,11 @@ impl DirectEngine<'_> {
             }
             _ => {}
         }
-        self.note_apart();
+        self.note_disconnections();
     }
 
-    /// Ends every fault: networks heal, machines run, disks are healthy, modules are started.
+    /// Ends every fault: heals the networks, resumes or boots the machines, repairs the disks, and
+    /// starts the modules.
     fn calm(&mut self) {
         self.net.heal_all();
         let weather = self.plan.setup.weather;
@@ -435,12 +445,12 @@ impl DirectEngine<'_> {
                 }
             }
         }
-        self.control.cut_in_write.fill(None);
+        self.control.power_cut_in_write.fill(None);
         self.control.calmed = true;
         for host in self.plan.setup.daemons() {
             self.resume(host, None);
             let machine = &mut self.machines[host.index()];
-            if std::mem::take(&mut machine.is_outsider) || machine.strayed {
+            if std::mem::take(&mut machine.is_outsider) || machine.may_run_outsider_config {
                 self.power_fails(host);
             }
             let machine = &mut self.machines[host.index()];
@@ -449,7 +459,7 @@ impl DirectEngine<'_> {
             self.set_disk_faults(host, DiskFaults::default());
             self.repair(host, |_| true);
             let machine = &mut self.machines[host.index()];
-            // Scripts that hang end soon.
+            // Let hung scripts finish soon.
             let hung: Vec<_> = machine.os.scripts.iter().map(|script| script.op).collect();
             for op in hung {
                 self.later(host, 500_000, MachineInput::ScriptEnds { op });
@@ -459,17 +469,19 @@ impl DirectEngine<'_> {
             }
         }
         self.fact(Fact::Calm);
-        // Whoever was stopped by an administrator is started again, once its machine has booted.
+        // Give the machines time to boot, and then restart each module that an administrator
+        // stopped.
         for host in self.plan.setup.nodes() {
             self.at(self.now.plus_micros(3_000_000), SimulatedEvent::StartIfStopped(host));
         }
         self.at(self.now.plus_micros(3_000_000), SimulatedEvent::ChooseIfDiverged);
     }
 
-    /// Called when the disk takes an operation that is done at `ready`. If a step asked for it, the
-    /// power fails at a random moment before that.
+    /// Called when the disk accepts an operation, which will complete at the time `ready`. If a
+    /// step has requested a power cut during a write, schedules the cut for a random time before
+    /// `ready`.
     pub(super) fn disk_used(&mut self, host: HostId, ready: SimTime) {
-        let Some(step) = self.control.cut_in_write[host.index()].take() else { return };
+        let Some(step) = self.control.power_cut_in_write[host.index()].take() else { return };
         let machine = &self.machines[host.index()];
         let span = micros(ready - self.now);
         let chance = Chance::new(self.seed, DrawPurpose::Fault, u64::from(host.0));
@@ -478,7 +490,7 @@ impl DirectEngine<'_> {
         self.at(self.now.plus_micros(after), SimulatedEvent::PowerFails { host, run, step });
     }
 
-    /// The power fails inside a disk operation.
+    /// Cuts the power during a disk operation.
     pub(super) fn power_fails_in_write(&mut self, host: HostId, run: u32, step: usize) {
         if self.machines[host.index()].run != run || !self.power_fails(host) {
             return;
@@ -491,7 +503,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Looks at the conditions of an `expect` or `hold` step.
+    /// Evaluates the conditions of an `expect` or `hold` step.
     pub(super) fn check_step(&mut self, index: usize) {
         let plan = self.plan;
         let waited = self.now - self.control.since[index];
@@ -527,7 +539,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// The states of the nodes, for messages.
+    /// Describes the state of each node, for use in violation messages.
     pub(super) fn cluster_status(&self) -> String {
         use crate::oracle::ObservedCluster;
         let nodes = self.plan.setup.nodes();
@@ -548,14 +560,15 @@ impl DirectEngine<'_> {
             .join(", ")
     }
 
-    /// The steps that hit nothing, or never fired.
+    /// Returns the indices of the steps that had no hits or never fired.
     pub(super) fn idle_steps(&self) -> Vec<usize> {
-        let idle = |probe: &Option<StepHits>| probe.as_ref().is_none_or(|p| p.hits(self) == 0);
+        let idle =
+            |step_hits: &Option<StepHits>| step_hits.as_ref().is_none_or(|p| p.hits(self) == 0);
         self.control
             .probes
             .iter()
             .enumerate()
-            .filter(|(_, probe)| idle(probe))
+            .filter(|(_, step_hits)| idle(step_hits))
             .map(|(index, _)| index)
             .collect()
     }

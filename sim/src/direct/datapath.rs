@@ -1,4 +1,5 @@
-//! Drives the data paths of the nodes: their disks, their streams, the calls of the application.
+//! Drives the data path (the replication code) of each node. This file performs the data path's
+//! disk operations, carries its replication stream, and passes it the application's calls.
 
 use havre_core::{
     effect::{NodeInput, Outcome, VolumeEvent, VolumeRequest},
@@ -22,14 +23,14 @@ use crate::{
     volume::{ApplicationCall, CallId, VolumeAction, VolumeInput},
 };
 
-/// Pause between two attempts of a connecting kernel.
+/// The interval at which the kernel retries a connection attempt.
 const CONNECT_RETRY_US: u64 = 1_000_000;
 
-/// Longest time that the news of a failure takes to the control loop.
+/// The control loop learns of a failure in the data path after at most this delay.
 const FAILURE_EVENT_US: u64 = 30_000;
 
 impl DirectEngine<'_> {
-    /// An order of the node to its data path.
+    /// Passes a request from the node to its data path.
     pub(super) fn volume_command(&mut self, host: HostId, op: OpId, request: VolumeRequest) {
         self.fact(Fact::VolumeCommanded(host, request.clone()));
         let found = self.machines[host.index()].os.found.clone();
@@ -54,7 +55,8 @@ impl DirectEngine<'_> {
         refused.then(|| Outcome::Failed("the data cannot be mounted".into()))
     }
 
-    /// Passes a call of the application to the data path; it is never answered if no daemon runs.
+    /// Passes an application call to the data path. If no daemon is running, the call never
+    /// completes.
     pub(super) fn volume_call(&mut self, host: HostId, id: CallId, call: ApplicationCall) {
         self.volume_input(host, VolumeInput::Call { id, call });
     }
@@ -74,7 +76,7 @@ impl DirectEngine<'_> {
         self.volume_actions(host, out);
     }
 
-    /// The data path's deadline may have come.
+    /// Runs the data path's timeout handler if its deadline has passed.
     pub(super) fn wake_volume(&mut self, host: HostId) {
         if self.hosted_wakes(host, 1) {
             return;
@@ -139,15 +141,17 @@ impl DirectEngine<'_> {
                     self.close_stream(host, id, true);
                 }
             }
-            // The rest is delivered 1 us later, so that no machine is entered from within its own
-            // call.
+            // Deliver the remaining actions 1 us later, so that no state machine is re-entered
+            // during its own call.
             VolumeAction::Answer { id, answer } => {
                 self.later(host, 1, MachineInput::Answered { id, answer });
             }
             VolumeAction::Completed { op, outcome } => {
                 self.later(host, 1, MachineInput::VolumeCompleted { op, outcome });
             }
-            // The end of the stream, and the peer's heartbeat about it, may come first.
+            // Delay a failure event, so that the node may first learn of the closed stream in
+            // another way. It may see the stream close, or the peer's heartbeat may report the
+            // close.
             VolumeAction::Event(event @ VolumeEvent::Failed { .. }) => {
                 let delay = self.machines[host.index()].draw(1, FAILURE_EVENT_US);
                 self.later(host, delay, MachineInput::VolumeEvent(event));
@@ -156,16 +160,16 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// The data path has carried out an order.
+    /// Reports to the node that its data path has completed a request.
     pub(super) fn volume_completed(&mut self, host: HostId, op: OpId, outcome: Outcome) {
         let serves = self.machines[host.index()].node().is_some_and(|d| d.serving == Some(op));
         if serves && outcome == Outcome::Done {
-            self.app_goes_on(host);
+            self.resume_application(host);
         }
         self.completed(host, op, outcome);
     }
 
-    /// The data path told its node something.
+    /// Passes an event from the data path to its node.
     pub(super) fn volume_event(&mut self, host: HostId, event: VolumeEvent) {
         self.fact(Fact::VolumeTold(host, event.clone()));
         self.node_input(host, NodeInput::Volume { module: MODULE, event });
@@ -193,8 +197,9 @@ impl DirectEngine<'_> {
         self.at(self.now.plus_micros(delay), event);
     }
 
-    /// Tries to connect. While the network is cut or the peer's machine is off, the kernel tries
-    /// again; a machine that runs without a daemon refuses at once.
+    /// Tries to connect a stream. The kernel retries for as long as the network is cut or the
+    /// peer's machine is off. If the peer's machine is running without a daemon, the connection is
+    /// refused immediately.
     pub(super) fn stream_opens(
         &mut self,
         from: HostId,
@@ -226,7 +231,7 @@ impl DirectEngine<'_> {
         self.later(from, delay, MachineInput::Connected { stream: id, attempt });
     }
 
-    /// The peer's data path has connected: its stream replaces an earlier one.
+    /// Accepts a connection from the peer's data path. The new stream replaces any earlier stream.
     pub(super) fn incoming(&mut self, host: HostId, stream: StreamId) {
         let Some(daemon) = self.machines[host.index()].node_mut() else { return };
         let old = daemon.stream.replace(stream);
@@ -236,8 +241,8 @@ impl DirectEngine<'_> {
         self.volume_input(host, VolumeInput::Connected);
     }
 
-    /// A connection is established. It is closed at once if the data path has given it up
-    /// meanwhile.
+    /// Handles an established connection. Closes the connection immediately if the data path has
+    /// abandoned this attempt in the meantime.
     pub(super) fn connected(&mut self, host: HostId, stream: StreamId, attempt: u64) {
         let Some(daemon) = self.machines[host.index()].node_mut() else { return };
         if daemon.connecting != Some(attempt) {
@@ -257,7 +262,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// The first chunk in one direction of a stream is due.
+    /// Tries to deliver the next chunk in one direction of a stream.
     pub(super) fn stream_step(&mut self, id: StreamId, side: usize) {
         match self.streams.step(self.now, id, side, &mut self.net) {
             ChunkOutcome::Arrived { chunk, to, next } => {
@@ -288,7 +293,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// One end of a stream learns that it is gone.
+    /// Reports to one end of a stream that the connection is lost.
     pub(super) fn stream_gone(&mut self, id: StreamId, host: HostId) {
         if self.streams.peer(id, host).is_some() {
             self.streams.close(id, host);
@@ -305,14 +310,15 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Closes one end. If `told`, this machine's kernel tells the other end; without that, or
-    /// through a cut, the other end notices only by its own keep-alive.
-    pub(super) fn close_stream(&mut self, host: HostId, id: StreamId, told: bool) {
+    /// Closes one end of a stream. If `notifies_peer` is set and the network is not cut, this
+    /// machine's kernel notifies the other end. Otherwise the other end notices only when its
+    /// keep-alive times out.
+    pub(super) fn close_stream(&mut self, host: HostId, id: StreamId, notifies_peer: bool) {
         let Some(other) = self.streams.close(id, host) else { return };
-        let passes = told && self.net.is_open(0, host, other);
+        let passes = notifies_peer && self.net.is_open(0, host, other);
         let (low, high) = self.net.weather(0, host, other).delay_us;
         let delay = if passes {
-            // After everything that was sent before.
+            // The peer sees the close only after it has received all earlier data.
             self.streams.drained_after(id, host, self.now)
                 + self.machines[host.index()].draw(low, high)
         } else {

@@ -1,4 +1,4 @@
-//! What the engine's queue holds.
+//! The events in the direct engine's queue, and the inputs that they deliver to machines.
 
 use havre_core::{
     effect::{AddressRequest, ModuleCommand, Outcome, ScriptCall, VolumeEvent},
@@ -16,36 +16,36 @@ use crate::{
     volume::{CallAnswer, CallId, VolumeFrame},
 };
 
-/// Something that a machine has to deal with; waits while the machine is paused.
+/// An input that a machine has to process. Inputs are queued while the machine is paused.
 #[derive(Debug, Clone)]
 pub(super) enum MachineInput {
-    /// A datagram came in.
+    /// A datagram has arrived.
     Datagram { net: u8, from: NodeId, message: Box<Message> },
-    /// The deadline of the node has come.
+    /// The node's timer has expired.
     Wake,
-    /// The deadline of the data path has come.
+    /// The data path's timer has expired.
     WakeVolume,
-    /// A disk operation is ready.
+    /// A disk operation has completed.
     Disk(DiskTicket),
-    /// A script ends by itself.
+    /// A script exits.
     ScriptEnds { op: OpId },
-    /// A script has run for as long as it may.
+    /// A script has reached its time limit.
     ScriptLimit { op: OpId },
     /// The processes that scripts left behind are killed.
     Killed { op: OpId },
-    /// An order about addresses takes effect.
+    /// A request to change the virtual IP addresses takes effect.
     Address { op: OpId, request: AddressRequest, tries: u32 },
-    /// An order about the packet filter takes effect.
+    /// A request to change the packet filter takes effect.
     Filter { op: OpId, request: FilterRequest },
-    /// A ping was answered, or not.
+    /// A ping has received a reply or has timed out.
     Pinged { op: OpId, reached: bool },
-    /// A question of a checker is answered.
+    /// A checker's probe has completed.
     Probed { op: OpId },
-    /// The system reports a change that a checker watches.
+    /// The system reports that something has changed which a checker is watching.
     Watched { checker: CheckerId },
-    /// A detector outside gives an order.
+    /// An external failure detector sends a command.
     CommandBy(ModuleCommand),
-    /// A chunk of a stream came in.
+    /// A chunk of a stream has arrived.
     Chunk { stream: StreamId, frame: Box<VolumeFrame> },
     /// The peer's data path connected.
     Incoming { stream: StreamId },
@@ -53,31 +53,33 @@ pub(super) enum MachineInput {
     Connected { stream: StreamId, attempt: u64 },
     /// A connection that the data path asked for failed.
     NotConnected { attempt: u64 },
-    /// The data path answers the application.
+    /// The data path replies to a call of the application.
     Answered { id: CallId, answer: CallAnswer },
-    /// The data path has carried out an order.
+    /// The data path has completed a request.
     VolumeCompleted { op: OpId, outcome: Outcome },
-    /// The data path has news.
+    /// The data path reports an event.
     VolumeEvent(VolumeEvent),
-    /// A stream is gone.
+    /// A stream was closed or has broken.
     Closed { stream: StreamId },
-    /// An administrator gives an order.
+    /// An administrator sends a command.
     Command(ModuleCommand),
-    /// The module leaves the node and joins it again.
+    /// The module is removed from the node and installed again.
     Reinstall,
-    /// Something for a daemon that runs in the turmoil engine.
+    /// Network input for a daemon that runs in the turmoil engine.
     Hosted(Inbound),
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum SimulatedEvent {
-    /// Work for a machine; dropped if its daemon has restarted since.
+    /// An input for a machine. If the daemon restarts before the input is due, the input is
+    /// dropped.
     Host {
         host: HostId,
         run: u32,
         work: MachineInput,
     },
-    /// A machine that was paused or is slow takes the next input that waits.
+    /// A machine processes its next queued input. Inputs queue up on a machine that is slowed or
+    /// was paused.
     Turn {
         host: HostId,
         run: u32,
@@ -97,12 +99,12 @@ pub(super) enum SimulatedEvent {
         to: HostId,
         since: SimTime,
     },
-    /// The first chunk in one direction of a stream is due.
+    /// The next chunk in one direction of a stream is due for delivery.
     Stream {
         id: StreamId,
         side: usize,
     },
-    /// One end of a stream learns that it is gone.
+    /// One end of a stream detects that the connection is lost.
     StreamGone {
         id: StreamId,
         host: HostId,
@@ -111,11 +113,11 @@ pub(super) enum SimulatedEvent {
     Client,
     /// A step of the plan fires.
     Step(usize),
-    /// The span of a step is over.
+    /// The duration of a step has elapsed, so its fault ends.
     Undo(usize, HostId),
-    /// The condition of a step is looked at again.
+    /// The conditions of a step are evaluated again.
     Check(usize),
-    /// The power fails inside a disk operation, as a step ordered.
+    /// The power fails during a disk operation, as a step requested.
     PowerFails {
         host: HostId,
         run: u32,
@@ -124,30 +126,30 @@ pub(super) enum SimulatedEvent {
     PowerReturns(HostId),
     /// The service manager starts the daemon again.
     DaemonStarts(HostId),
-    /// A paused machine goes on.
+    /// A paused machine resumes.
     Resume {
         host: HostId,
         pause: u32,
     },
-    /// The kernel removes an address that nobody renews.
+    /// The kernel removes a virtual IP address because the daemon has stopped renewing it.
     AddressExpires {
         host: HostId,
         boot: u32,
     },
-    /// The deadline that a guard process was given has come.
+    /// The deadline of a watchdog process has expired.
     Watchdog {
         host: HostId,
         until: Instant,
     },
     /// An administrator starts a module that is stopped.
     StartIfStopped(HostId),
-    /// An administrator decides between two copies that went on separately.
+    /// An administrator chooses between two diverged copies.
     ChooseIfDiverged,
     /// Clients of a farm connect.
     FarmClients,
-    /// Clients of a farm send.
+    /// Clients of a farm send packets on their open connections.
     FarmPackets,
-    /// A node of a farm is told its connections.
+    /// A farm node receives the periodic report about its connections.
     FarmLooks(HostId),
     /// The run is over.
     End,

@@ -1,8 +1,10 @@
-//! A farm's clients, and what each node's packet filter lets in.
+//! Simulates the clients of a farm and the packet filter of each node.
 //!
-//! Packets of a client reach every node (`vmac_invisible`); each node's kernel judges by its own
-//! table: a new connection is taken by the owner of its bucket, a packet of a connection that the
-//! owner does not know is answered with a reset unless others may hold it.
+//! All nodes of a farm share one virtual IP address, so a client's packets reach every node
+//! (`vmac_invisible`). Each client is hashed to a *bucket*, and each bucket is owned by a node.
+//! Each node's kernel filters packets with its own table of bucket owners. The owner of a bucket
+//! accepts new connections. The owner replies with a reset to a packet of an unknown connection,
+//! unless another node may still hold that connection.
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
@@ -31,42 +33,44 @@ use crate::{
     time::{SimTime, micros},
 };
 
-/// Most clients that wait for a node.
+/// The maximum number of clients that are waiting to connect.
 const WAITING_MAX: usize = 64;
-/// Pause between two attempts of a client.
+/// The interval between two connection attempts of a client.
 const RETRY: Duration = Duration::from_millis(250);
-/// Pause between two packets of a connection.
+/// The interval between two packets of a connection.
 const PACKET: Duration = Duration::from_millis(100);
-/// Time in which a node is heard again after its daemon was away.
-const KNOWN_AGAIN: Duration = Duration::from_secs(2);
-/// Pause between two looks of a node at its connections.
-const LOOK: Duration = Duration::from_secs(1);
-/// Loss, per million messages, from which two nodes do not count as connected.
+/// The time that other nodes may need to detect that a node's daemon is running again.
+const REJOIN_TIME: Duration = Duration::from_secs(2);
+/// The interval at which a node receives a report about its connections.
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+/// At or above this loss rate, in messages per million, two nodes count as disconnected.
 const ROUGH_PPM: u32 = 60_000;
-/// Delay, in microseconds, from which two nodes do not count as connected.
+/// At or above this delay, in microseconds, two nodes count as disconnected.
 const SLOW_US: u64 = 40_000;
 
-/// The virtual address of the farm.
+/// The virtual IP address of the farm.
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 100));
 
-/// The clients of a farm, and when each pair of nodes was last disconnected.
+/// The clients of a farm, and the time at which each pair of nodes was last disconnected.
 #[derive(Debug, Clone)]
 pub(super) struct FarmClients {
     chance: Chance,
     turns: u64,
     waiting: Vec<(u32, SimTime)>,
     connections: Vec<SimulatedConnection>,
-    apart_at: BTreeMap<(HostId, HostId), SimTime>,
-    /// When a node could last not be heard because it or its daemon did not run.
-    silent_at: BTreeMap<HostId, SimTime>,
+    disconnected_at: BTreeMap<(HostId, HostId), SimTime>,
+    /// For each node, the last time at which its machine or its daemon was not running. The node
+    /// sent no heartbeats then.
+    down_at: BTreeMap<HostId, SimTime>,
 }
 
 #[derive(Debug, Clone)]
 struct SimulatedConnection {
     client: u32,
     host: HostId,
-    /// How often the application and the address had been started when the client connected. If
-    /// either has been started again since, the connection is lost.
+    /// The node's counters `app_lives` and `address_sets`, as they were when the client connected.
+    /// If either has changed, the application was restarted or the virtual IP was set again, so the
+    /// connection is lost.
     life: (u32, u32),
     ends: SimTime,
 }
@@ -78,8 +82,8 @@ impl FarmClients {
             turns: 0,
             waiting: Vec::new(),
             connections: Vec::new(),
-            apart_at: BTreeMap::new(),
-            silent_at: BTreeMap::new(),
+            disconnected_at: BTreeMap::new(),
+            down_at: BTreeMap::new(),
         }
     }
 }
@@ -89,13 +93,13 @@ fn identity(client: u32) -> PacketSource {
     PacketSource { addr: IpAddr::from(client.to_be_bytes()), port, ipid: 0 }
 }
 
-fn question(client: u32) -> PacketQuestion {
+fn packet_from(client: u32) -> PacketQuestion {
     let protocol = module::RuleProtocol::Tcp;
     PacketQuestion { client: identity(client), addr: ADDRESS, protocol, port: 80 }
 }
 
 impl DirectEngine<'_> {
-    /// Schedules the clients and the looks of a farm.
+    /// Schedules the first client events and connection reports of a farm.
     pub(super) fn begin_farm(&mut self) {
         if self.plan.setup.farm.is_none() {
             return;
@@ -107,7 +111,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// New clients come, and those that wait try again.
+    /// Lets a new client connect, and lets the waiting clients retry.
     pub(super) fn farm_clients(&mut self) {
         let Some(FarmSetup { clients_every, .. }) = self.plan.setup.farm else { return };
         let every = micros(clients_every).max(1_000);
@@ -161,7 +165,7 @@ impl DirectEngine<'_> {
         (os.app_lives, os.address_sets)
     }
 
-    /// Whether packets of clients reach the node and answers come back.
+    /// Returns whether client packets reach the node and its replies reach the clients.
     fn is_reached(&self, host: HostId) -> bool {
         let machine = &self.machines[host.index()];
         let open = self.net.is_open(0, HostId::C, host) && self.net.is_open(0, host, HostId::C);
@@ -175,20 +179,20 @@ impl DirectEngine<'_> {
         valid.then_some(table)
     }
 
-    /// Whether the filter of a node accepts the client as the owner of its bucket.
+    /// Returns whether the node's filter table names the node as the owner of the client's bucket.
     fn owns(&self, host: HostId, client: u32) -> bool {
         self.table(host).is_some_and(|table| {
-            let found = explain(table, question(client));
+            let found = explain(table, packet_from(client));
             matches!(found, Explanation::Shared { owner, .. } if owner == Some(table.local))
         })
     }
 
-    /// Ends the connections that are over, were lost, or are reset by another node.
+    /// Removes the connections that have finished, were lost, or are reset by another node.
     pub(super) fn farm_packets(&mut self) {
         self.at(self.now + PACKET, SimulatedEvent::FarmPackets);
         for host in self.plan.setup.nodes() {
             if !self.daemon_runs(host) || !self.machines[host.index()].is_live() {
-                self.farm.silent_at.insert(host, self.now);
+                self.farm.down_at.insert(host, self.now);
             }
         }
         let connections = std::mem::take(&mut self.farm.connections);
@@ -216,8 +220,8 @@ impl DirectEngine<'_> {
                     && machine.is_live()
                     && self.resets(*host, connection.client)
             };
-            let silent = self.farm.silent_at.get(&connection.host);
-            let heard = silent.is_none_or(|at| self.now.since(*at) >= KNOWN_AGAIN);
+            let silent = self.farm.down_at.get(&connection.host);
+            let heard = silent.is_none_or(|at| self.now.since(*at) >= REJOIN_TIME);
             match self.plan.setup.nodes().into_iter().find(resets) {
                 Some(_) if !heard => facts.push(Fact::Lost(connection.client, connection.host)),
                 Some(by) => facts.push(Fact::Reset(connection.client, connection.host, by)),
@@ -228,19 +232,20 @@ impl DirectEngine<'_> {
         facts.into_iter().for_each(|fact| self.fact(fact));
     }
 
-    /// Whether a node that does not know the client's connection answers it with a reset.
+    /// Returns whether `host`, which does not know the client's connection, would reset it.
     fn resets(&self, host: HostId, client: u32) -> bool {
         let Some(table) = self.table(host).filter(|_| self.is_reached(host)) else { return false };
         matches!(
-            explain(table, question(client)),
+            explain(table, packet_from(client)),
             Explanation::Shared { owner, holders, .. }
                 if owner == Some(table.local) && holders.is_empty()
         )
     }
 
-    /// Tells a node its connections, and which of them are in buckets that another node owns.
+    /// Reports a node's connections to that node. The report gives their number, and lists the
+    /// buckets that contain such connections but belong to other nodes.
     pub(super) fn farm_looks(&mut self, host: HostId) {
-        self.at(self.now + LOOK, SimulatedEvent::FarmLooks(host));
+        self.at(self.now + REPORT_PERIOD, SimulatedEvent::FarmLooks(host));
         let machine = &self.machines[host.index()];
         let Some(table) = machine.os.filter.as_deref().filter(|_| machine.is_live()) else {
             return;
@@ -251,7 +256,7 @@ impl DirectEngine<'_> {
         for connection in here {
             established += 1;
             if let Explanation::Shared { bucket, owner, .. } =
-                explain(table, question(connection.client))
+                explain(table, packet_from(connection.client))
                 && owner != Some(table.local)
                 && let Some(group) = foreign.first_mut()
             {
@@ -262,12 +267,12 @@ impl DirectEngine<'_> {
         self.node_input(host, NodeInput::Filter { module: MODULE, event });
     }
 
-    /// Whether a connection of a client is on a node.
+    /// Returns whether the node has at least one client connection.
     pub(super) fn is_connected(&self, host: HostId) -> bool {
         self.farm.connections.iter().any(|connection| connection.host == host)
     }
 
-    /// The buckets in which a node takes new clients now.
+    /// Returns the buckets in which a node currently accepts new clients.
     pub(super) fn taken_by(&self, host: HostId) -> BucketSet {
         let machine = &self.machines[host.index()];
         if !machine.is_live() || !machine.os.address {
@@ -290,8 +295,8 @@ impl DirectEngine<'_> {
         nets.next().is_some() && prompt(one) && prompt(other) && heard
     }
 
-    /// Whether `to` may count `from` as down although it runs: for almost the heartbeat timeout,
-    /// every network has lost all its messages.
+    /// Returns whether `to` may consider `from` down although `from` is running. That is the case
+    /// if every network has lost all messages from `from` for almost the whole heartbeat timeout.
     fn is_muted(&self, from: HostId, to: HostId) -> bool {
         let long = self.plan.setup.timeout * 15 / 16;
         let muted = |net| {
@@ -301,8 +306,9 @@ impl DirectEngine<'_> {
         (0..self.plan.setup.nets.clamp(1, NETS_MAX as u8)).all(muted)
     }
 
-    /// Notes which nodes are disconnected; to be called before and after anything that changes it.
-    pub(super) fn note_apart(&mut self) {
+    /// Records which pairs of nodes are disconnected. Call this before and after every change that
+    /// can affect connectivity.
+    pub(super) fn note_disconnections(&mut self) {
         if self.plan.setup.farm.is_none() {
             return;
         }
@@ -310,23 +316,23 @@ impl DirectEngine<'_> {
         for (index, one) in nodes.iter().enumerate() {
             for other in &nodes[..index] {
                 if !self.are_joined(*one, *other) {
-                    self.farm.apart_at.insert((*other, *one), self.now);
+                    self.farm.disconnected_at.insert((*other, *one), self.now);
                 }
             }
         }
     }
 
-    /// For how long two nodes have been connected without a break.
+    /// Returns how long two nodes have been connected without interruption.
     pub(super) fn joined_since(&self, one: HostId, other: HostId) -> Duration {
         if !self.are_joined(one, other) {
             return Duration::ZERO;
         }
         let pair = (one.min(other), one.max(other));
-        let since = self.farm.apart_at.get(&pair).copied().unwrap_or(SimTime::ZERO);
+        let since = self.farm.disconnected_at.get(&pair).copied().unwrap_or(SimTime::ZERO);
         self.now.since(since)
     }
 
-    /// Which script starts the application, and which stops it.
+    /// Returns the scripts that start and stop the application.
     pub(super) const fn app_scripts(&self) -> (ScriptName, ScriptName) {
         if self.plan.setup.farm.is_some() {
             (ScriptName::StartBoth, ScriptName::StopBoth)
@@ -336,7 +342,8 @@ impl DirectEngine<'_> {
     }
 }
 
-/// The configuration of a node of a farm, by way of the files that people write.
+/// Builds the configuration of a farm node by generating and parsing `cluster.xml` and
+/// `userconfig.xml`.
 pub(super) fn node_config(setup: &ClusterSetup, farm: &FarmSetup, host: HostId) -> NodeConfig {
     let lan = |net: u8| {
         let member = |n: u8| format!("<node name=\"n{}\" addr=\"10.0.{net}.{}\"/>", n + 1, n + 1);
@@ -365,7 +372,7 @@ pub(super) fn node_config(setup: &ClusterSetup, farm: &FarmSetup, host: HostId) 
     );
     let read = module::parse(Path::new("userconfig.xml"), &text, &cluster, &BTreeMap::new());
     let config = read.unwrap_or_else(|errors| panic!("a farm's configuration: {errors}")).value;
-    assert!(config.service.mode == ServiceMode::Farm, "what was written was read");
+    assert!(config.service.mode == ServiceMode::Farm, "the generated file configures a farm");
     let module = ModuleSetup { name: "web".into(), signature: 0xfa53, config };
     NodeConfig { cluster, node: node_of(host), modules: BTreeMap::from([(MODULE, module)]) }
 }

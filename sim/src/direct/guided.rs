@@ -1,5 +1,5 @@
-//! A cluster that a test leads: it lets time pass, performs steps of scenarios when it wants them,
-//! and looks at what was done.
+//! A simulated cluster that a test controls step by step. The test advances the time, performs
+//! scenario actions whenever it chooses, and inspects the results.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ use crate::{
 pub struct GuidedCluster(DirectEngine<'static>);
 
 impl GuidedCluster {
-    /// Starts the daemons of a plan, whose memory is never freed.
+    /// Starts the daemons of a plan. The plan's memory is leaked.
     pub fn new(plan: RunPlan, seed: u64) -> Self {
         let options = RunOptions { record: true, stop_at_violation: false };
         let mut direct = DirectEngine::new(Box::leak(Box::new(plan)), seed, options);
@@ -43,7 +43,7 @@ impl GuidedCluster {
         self.0.now
     }
 
-    /// Lets the next event happen.
+    /// Handles the next event.
     pub fn step(&mut self) {
         assert!(self.0.step(), "a cluster always has something to do");
     }
@@ -53,7 +53,7 @@ impl GuidedCluster {
         self.0.advance(until);
     }
 
-    /// Performs what a step of a scenario does, now. A fault lasts until another step ends it.
+    /// Performs the action of a scenario step now. A fault lasts until another action ends it.
     pub fn act(&mut self, action: &PlanAction) {
         self.0.act_now(action);
     }
@@ -62,12 +62,12 @@ impl GuidedCluster {
         self.0.holds(condition)
     }
 
-    /// The states of all nodes, for messages.
+    /// Describes the state of each node, for use in failure messages.
     pub fn cluster_status(&self) -> String {
         self.0.cluster_status()
     }
 
-    /// Tells a node something that no step can bring about.
+    /// Passes an input directly to a node. Use this for inputs that no scenario step can cause.
     pub fn tell(&mut self, host: HostId, input: NodeInput) {
         self.0.node_input(host, input);
     }
@@ -76,13 +76,14 @@ impl GuidedCluster {
         self.0.ask_node(host, command);
     }
 
-    /// What the module of a node is configured with when its daemon starts.
+    /// Returns the module configuration with which the node's daemon starts.
     pub fn setup(&self, host: HostId) -> ModuleSetup {
         let (mut config, _) = daemon_config(self.0.plan, host, false);
         config.modules.remove(&MODULE).expect("every node has the module")
     }
 
-    /// Makes a module another one of those of a running node, with what is durable of it there.
+    /// Installs a module on a running node. If the node's disk holds records of that module, the
+    /// module starts with them.
     pub fn install(&mut self, host: HostId, module: ModuleId, setup: ModuleSetup) {
         let saved = Box::new(saved_state(&self.0.machines[host.index()]).of(module));
         let ModuleSetup { name, signature, config } = setup;
@@ -90,24 +91,24 @@ impl GuidedCluster {
         self.ask(host, Command::Install { module, name, signature, config, saved });
     }
 
-    /// The deciding machines of all nodes whose daemon runs.
-    pub fn deciders(&mut self) -> impl Iterator<Item = &mut Node> {
+    /// Returns the state machine of each node whose daemon is running.
+    pub fn state_machines(&mut self) -> impl Iterator<Item = &mut Node> {
         self.0.machines.iter_mut().filter_map(|m| m.node_mut()).map(|daemon| &mut daemon.node)
     }
 
-    /// What a node reports of all its modules, if its daemon runs.
+    /// Returns the status of a node and its modules, or `None` if its daemon is not running.
     pub fn node_status(&self, host: HostId) -> Option<NodeStatus> {
         let machine = &self.0.machines[host.index()];
         machine.node().map(|daemon| daemon.node.status(machine.clock.local(self.0.now)))
     }
 
-    /// When the guard of a node stops what runs there.
+    /// Returns the time at which the node's watchdog will stop the application.
     pub fn watchdog_deadline(&self, host: HostId) -> Option<SimTime> {
         let machine = &self.0.machines[host.index()];
         machine.os.watchdog.map(|until| machine.clock.when(until))
     }
 
-    /// Lets a machine stand still with its clock, as a virtual one that its host pauses.
+    /// Freezes a machine and its clock for `span`, as when a hypervisor suspends a virtual machine.
     pub fn suspend(&mut self, host: HostId, span: Duration) {
         let shown = self.0.machines[host.index()].clock.local(self.0.now);
         let pause = self.0.pause(host);
@@ -117,13 +118,14 @@ impl GuidedCluster {
         self.0.resume(host, pause);
     }
 
-    /// What a look at the replicated directories of a machine finds until its power fails; `None`:
-    /// what is there.
+    /// Makes every inspection of the machine's replicated directories return `found`, until the
+    /// machine loses power. `None` removes the override.
     pub fn finds(&mut self, host: HostId, found: Option<Outcome>) {
         self.0.machines[host.index()].os.found = found;
     }
 
-    /// Why a machine can set neither addresses nor packet filters until its power fails, if so.
+    /// Makes a machine unable to set virtual IP addresses and packet filters, until it loses power.
+    /// Each attempt fails with the reason `what`. `None` removes the fault.
     pub fn lacks(&mut self, host: HostId, what: Option<&str>) {
         self.0.machines[host.index()].os.lacks = what.map(str::to_owned);
     }
@@ -136,17 +138,17 @@ impl GuidedCluster {
         self.0.machines[host.index()].os.filter.as_deref()
     }
 
-    /// What may be looked at from outside.
+    /// Returns a read-only view of the cluster.
     pub fn world(&self) -> &dyn ObservedCluster {
         &self.0
     }
 
-    /// Everything that has happened.
+    /// Returns all facts so far, with their times.
     pub fn timeline(&self) -> &[(SimTime, Fact)] {
         &self.0.timeline
     }
 
-    /// The properties of the plan that did not hold.
+    /// Returns the violations of the plan's properties so far.
     pub fn violations(&self) -> &[Violation] {
         self.0.oracle().violations()
     }

@@ -1,8 +1,9 @@
-//! Machines whose daemons run in the turmoil engine: this side of the [`DaemonPort`].
+//! Connects the direct engine to daemons that run in the turmoil engine. This file is the direct
+//! engine's side of the [`DaemonPort`].
 //!
-//! Such a daemon is called hosted. Everything else stays in the direct engine: power, clocks,
-//! disks, scripts, addresses, the network's faults, the client and the plan. A fault therefore
-//! means the same in both engines.
+//! A daemon that runs in the turmoil engine is called *hosted*. The direct engine still simulates
+//! everything around the daemon: power, clocks, disks, scripts, addresses, network faults, the
+//! client and the plan. A fault therefore has the same meaning in both engines.
 
 use std::{collections::BTreeMap, net::SocketAddr, rc::Rc};
 
@@ -35,10 +36,10 @@ use crate::{
     volume::VolumeInput,
 };
 
-/// Pause between two looks at a blocked stream.
+/// If a stream segment is lost or blocked, it is retransmitted at this interval.
 const RETRY_US: u64 = 200_000;
-/// Pause between two attempts of a connecting kernel.
-const KNOCK_RETRY_US: u64 = 1_000_000;
+/// The interval at which the kernel retries a connection attempt.
+const CONNECT_RETRY_US: u64 = 1_000_000;
 
 /// A daemon that runs in the turmoil engine.
 #[derive(Clone)]
@@ -46,9 +47,10 @@ pub(super) struct HostedDaemon {
     pub(super) port: Rc<DaemonPort>,
     store: RecordQueue<(OpId, SavedRecord)>,
     volume_io: NumberedOperations<u64>,
-    /// When the alarms of the node and of the data path ring.
+    /// When the two timers will fire. Index 0 is the node's timer, and index 1 is the data path's
+    /// timer.
     wakes: [Option<SimTime>; 2],
-    gates: BTreeMap<u64, IncomingStream>,
+    incoming_streams: BTreeMap<u64, IncomingStream>,
 }
 
 /// Delays and blocks the segments of one incoming stream.
@@ -61,7 +63,7 @@ struct IncomingStream {
     blocked_since: Option<SimTime>,
 }
 
-/// Something that arrives from the network for a hosted daemon.
+/// A network event for a hosted daemon.
 #[derive(Debug, Clone)]
 pub(super) enum Inbound {
     Datagram { net: u8, from: HostId, bytes: Vec<u8> },
@@ -73,27 +75,27 @@ pub(super) enum Inbound {
 /// A change that the turmoil engine has to make to one of its hosts.
 #[derive(Clone)]
 pub(crate) enum HostChange {
-    /// Its daemon starts with this port.
+    /// The host's daemon starts and uses this port.
     Starts(Rc<DaemonPort>),
-    /// Its daemon dies, its kernel lives.
+    /// The host's daemon dies, but its kernel keeps running.
     Dies,
     PowerFails,
-    /// A copy of its machine boots on a new host.
+    /// A clone of the host's machine boots on a new host.
     Cloned(Box<turmoil::CloneStart>),
 }
 
-/// What this engine notes for the turmoil engine.
+/// The extra state that the direct engine keeps when its daemons are hosted.
 #[derive(Default)]
 pub(super) struct HostedState {
     changes: Vec<(HostId, HostChange)>,
-    fates: BTreeMap<(u8, HostId, HostId, u64), Arrivals>,
+    arrivals_by_datagram: BTreeMap<(u8, HostId, HostId, u64), Arrivals>,
 }
 
-/// Everything around the daemons, as the turmoil engine uses it.
+/// The simulated environment of the hosted daemons. The turmoil engine drives it through this type.
 pub(crate) struct HostedCluster<'p>(DirectEngine<'p>);
 
 impl<'p> HostedCluster<'p> {
-    /// Sets a plan up and lets its daemons start.
+    /// Sets up the cluster of a plan and starts its daemons.
     pub(crate) fn new(plan: &'p RunPlan, seed: u64, options: RunOptions) -> Self {
         let mut direct = DirectEngine::new(plan, seed, options);
         direct.hosting = Some(HostedState::default());
@@ -105,7 +107,7 @@ impl<'p> HostedCluster<'p> {
         self.0.ended
     }
 
-    /// Lets everything happen up to this moment.
+    /// Handles all events up to `until`, and updates the clock of each daemon.
     pub(crate) fn advance(&mut self, until: SimTime) {
         let direct = &mut self.0;
         direct.advance(until);
@@ -116,7 +118,7 @@ impl<'p> HostedCluster<'p> {
         }
     }
 
-    /// The changes to hosts since the last call.
+    /// Returns the changes to hosts since the last call.
     pub(crate) fn changes(&mut self) -> Vec<(HostId, HostChange)> {
         self.0.hosting.as_mut().map_or_else(Vec::new, |h| std::mem::take(&mut h.changes))
     }
@@ -128,20 +130,21 @@ impl<'p> HostedCluster<'p> {
         }
     }
 
-    /// Carries out what the daemons asked for in the last tick, and schedules their alarms.
-    pub(crate) fn read_desks(&mut self) {
+    /// Performs the requests that the daemons made during the last tick, and schedules their
+    /// timers.
+    pub(crate) fn perform_requests(&mut self) {
         for host in self.0.plan.setup.daemons() {
             let Some(port) = self.port(host) else { continue };
-            for wish in port.take_wishes() {
+            for daemon_request in port.take_requests() {
                 if self.0.machines[host.index()].run == port.run {
-                    self.0.fulfil(host, wish);
+                    self.0.perform_request(host, daemon_request);
                 }
             }
             self.0.set_alarms(host);
         }
     }
 
-    /// The code under test panicked.
+    /// Reports a panic in the code under test as a violation, and ends the run.
     pub(crate) fn panicked(&mut self, text: String) {
         self.0.violated(crate::expect::Property::NoPanic, text);
         self.0.ended = true;
@@ -170,7 +173,7 @@ impl DirectEngine<'_> {
             .disk
             .peek_file(WITNESS_FILE)
             .and_then(|bytes| serde_json::from_slice(bytes).ok());
-        let birth = DaemonStart {
+        let daemon_start = DaemonStart {
             node,
             secret,
             incarnation: Incarnation(secret | 1),
@@ -178,29 +181,32 @@ impl DirectEngine<'_> {
             witness,
         };
         let now = machine.clock.local(self.now);
-        let port = DaemonPort::new(host, machine.run, now, birth, machine.os.distrusts_cache);
+        let port =
+            DaemonPort::new(host, machine.run, now, daemon_start, machine.os.distrusts_cache);
         machine.daemon = Daemon::Hosted(Box::new(HostedDaemon {
             port: Rc::clone(&port),
             store: RecordQueue::default(),
             volume_io: NumberedOperations::default(),
             wakes: [None; 2],
-            gates: BTreeMap::new(),
+            incoming_streams: BTreeMap::new(),
         }));
         self.hosted_changes(host, HostChange::Starts(port));
     }
 
-    /// Tells the turmoil engine of a change to one of its hosts; does nothing without that engine.
+    /// Queues a host change for the turmoil engine. Does nothing if the daemons are not hosted.
     pub(super) fn hosted_changes(&mut self, host: HostId, change: HostChange) {
         let Some(hosting) = &mut self.hosting else { return };
-        let told = !matches!(change, HostChange::PowerFails);
+        let keeps_power = !matches!(change, HostChange::PowerFails);
         hosting.changes.push((host, change));
-        if told {
+        if keeps_power {
             return;
         }
-        // The other ends of the host's streams are not told: their keep-alive notices.
+        // A power cut does not close the host's streams. Each peer notices the loss only when its
+        // keep-alive times out.
         for other in self.plan.setup.nodes().into_iter().filter(|other| *other != host) {
             let streams: Vec<u64> = self.hosted(other).map_or_else(Vec::new, |daemon| {
-                let of = daemon.gates.iter().filter(|(_, gate)| gate.from == host);
+                let of =
+                    daemon.incoming_streams.iter().filter(|(_, incoming)| incoming.from == host);
                 of.map(|(stream, _)| *stream).collect()
             });
             for stream in streams {
@@ -210,7 +216,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// The status of a hosted node.
+    /// Returns the status of a hosted node.
     pub(super) fn hosted_status(&self, host: HostId) -> Option<NodeStatus> {
         let machine = &self.machines[host.index()];
         let Daemon::Hosted(daemon) = &machine.daemon else { return None };
@@ -218,13 +224,13 @@ impl DirectEngine<'_> {
         daemon.port.with_node(|node| node.status(now))
     }
 
-    /// State and phase that the module on a hosted node shows.
+    /// Returns the state and phase of the module on a hosted node.
     pub(super) fn hosted_shows(&self, host: HostId) -> Option<(State, Phase)> {
         let Daemon::Hosted(daemon) = &self.machines[host.index()].daemon else { return None };
         daemon.port.with_node(|node| node.shown(MODULE))?
     }
 
-    /// Passes an input to a hosted node. Returns false if the host has none.
+    /// Passes an input to a hosted node. Returns `false` if the host has no hosted daemon.
     pub(super) fn hosted_input(&mut self, host: HostId, input: &NodeInput) -> bool {
         let Some(daemon) = self.hosted(host) else { return false };
         match input {
@@ -235,7 +241,8 @@ impl DirectEngine<'_> {
         true
     }
 
-    /// Passes an input to a hosted data path. Returns the input itself if the host has none.
+    /// Passes an input to a hosted data path. If the host has no hosted daemon, gives the input
+    /// back to the caller.
     pub(super) fn hosted_volume(
         &mut self,
         host: HostId,
@@ -250,7 +257,8 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Rings the alarm of a hosted node (0) or data path (1). Returns false if the host has none.
+    /// Fires the timer of a hosted node (`which` is 0) or of its data path (`which` is 1). Returns
+    /// `false` if the host has no hosted daemon.
     pub(super) fn hosted_wakes(&mut self, host: HostId, which: usize) -> bool {
         let Some(daemon) = self.hosted(host) else { return false };
         daemon.wakes[which] = None;
@@ -278,7 +286,8 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Passes an administrator's order to a hosted node. Returns false if the host has none.
+    /// Passes an administrator's command to a hosted node. Returns `false` if the host has no
+    /// hosted daemon.
     pub(super) fn hosted_command(&mut self, host: HostId, command: ModuleCommand) -> bool {
         if self.hosted(host).is_none() {
             return false;
@@ -291,7 +300,7 @@ impl DirectEngine<'_> {
         true
     }
 
-    /// Takes the result of a disk operation of a hosted daemon.
+    /// Handles the result of a hosted daemon's disk operation.
     pub(super) fn hosted_disk_ready(&mut self, host: HostId, ticket: DiskTicket, done: DiskDone) {
         let now = self.now;
         let machine = &mut self.machines[host.index()];
@@ -327,8 +336,8 @@ impl DirectEngine<'_> {
         self.completed(host, op, outcome);
     }
 
-    fn fulfil(&mut self, host: HostId, wish: DaemonRequest) {
-        match wish {
+    fn perform_request(&mut self, host: HostId, daemon_request: DaemonRequest) {
+        match daemon_request {
             DaemonRequest::Persist { op, record } => self.hosted_persists(host, op, record),
             DaemonRequest::Script { op, call } => self.run_script(host, op, call),
             DaemonRequest::KillScripts { op } => self.kill_scripts(host, op),
@@ -344,7 +353,7 @@ impl DirectEngine<'_> {
             DaemonRequest::Watchdog(until) => self.watchdog(host, until),
             DaemonRequest::Event(event) => self.fact(Fact::Event(host, event)),
             DaemonRequest::Commanded(request) => self.fact(Fact::VolumeCommanded(host, request)),
-            DaemonRequest::Serves => self.app_goes_on(host),
+            DaemonRequest::Serves => self.resume_application(host),
             DaemonRequest::Told(volume_event) => self.fact(Fact::VolumeTold(host, volume_event)),
             DaemonRequest::Called { id, answer } => self.answered(host, id, answer),
             DaemonRequest::Answered(Answer::Refused(why)) => {
@@ -359,7 +368,7 @@ impl DirectEngine<'_> {
                 }
                 self.await_disk(host, Some(submitted));
             }
-            wish => self.carry(host, wish),
+            daemon_request => self.perform_network_request(host, daemon_request),
         }
     }
 
@@ -379,23 +388,22 @@ impl DirectEngine<'_> {
         self.await_disk(host, submitted);
     }
 
-    /// Carries out requests about the network.
-    fn carry(&mut self, host: HostId, wish: DaemonRequest) {
+    /// Performs a daemon's network request.
+    fn perform_network_request(&mut self, host: HostId, daemon_request: DaemonRequest) {
         let now = self.now;
-        match wish {
+        match daemon_request {
             DaemonRequest::Sent { net, to, number } => {
-                let fate = self.net.send(now, net, host, to);
+                let arrivals = self.net.send(now, net, host, to);
                 if let Some(hosting) = &mut self.hosting {
-                    hosting.fates.insert((net, host, to, number), fate);
+                    hosting.arrivals_by_datagram.insert((net, host, to, number), arrivals);
                 }
             }
             DaemonRequest::Came { net, from, number, bytes } => {
-                let fate = self
-                    .hosting
-                    .as_mut()
-                    .and_then(|hosting| hosting.fates.remove(&(net, from, host, number)));
+                let arrivals = self.hosting.as_mut().and_then(|hosting| {
+                    hosting.arrivals_by_datagram.remove(&(net, from, host, number))
+                });
                 let run = self.machines[host.index()].run;
-                for at in fate.into_iter().flatten().flatten() {
+                for at in arrivals.into_iter().flatten().flatten() {
                     let inbound = Inbound::Datagram { net, from, bytes: bytes.clone() };
                     let work = MachineInput::Hosted(inbound);
                     self.at(at, SimulatedEvent::Host { host, run, work });
@@ -409,7 +417,7 @@ impl DirectEngine<'_> {
             DaemonRequest::Segment { stream, from } => self.segment_came(host, stream, from),
             DaemonRequest::Left { stream } => {
                 if let Some(daemon) = self.hosted(host) {
-                    daemon.gates.remove(&stream);
+                    daemon.incoming_streams.remove(&stream);
                 }
             }
             _ => {}
@@ -423,29 +431,29 @@ impl DirectEngine<'_> {
         let run = self.machines[host.index()].run;
         let which = (u64::from(run) << 32 | stream) * 8 + u64::from(host.0);
         let Some(daemon) = self.hosted(host) else { return };
-        let gate = daemon.gates.entry(stream).or_insert_with(|| IncomingStream {
+        let incoming = daemon.incoming_streams.entry(stream).or_insert_with(|| IncomingStream {
             from,
             delay: Chance::new(seed, DrawPurpose::StreamDelay, which),
             segments: 0,
             last: SimTime::ZERO,
             blocked_since: None,
         });
-        let number = gate.segments;
-        gate.segments += 1;
+        let number = incoming.segments;
+        incoming.segments += 1;
         let (low, high) = weather.delay_us;
-        let mut delay = gate.delay.between(number, low, high).max(1);
+        let mut delay = incoming.delay.between(number, low, high).max(1);
         let mut again = 0;
-        while again < 5 && gate.delay.child(number).hits(again, weather.loss_ppm) {
+        while again < 5 && incoming.delay.child(number).hits(again, weather.loss_ppm) {
             delay += RETRY_US;
             again += 1;
         }
-        gate.last = gate.last.max(now.plus_micros(delay));
-        let at = gate.last;
+        incoming.last = incoming.last.max(now.plus_micros(delay));
+        let at = incoming.last;
         let work = MachineInput::Hosted(Inbound::Segment { stream });
         self.at(at, SimulatedEvent::Host { host, run, work });
     }
 
-    /// Delivers what arrives from the network for a hosted daemon.
+    /// Delivers a network event to a hosted daemon.
     pub(super) fn inbound(&mut self, host: HostId, inbound: Inbound) {
         match inbound {
             Inbound::Datagram { net, from, bytes } => {
@@ -457,7 +465,7 @@ impl DirectEngine<'_> {
                     daemon.port.datagram(Datagram { link, from, bytes });
                 }
             }
-            Inbound::Knock { stream, to, since } => self.knocks(host, stream, to, since),
+            Inbound::Knock { stream, to, since } => self.try_connect(host, stream, to, since),
             Inbound::Segment { stream } => self.segment_due(host, stream),
             Inbound::Broken { stream } => {
                 if let Some(daemon) = self.hosted(host) {
@@ -467,7 +475,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    fn knocks(&mut self, host: HostId, stream: u64, to: HostId, since: SimTime) {
+    fn try_connect(&mut self, host: HostId, stream: u64, to: HostId, since: SimTime) {
         let open = self.net.arrives(0, host, to) && self.net.arrives(0, to, host);
         let given_up = self.now.since(since).as_micros() as u64 >= BREAK_AFTER_US;
         if open && self.machines[to.index()].powered || given_up {
@@ -478,28 +486,33 @@ impl DirectEngine<'_> {
             return;
         }
         let work = MachineInput::Hosted(Inbound::Knock { stream, to, since });
-        self.later(host, KNOCK_RETRY_US, work);
+        self.later(host, CONNECT_RETRY_US, work);
     }
 
-    /// The delay of a segment is over: it passes, or waits for as long as the network is cut.
+    /// Delivers a segment whose delay has elapsed. While the network is cut, the segment is retried
+    /// until the stream times out.
     fn segment_due(&mut self, host: HostId, stream: u64) {
         let now = self.now;
-        let Some(gate) = self.hosted(host).and_then(|d| d.gates.get(&stream)) else { return };
-        let from = gate.from;
-        // Without acknowledgements the sender cannot go on either.
+        let Some(incoming) = self.hosted(host).and_then(|d| d.incoming_streams.get(&stream)) else {
+            return;
+        };
+        let from = incoming.from;
+        // The reverse direction must be open too, because the sender needs acknowledgements.
         let open = self.net.arrives(0, from, host) && self.net.is_open(0, host, from);
         let Some(daemon) = self.hosted(host) else { return };
-        let Some(gate) = daemon.gates.get_mut(&stream) else { return };
+        let Some(incoming) = daemon.incoming_streams.get_mut(&stream) else { return };
         if open {
-            gate.blocked_since = None;
+            incoming.blocked_since = None;
             return daemon.port.permit(stream, Permit::Pass);
         }
-        let since = *gate.blocked_since.get_or_insert(now);
+        let since = *incoming.blocked_since.get_or_insert(now);
         if now.since(since).as_micros() as u64 >= BREAK_AFTER_US {
             daemon.port.permit(stream, Permit::Broken);
-            // The sender's kernel has tried for as long.
+            // The sender's kernel has retried for just as long, so its side breaks too.
             if let Some(peer) = self.hosted(from) {
-                for (stream, _) in peer.gates.iter().filter(|(_, gate)| gate.from == host) {
+                for (stream, _) in
+                    peer.incoming_streams.iter().filter(|(_, incoming)| incoming.from == host)
+                {
                     peer.port.permit(*stream, Permit::Broken);
                 }
             }

@@ -28,39 +28,42 @@ use crate::{
 pub(super) struct SimulatedMachine {
     pub(super) powered: bool,
     pub(super) paused: bool,
-    /// The service manager tried to start the daemon during the pause.
+    /// Whether the service manager tried to start the daemon while the machine was paused.
     pub(super) starts_on_resume: bool,
-    /// Counts pauses, so that the end of an earlier one does not end a later one.
+    /// The number of pauses so far, which serves as the ID of the current pause. The ID prevents
+    /// the timer of an earlier pause from ending a later pause.
     pub(super) pauses: u32,
-    /// Counts daemons and boots: what was ordered in an earlier run completes no more.
+    /// Identifies the current daemon process. The number increases whenever the daemon starts or
+    /// dies. Operations of an earlier process never complete.
     pub(super) run: u32,
-    /// From its next start on, the daemon gets another configuration than those of the other
-    /// machines.
+    /// Whether the daemon will be an outsider when it next starts. An outsider's configuration
+    /// differs from that of the other nodes.
     pub(super) is_outsider: bool,
-    /// The daemon may run such a configuration now.
-    pub(super) strayed: bool,
-    /// Extra time that each input takes.
+    /// Whether the daemon may currently be running with an outsider's configuration.
+    pub(super) may_run_outsider_config: bool,
+    /// The extra time that the machine takes to process each input.
     pub(super) lag_us: u64,
-    /// What arrived while it was paused or busy, in order.
+    /// The inputs that arrived while the machine was paused or busy, oldest first.
     pub(super) inbox: VecDeque<MachineInput>,
-    /// The run for which the next turn is scheduled.
+    /// Set if the next queued input is already scheduled for processing. The value is `run` at the
+    /// time of scheduling.
     pub(super) turn_due: Option<u32>,
     pub(super) clock: Clock,
     pub(super) disk: SimDisk,
     pub(super) os: SimulatedSystem,
     pub(super) daemon: Daemon,
-    /// Durations and choices of the operating system.
+    /// The random draws for the durations and choices of the operating system.
     pub(super) chance: Chance,
     pub(super) draws: u64,
 }
 
-/// The process of Havre on a machine.
+/// The Havre daemon on a machine.
 #[derive(Clone)]
 pub(super) enum Daemon {
     Off,
     Node(Box<NodeDaemon>),
     Witness(Box<WitnessDaemon>),
-    /// It runs in the turmoil engine.
+    /// A daemon that runs in the turmoil engine.
     Hosted(Box<HostedDaemon>),
 }
 
@@ -73,19 +76,19 @@ pub(super) struct NodeDaemon {
     /// The data path's disk operations, by ticket.
     pub(super) volume_io: NumberedOperations<u64>,
     pub(super) store: RecordQueue<(OpId, Record)>,
-    /// Datagrams that wait until a record is durable.
+    /// The datagrams that must not be sent until a record is durable.
     pub(super) held: Vec<(OpId, NodeId, havre_core::effect::Route, Message)>,
-    /// Orders to save a record that have not completed.
+    /// The pending requests to save a record.
     pub(super) unsaved: Vec<OpId>,
     pub(super) wake: Option<SimTime>,
     pub(super) volume_wake: Option<SimTime>,
     pub(super) requests: u64,
-    /// The last order to serve: when it completes, an application that waited for the daemon goes
-    /// on.
+    /// The last `Serve` request to the data path. The application blocks while the daemon is down,
+    /// and resumes when this request completes.
     pub(super) serving: Option<OpId>,
     /// The stream to the peer's data path.
     pub(super) stream: Option<StreamId>,
-    /// Number of the attempt to connect that is under way.
+    /// The ID of the connection attempt in progress.
     pub(super) connecting: Option<u64>,
     pub(super) attempts: u64,
 }
@@ -108,7 +111,7 @@ impl SimulatedMachine {
             pauses: 0,
             run: 0,
             is_outsider: false,
-            strayed: false,
+            may_run_outsider_config: false,
             lag_us: 0,
             inbox: VecDeque::new(),
             turn_due: None,
@@ -135,7 +138,7 @@ impl SimulatedMachine {
         self.powered && !self.paused
     }
 
-    /// Whether an input is handled at once instead of waiting in the inbox.
+    /// Returns whether the machine handles an input immediately instead of queueing it.
     pub(super) fn is_prompt(&self) -> bool {
         self.is_live() && self.lag_us == 0 && self.inbox.is_empty()
     }
@@ -163,7 +166,7 @@ pub(super) const fn node_of(host: HostId) -> NodeId {
     match host.0 {
         0 | 1 => NodeId(host.0 as u16),
         2 => NodeId::WITNESS,
-        // The router and the client are no nodes.
+        // Skip the host numbers of the witness, the router and the client.
         number => NodeId(number as u16 - 3),
     }
 }

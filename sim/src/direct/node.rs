@@ -26,17 +26,17 @@ use crate::{
     time::micros,
 };
 
-/// The file of a module's record.
+/// Returns the file name of a module's record.
 pub(super) fn record_name(module: ModuleId) -> String {
     format!("{module}")
 }
 
-/// The file of the record of a module's checks.
+/// Returns the name of the file that stores the state of a module's checks.
 pub(super) fn checks_name(module: ModuleId) -> String {
     format!("checks-{module}")
 }
 
-/// Where a record is kept, and its bytes.
+/// Returns the file name and the serialised contents of a record.
 pub(super) fn record_file(record: &Record) -> (String, Vec<u8>) {
     let (name, bytes) = match record {
         Record::Module { module, record } => (record_name(*module), serde_json::to_vec(record)),
@@ -57,7 +57,7 @@ const fn module_of(effect: &Effect) -> Option<ModuleId> {
     }
 }
 
-/// Time between the echo requests of one ping. Source: runtime-linux/src/network/ping.rs.
+/// The interval between the echo requests of one ping. Source: runtime-linux/src/network/ping.rs.
 const ECHO_PERIOD_US: usize = 250_000;
 
 impl DirectEngine<'_> {
@@ -71,10 +71,10 @@ impl DirectEngine<'_> {
         let Some(daemon) = machine.node_mut() else { return };
         let mut out = std::mem::take(&mut daemon.out);
         daemon.node.handle(local, input, &mut out);
-        self.node_commands(host, out);
+        self.perform_effects(host, out);
     }
 
-    /// The deadline of the node, or of the witness, may have come.
+    /// Runs the timeout handler of the node or the witness if its deadline has passed.
     pub(super) fn wake(&mut self, host: HostId) {
         if self.hosted_wakes(host, 0) {
             return;
@@ -91,10 +91,10 @@ impl DirectEngine<'_> {
         if daemon.node.deadline().is_some_and(|at| local >= at) {
             daemon.node.handle_timeout(local, &mut out);
         }
-        self.node_commands(host, out);
+        self.perform_effects(host, out);
     }
 
-    fn node_commands(&mut self, host: HostId, mut out: havre_core::machine::Out<Effect>) {
+    fn perform_effects(&mut self, host: HostId, mut out: havre_core::machine::Out<Effect>) {
         let run = self.machines[host.index()].run;
         for effect in out.drain() {
             self.carry_out(host, effect);
@@ -119,7 +119,7 @@ impl DirectEngine<'_> {
         if let Some(module) = module_of(&effect)
             && module != MODULE
         {
-            return self.carry_out_beside(host, &effect);
+            return self.complete_for_other_module(host, &effect);
         }
         match effect {
             Effect::Send { to, route, message, after } => {
@@ -152,9 +152,9 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// An order of a module beside the simulated one. It has neither an application nor data, so
-    /// there is nothing to do.
-    fn carry_out_beside(&mut self, host: HostId, effect: &Effect) {
+    /// Completes an effect of an additional module, that is, any module other than [`MODULE`]. Such
+    /// a module has no application and no data, so the effect succeeds without any work.
+    fn complete_for_other_module(&mut self, host: HostId, effect: &Effect) {
         let (op, outcome) = match effect {
             Effect::RunScript { op, .. } => (*op, Outcome::Script(ScriptEnd::Absent)),
             Effect::Volume { op, .. }
@@ -194,7 +194,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Puts a datagram on its way.
+    /// Sends a datagram over the simulated network, which may lose or duplicate it.
     pub(super) fn transmit(&mut self, net: u8, from: HostId, to: NodeId, message: Message) {
         let to = host_of(to);
         let [first, second] = self.net.send(self.now, net, from, to);
@@ -227,7 +227,7 @@ impl DirectEngine<'_> {
         self.await_disk(host, submitted);
     }
 
-    /// Schedules the end of a disk operation.
+    /// Schedules the completion of a disk operation.
     pub(super) fn await_disk(&mut self, host: HostId, submitted: Option<Submitted>) {
         if let Some(Submitted { ticket, ready }) = submitted {
             let run = self.machines[host.index()].run;
@@ -238,14 +238,15 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Changes the faults of a disk, and ends the operations that were waiting for that.
+    /// Changes the faults of a disk, and completes the operations that the old faults were
+    /// blocking.
     pub(super) fn set_disk_faults(&mut self, host: HostId, faults: DiskFaults) {
         for ticket in self.machines[host.index()].disk.set_faults(faults) {
             self.later(host, 0, MachineInput::Disk(ticket));
         }
     }
 
-    /// Hands the result of a disk operation to whoever ordered it.
+    /// Passes the result of a disk operation to the component that submitted it.
     pub(super) fn disk_ready(&mut self, host: HostId, ticket: DiskTicket) {
         if is_witness(host) && self.hosting.is_none() {
             return self.witness_disk_ready(host, ticket);
@@ -289,7 +290,7 @@ impl DirectEngine<'_> {
                 }
                 self.completed(host, op, Outcome::Done);
             }
-            // What waited for a record that could not be made durable is never sent.
+            // The record is not durable, so the datagrams that waited for it are never sent.
             Err(error) => {
                 if let Record::Checks { .. } = record {
                     self.fact(Fact::ChecksNotRecorded(host));
@@ -299,7 +300,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Tells a node how one of its orders ended.
+    /// Reports the outcome of an operation to the node that requested it.
     pub(super) fn completed(&mut self, host: HostId, op: OpId, outcome: Outcome) {
         self.node_input(host, NodeInput::Completed { op, outcome });
     }
@@ -321,7 +322,7 @@ impl DirectEngine<'_> {
         self.completed(host, op, Outcome::Reached(reached));
     }
 
-    /// An administrator gives an order.
+    /// Sends an administrator's command to the module of a node.
     pub(super) fn command(&mut self, host: HostId, module_command: ModuleCommand) {
         if self.hosted_command(host, module_command) {
             return;
@@ -335,11 +336,11 @@ impl DirectEngine<'_> {
         self.node_input(host, NodeInput::Asked { request, command });
     }
 
-    /// Removes the module from a running node and installs it again, with the configuration that
-    /// this machine is to have now. The node refuses both commands unless the module is stopped.
+    /// Removes the module from a running node and installs it again, with the machine's current
+    /// configuration. The node refuses both commands unless the module is stopped.
     pub(super) fn reinstall(&mut self, host: HostId) {
         let machine = &mut self.machines[host.index()];
-        machine.strayed |= machine.is_outsider;
+        machine.may_run_outsider_config |= machine.is_outsider;
         let (config, _) = daemon_config(self.plan, host, machine.is_outsider);
         let saved = Box::new(saved_state(machine).of(MODULE));
         self.ask_node(host, Command::Remove { module: MODULE });

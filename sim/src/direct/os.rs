@@ -1,4 +1,5 @@
-//! The simulated operating system of a data node: scripts, the application, the address.
+//! The simulated operating system of a data node. It runs the scripts, the application and the
+//! watchdog, and holds the virtual IP address and the packet filter.
 
 use havre_core::{
     effect::{AddressRequest, Outcome, ScriptCall, ScriptEnd, ScriptName},
@@ -19,25 +20,27 @@ use crate::{
     time::SimTime,
 };
 
-/// Least and most time for which an address outlives its daemon: the lifetime that the daemon
-/// renews, and up to a second until the kernel checks it.
+/// The minimum and maximum time for which a virtual IP outlives its daemon. The address has a
+/// limited lifetime, which the daemon keeps renewing. The kernel takes up to one more second to
+/// notice the expiry.
 const ADDRESS_LIFETIME_US: (u64, u64) = (2_000_000, 3_000_000);
-/// Pause between two checks whether a paused machine goes on.
-const WATCHDOG_LOOK_US: u64 = 1_000;
-/// Pause between two checks whether another host still answers for an address.
+/// If a watchdog expires while its machine is paused, it checks at this interval whether the
+/// machine has resumed.
+const WATCHDOG_POLL_US: u64 = 1_000;
+/// If another host still uses the virtual IP, the node checks again after this interval.
 const ADDRESS_RETRY_US: u64 = 200_000;
-/// Checks after which setting an address fails, because another host holds it.
+/// Setting the virtual IP fails if another host still uses it after this many checks.
 const ADDRESS_TRIES: u32 = 25;
 
-/// The application on one node.
+/// The state of the application on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum ApplicationState {
     #[default]
     Stopped,
-    /// Its start script runs.
+    /// The application's start script is running.
     Starting,
     Runs,
-    /// It outlived its daemon: every access to its data waits.
+    /// The application is running but its daemon has died, so every access to its data blocks.
     Orphan,
 }
 
@@ -45,31 +48,36 @@ pub(super) enum ApplicationState {
 #[derive(Debug, Clone, Default)]
 pub(super) struct SimulatedSystem {
     pub(super) app: ApplicationState,
-    /// How often the application has ended.
+    /// The number of times that the application has stopped.
     pub(super) app_lives: u32,
     pub(super) address: bool,
-    /// How often the address was set: tells an old address from a new one.
+    /// The number of times that the virtual IP was set. It distinguishes one assignment from the
+    /// next.
     pub(super) address_sets: u32,
-    /// When the independent guard removes address and application.
+    /// The deadline at which the watchdog process removes the virtual IP and stops the application.
     pub(super) watchdog: Option<Instant>,
-    /// A flush failed since the machine started; kept where a power cut forgets it (`/run`).
+    /// Whether a flush has failed since boot. A real node keeps this flag in `/run`, so a power cut
+    /// clears it.
     pub(super) distrusts_cache: bool,
-    /// How packets to the virtual addresses are judged; nothing is accepted without it.
+    /// The table that filters packets to the virtual IPs. Without a table, no packet is accepted.
     pub(super) filter: Option<Box<FilterTable>>,
-    /// When the last order about the filter is carried out: they are carried out in sequence.
+    /// The time at which the last filter request completes. Filter requests run one after the
+    /// other.
     pub(super) filter_until: SimTime,
     pub(super) scripts: Vec<RunningScript>,
-    /// A container or a guest would run: only a stop script that succeeds ends it, or a power cut.
+    /// Whether the application's guest would still be running. A guest is a container or virtual
+    /// machine that the start script launched. Only a successful stop script or a power cut stops
+    /// the guest.
     pub(super) has_guest: bool,
-    /// Faults of coming scripts: of which kind, what happens, and how many times.
+    /// The faults for future scripts: the kind of script, the fault, and the remaining count.
     pub(super) faults: Vec<(ScriptKind, ScriptFault, u32)>,
-    /// How often such a fault struck.
+    /// The number of scripts that these faults have affected.
     pub(super) faults_hit: u64,
-    /// Why virtual addresses and packet filters cannot be set.
+    /// If set, setting a virtual IP or a packet filter fails with this reason.
     pub(super) lacks: Option<String>,
-    /// What a look at the replicated directories finds, instead of what is there.
+    /// If set, overrides the result of inspecting the replicated directories.
     pub(super) found: Option<Outcome>,
-    /// What checkers look at.
+    /// The things that checkers monitor on this machine.
     pub(super) subjects: CheckedSubjects,
 }
 
@@ -96,8 +104,8 @@ impl DirectEngine<'_> {
         let machine = &mut self.machines[host.index()];
         let name = call.name;
         let of_app = name == start || name == stop;
-        let beside = matches!(name, ScriptName::Prestart | ScriptName::StartSec);
-        let fault = if of_app || beside { machine.os.fault_of(name) } else { None };
+        let is_auxiliary = matches!(name, ScriptName::Prestart | ScriptName::StartSec);
+        let fault = if of_app || is_auxiliary { machine.os.fault_of(name) } else { None };
         let lasts = if of_app { machine.draw(low, high) } else { machine.draw(200, 3_000) };
         if let Some(limit) = call.limit {
             self.later(host, crate::time::micros(limit), MachineInput::ScriptLimit { op });
@@ -112,14 +120,14 @@ impl DirectEngine<'_> {
             self.fact(Fact::AppRuns(host));
         }
         if name == ScriptName::Prestart {
-            // Havre's rule for prestart: it stops whatever an earlier life left running.
+            // Havre expects `prestart` to stop any application left over from an earlier run.
             self.app_stops(host, "by prestart");
         }
         let fails = fault == Some(ScriptFault::Fail);
         self.machines[host.index()].os.scripts.push(RunningScript { op, call, fails });
     }
 
-    /// A script ends by itself.
+    /// Handles the exit of a script.
     pub(super) fn script_ends(&mut self, host: HostId, op: OpId) {
         let (start, stop) = self.app_scripts();
         let os = &mut self.machines[host.index()].os;
@@ -127,7 +135,7 @@ impl DirectEngine<'_> {
         let script = os.scripts.remove(index);
         let name = script.call.name;
         if name == start {
-            // A failed start leaves whatever it had started running.
+            // Even a failed start script leaves its processes running.
             os.app = ApplicationState::Runs;
         } else if name == stop && !script.fails {
             os.has_guest = false;
@@ -147,7 +155,7 @@ impl DirectEngine<'_> {
         self.completed(host, op, Outcome::Script(end));
     }
 
-    /// A script has run for as long as it may: it is killed with its process group.
+    /// Kills a script that has reached its time limit, together with its process group.
     pub(super) fn script_limit(&mut self, host: HostId, op: OpId) {
         let os = &mut self.machines[host.index()].os;
         let Some(index) = os.scripts.iter().position(|script| script.op == op) else { return };
@@ -165,7 +173,7 @@ impl DirectEngine<'_> {
         self.later(host, lasts, MachineInput::Killed { op });
     }
 
-    /// The processes that scripts started are dead, the application among them.
+    /// Completes a kill request: all processes started by scripts die, including the application.
     pub(super) fn killed(&mut self, host: HostId, op: OpId) {
         self.app_stops(host, "killed");
         let scripts = std::mem::take(&mut self.machines[host.index()].os.scripts);
@@ -187,8 +195,9 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// The data path serves again: an application that waited for the daemon goes on.
-    pub(super) fn app_goes_on(&mut self, host: HostId) {
+    /// Unblocks an application that outlived its daemon. Call this when the data path is serving
+    /// again.
+    pub(super) fn resume_application(&mut self, host: HostId) {
         let os = &mut self.machines[host.index()].os;
         if os.app == ApplicationState::Orphan {
             os.app = ApplicationState::Runs;
@@ -196,14 +205,14 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// The daemon died: its scripts go with it, the application stays without data, the address
-    /// stays until the kernel removes it.
+    /// Applies the effects of the daemon's death. Running scripts die too. A mirror's application
+    /// keeps running but cannot access its data. The virtual IP stays until the kernel removes it.
     pub(super) fn os_loses_daemon(&mut self, host: HostId) {
         let machine = &mut self.machines[host.index()];
         machine.os.scripts.clear();
         machine.os.subjects.lose_daemon();
         match machine.os.app {
-            // A farm's application needs nothing of the daemon.
+            // A farm's application does not depend on the daemon.
             ApplicationState::Runs if self.plan.setup.farm.is_some() => {}
             ApplicationState::Runs => {
                 machine.os.app = ApplicationState::Orphan;
@@ -223,7 +232,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Sets the guard, which watches the clock whatever the daemon does.
+    /// Sets or clears the deadline of the watchdog, which runs independently of the daemon.
     pub(super) fn watchdog(&mut self, host: HostId, until: Option<Instant>) {
         let machine = &mut self.machines[host.index()];
         machine.os.watchdog = until;
@@ -233,8 +242,8 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// The guard's deadline has come: it stops the application and removes the address, even if the
-    /// daemon hangs.
+    /// Handles the expiry of the watchdog's deadline. The watchdog stops the application and
+    /// removes the virtual IP, even if the daemon hangs.
     pub(super) fn watchdog_acts(&mut self, host: HostId, until: Instant) {
         let now = self.now;
         let machine = &mut self.machines[host.index()];
@@ -242,9 +251,9 @@ impl DirectEngine<'_> {
             return;
         }
         if machine.paused {
-            // Its timer has run out by the time the machine goes on.
+            // The timer has expired, so the watchdog acts as soon as the machine resumes.
             return self
-                .at(now.plus_micros(WATCHDOG_LOOK_US), SimulatedEvent::Watchdog { host, until });
+                .at(now.plus_micros(WATCHDOG_POLL_US), SimulatedEvent::Watchdog { host, until });
         }
         if machine.clock.local(now) < until {
             // The rate of the clock has changed meanwhile.
@@ -252,18 +261,18 @@ impl DirectEngine<'_> {
             return self.at(at, SimulatedEvent::Watchdog { host, until });
         }
         machine.os.watchdog = None;
-        self.app_stops(host, "by the guard");
+        self.app_stops(host, "by the watchdog");
         self.machines[host.index()].os.app = ApplicationState::Stopped;
         self.address_removed(host);
     }
 
-    /// Carries out an order about addresses a little later.
+    /// Schedules an address request to take effect after a short delay.
     pub(super) fn address(&mut self, host: HostId, op: OpId, request: AddressRequest) {
         let lasts = self.machines[host.index()].draw(200, 6_000);
         self.later(host, lasts, MachineInput::Address { op, request, tries: 0 });
     }
 
-    /// An order about addresses takes effect.
+    /// Performs an address request.
     pub(super) fn address_now(
         &mut self,
         host: HostId,
@@ -309,7 +318,8 @@ impl DirectEngine<'_> {
         self.completed(host, op, outcome);
     }
 
-    /// Carries out an order about the packet filter a little later, after the ones before it.
+    /// Schedules a packet filter request to take effect after a short delay. Every request except
+    /// `Clear` first waits for the earlier requests.
     pub(super) fn filter(&mut self, host: HostId, op: OpId, request: FilterRequest) {
         let now = self.now;
         let machine = &mut self.machines[host.index()];
@@ -322,7 +332,7 @@ impl DirectEngine<'_> {
         self.later(host, ends.as_micros() - now.as_micros(), MachineInput::Filter { op, request });
     }
 
-    /// An order about the packet filter takes effect.
+    /// Performs a packet filter request.
     pub(super) fn filter_now(&mut self, host: HostId, op: OpId, request: FilterRequest) {
         let SimulatedSystem { filter, lacks, .. } = &mut self.machines[host.index()].os;
         let outcome = match (request, filter.as_mut()) {

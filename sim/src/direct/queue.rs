@@ -1,23 +1,23 @@
-//! The engine's queue: what happens next. Of two events at one time, the one scheduled first
-//! comes first.
+//! The event queue of the direct engine. Events happen in time order, and simultaneous events
+//! happen in the order in which they were scheduled.
 //!
-//! The heap orders small keys. The events themselves stay where they are, because they are large
-//! and slow to move.
+//! The heap contains only small keys. The events stay in fixed slots, because they are large and
+//! slow to move.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use crate::{direct::event::SimulatedEvent, time::SimTime};
 
-/// When, in which order it was scheduled, and in which slot it is: one number, because comparing
-/// keys is what a heap does all the time.
+/// An event's time, sequence number and slot, packed into one integer so that the heap can compare
+/// keys quickly.
 type EventKey = Reverse<u128>;
 
-/// Bits of a slot's number, and of an event's.
+/// The widths of the slot index and of the sequence number in a key.
 const SLOT_BITS: u32 = 20;
 const NUMBER_BITS: u32 = 44;
 
 fn key(at: SimTime, number: u64, slot: u32) -> EventKey {
-    assert!(slot < 1 << SLOT_BITS, "few events wait at the same time");
+    assert!(slot < 1 << SLOT_BITS, "too many events are queued");
     let low = u128::from(number) << SLOT_BITS | u128::from(slot);
     Reverse(u128::from(at.as_micros()) << (SLOT_BITS + NUMBER_BITS) | low)
 }
@@ -52,13 +52,13 @@ impl EventQueue {
         self.scheduled += 1;
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            u32::try_from(self.slots.len() - 1).expect("few events wait at the same time")
+            u32::try_from(self.slots.len() - 1).expect("too many events are queued")
         });
         self.slots[slot as usize] = Some(event);
         self.keys.push(key(at, self.scheduled, slot));
     }
 
-    /// Takes the next event: when it happens, its number, and what it is.
+    /// Removes the next event, and returns its time, its sequence number and the event.
     pub(super) fn pop(&mut self) -> Option<(SimTime, u64, SimulatedEvent)> {
         let Reverse(key) = self.keys.pop()?;
         let slot = slot_of(key);
@@ -68,20 +68,20 @@ impl EventQueue {
         Some((at_of(key), number, event))
     }
 
-    /// Forgets the events for which `keep` is false.
+    /// Removes the events for which `keep` returns `false`.
     pub(super) fn retain(&mut self, keep: impl Fn(&SimulatedEvent) -> bool) {
         self.keys.retain(|Reverse(key)| {
             self.slots[slot_of(*key) as usize].take_if(|event| !keep(event)).is_none()
         });
     }
 
-    /// The next event, and when it happens.
+    /// Returns the next event and its time, without removing the event.
     pub(super) fn peek(&self) -> Option<(SimTime, &SimulatedEvent)> {
         let Reverse(key) = self.keys.peek()?;
         Some((at_of(*key), self.slots[slot_of(*key) as usize].as_ref()?))
     }
 
-    /// When the next event happens.
+    /// Returns the time of the next event.
     pub(super) fn next_at(&self) -> Option<SimTime> {
         self.keys.peek().map(|Reverse(key)| at_of(*key))
     }

@@ -1,4 +1,4 @@
-//! Saves records one after the other through the node's disk.
+//! Saves records (a daemon's small durable state files) to the simulated disk, one at a time.
 
 use std::collections::VecDeque;
 
@@ -9,10 +9,10 @@ use crate::{
     time::SimTime,
 };
 
-/// An order that has ended, and what the disk said.
+/// A finished save request and its result.
 pub(super) type EndedSave<T> = (T, Result<(), StoreFailure>);
 
-/// Records waiting to be saved; `T` names the order.
+/// The records that are waiting to be saved. `T` identifies the request for each save.
 #[derive(Debug, Clone)]
 pub(super) struct RecordQueue<T> {
     queue: VecDeque<(T, SaveJob)>,
@@ -26,16 +26,17 @@ impl<T> Default for RecordQueue<T> {
 }
 
 impl<T> RecordQueue<T> {
-    pub(super) fn push(&mut self, command: T, name: String, bytes: Vec<u8>) {
-        self.queue.push_back((command, SaveJob::new(name, bytes)));
+    pub(super) fn push(&mut self, request: T, name: String, bytes: Vec<u8>) {
+        self.queue.push_back((request, SaveJob::new(name, bytes)));
     }
 
-    /// Whether an operation was submitted by this store.
+    /// Returns whether this queue submitted the disk operation `ticket`.
     pub(super) fn owns(&self, ticket: DiskTicket) -> bool {
         self.ticket == Some(ticket)
     }
 
-    /// Begins the next operation, unless one is under way or nothing waits.
+    /// Submits the next disk operation. Returns `None` if an operation is already in progress or if
+    /// there is no further operation.
     pub(super) fn begin(&mut self, now: SimTime, disk: &mut SimDisk) -> Option<Submitted> {
         if self.ticket.is_some() {
             return None;
@@ -47,8 +48,9 @@ impl<T> RecordQueue<T> {
         Some(submitted)
     }
 
-    /// Takes the result of an operation. Either the next operation of the record begins, or the
-    /// order has ended.
+    /// Handles the result of a disk operation. Returns a pair. The first value is the next disk
+    /// operation, if one was submitted. The second value is the save request, if it has now
+    /// finished.
     pub(super) fn done(
         &mut self,
         now: SimTime,
@@ -57,13 +59,13 @@ impl<T> RecordQueue<T> {
     ) -> (Option<Submitted>, Option<EndedSave<T>>) {
         self.ticket = None;
         if let DiskDone::Failed(error) = done {
-            let (command, _) = self.queue.pop_front().expect("its job was under way");
-            return (self.begin(now, disk), Some((command, Err(StoreFailure(error.to_string())))));
+            let (request, _) = self.queue.pop_front().expect("its job was under way");
+            return (self.begin(now, disk), Some((request, Err(StoreFailure(error.to_string())))));
         }
         if let Some(submitted) = self.begin(now, disk) {
             return (Some(submitted), None);
         }
-        let (command, _) = self.queue.pop_front().expect("its job was under way");
-        (self.begin(now, disk), Some((command, Ok(()))))
+        let (request, _) = self.queue.pop_front().expect("its job was under way");
+        (self.begin(now, disk), Some((request, Ok(()))))
     }
 }

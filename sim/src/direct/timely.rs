@@ -1,5 +1,6 @@
-//! Judges `verdict-timely`: the verdict is not "protected" for long while a disk is broken or
-//! full, or while no commit is acknowledged.
+//! Checks the property `verdict-timely`. The verdict is the cluster's own statement of whether a
+//! module would survive a failure. It must not stay "protected" for long while a disk is broken or
+//! full, or while commits are not being acknowledged.
 
 use std::time::Duration;
 
@@ -11,16 +12,19 @@ use crate::{
     time::SimTime,
 };
 
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
-/// For a probe that is under way, clocks that drift, and the period of these looks.
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
+/// Extra time that the verdict is given to change. It covers a storage probe in progress, clock
+/// drift, and the interval between two checks.
 const MARGIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct TimelyVerdict {
-    look_at: SimTime,
-    /// The last look at which all was well, or the verdict was not "protected".
-    honest_at: SimTime,
-    /// The faults of both disks at the last look: the nodes need time to notice each new one.
+    check_at: SimTime,
+    /// The last time that a check found the verdict acceptable: either nothing was wrong, or the
+    /// verdict was not "protected".
+    correct_at: SimTime,
+    /// The faults of both disks at the last check. Whenever the faults change, the verdict's time
+    /// limit starts again, because the nodes need time to detect a new fault.
     faults: [DiskFaults; 2],
 }
 
@@ -32,31 +36,31 @@ impl TimelyVerdict {
 }
 
 impl DirectEngine<'_> {
-    /// Call it between two events.
-    pub(super) fn time_verdict(&mut self) {
-        let Some(mut timely) = self.timely.filter(|timely| timely.look_at <= self.now) else {
+    /// Checks the verdict if a check is due. Call this between two events.
+    pub(super) fn check_verdict_timeliness(&mut self) {
+        let Some(mut timely) = self.timely.filter(|timely| timely.check_at <= self.now) else {
             return;
         };
-        timely.look_at = self.now + LOOK_PERIOD;
+        timely.check_at = self.now + CHECK_PERIOD;
         let faults = HostId::DATA.map(|host| self.machines[host.index()].disk.faults);
         if std::mem::replace(&mut timely.faults, faults) != faults {
-            timely.honest_at = self.now;
+            timely.correct_at = self.now;
         }
         let limits = StorageLimits::new(self.plan.setup.timeout, DISK_TIMEOUT);
-        let lasted = self.now.since(timely.honest_at);
+        let lasted = self.now.since(timely.correct_at);
         match self.what_is_wrong().filter(|_| self.is_called_protected()) {
             Some(_) if lasted <= limits.period + limits.stall + MARGIN => {}
             Some(wrong) => {
                 let text = format!("called protected for {lasted:?} while {wrong}");
                 self.violated(Property::VerdictTimely, text);
-                timely.honest_at = self.now;
+                timely.correct_at = self.now;
             }
-            None => timely.honest_at = self.now,
+            None => timely.correct_at = self.now,
         }
         self.timely = Some(timely);
     }
 
-    /// What the nodes can know to be wrong now.
+    /// Describes a current problem that the nodes are able to detect, or returns `None`.
     fn what_is_wrong(&self) -> Option<String> {
         if !HostId::DATA.into_iter().all(|host| self.is_prompt(host) && self.daemon_runs(host)) {
             return None;
@@ -68,13 +72,14 @@ impl DirectEngine<'_> {
         if let Some(host) = HostId::DATA.into_iter().find(|host| faults(*host).full) {
             return Some(format!("a disk of {host} is full"));
         }
-        // A slow or full disk and a slow network delay commits without being faults.
+        // Count delayed commits only under normal conditions. A slow or full disk, or a slow
+        // network, delays commits although nothing has failed.
         let setup = &self.plan.setup;
         let usual = HostId::DATA.into_iter().all(|host| {
             faults(host) == DiskFaults::default()
                 && self.net.weather(0, host, host.other()) == setup.weather
         });
-        let held = self.commits_wait_since().is_some_and(|at| self.now.since(at) >= LOOK_PERIOD);
+        let held = self.commits_wait_since().is_some_and(|at| self.now.since(at) >= CHECK_PERIOD);
         (usual && held).then(|| "commits are held".to_owned())
     }
 }

@@ -1,10 +1,18 @@
-//! Puts the verdict to the test. Where it says "protected", a copy of the whole world is made, in
-//! which the plan stops and one machine dies: the service must go on there, with everything that
-//! was acknowledged. The run itself notices nothing of it.
+//! Checks the property `verdict-holds`. The verdict is the cluster's own statement of whether a
+//! module would survive a failure.
 //!
-//! A verdict is tried when that of a mirror has just become "protected", when a fault has lasted up
-//! to the next step, and at the end. It is not blamed for what no node can know: a fault that is
-//! too young to be noticed, or one that lies in wait, as a script that will fail.
+//! If the verdict is "protected", a *trial* copies the whole simulation, drops the rest of the plan
+//! from the copy, and cuts the power of one machine. In the copy, the service must continue with
+//! every acknowledged write. The trial does not affect the original run.
+//!
+//! A trial runs at these moments:
+//!
+//! - when a mirror's verdict has just become "protected";
+//! - just before a step, if an earlier fault is still active;
+//! - at the end of the run.
+//!
+//! Trials are skipped while there is a fault that no node can know about. Such a fault is either
+//! too recent to have been detected, or latent, like a script that will fail when it next runs.
 
 use std::time::Duration;
 
@@ -26,38 +34,43 @@ use crate::{
     time::SimTime,
 };
 
-/// Trials of one run for each of the two occasions before its end.
+/// A run makes at most this many trials after a change of the verdict, and at most this many more
+/// during faults.
 const TRIALS_MAX: u32 = 3;
-/// Up to so many machines each die in a world of their own. Of a larger farm, one is drawn.
+/// With at most this many daemons, a trial kills each machine in a separate copy of the simulation.
+/// In a larger farm, a trial kills only one machine, chosen at random.
 const VICTIMS_MAX: usize = 3;
-/// A node misses its witness after 13 s. Source: core/src/quorum/monitor.rs.
+/// After this long, a node has certainly detected the loss of its witness. Detection takes 13 s.
+/// Source: core/src/quorum/monitor.rs.
 const WITNESS_NOTICED: Duration = Duration::from_secs(15);
-/// Time for a takeover, besides time-outs and scripts.
+/// The time allowed for a failover, in addition to timeouts and scripts.
 const TAKEOVER_MAX: Duration = Duration::from_secs(30);
-const LOOK_PERIOD: Duration = Duration::from_millis(100);
+const CHECK_PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VerdictTrials {
-    /// When a fault last began or ended.
+    /// The last time at which a fault began or ended.
     disturbed: SimTime,
-    /// When to look whether the verdict has changed.
-    look_at: Option<SimTime>,
+    /// When to check next whether the verdict has changed.
+    check_at: Option<SimTime>,
     was_protected: bool,
     after_changes: u32,
     under_faults: u32,
 }
 
 impl VerdictTrials {
-    /// `None` if the plan does not judge verdicts, or spoils a copy behind the back of its node.
+    /// Returns `None` if the plan does not check verdicts. Also returns `None` if the plan silently
+    /// corrupts a node's data, because the node cannot detect that.
     pub(super) fn of(plan: &RunPlan) -> Option<Self> {
         let mut actions = plan.steps.iter().map(|step| &step.action);
         let rots =
             actions.any(|step| matches!(step, PlanAction::Disk { fault: DiskStep::Rot, .. }));
         (plan.expect.judged().contains(&Property::VerdictHolds) && !rots).then_some(Self {
             disturbed: SimTime::ZERO,
-            look_at: None,
+            check_at: None,
             was_protected: false,
-            // The verdict of a large farm takes too long to be found after each change.
+            // Skip these trials for farms, because computing a large farm's verdict after each
+            // change is too slow.
             after_changes: if plan.setup.farm.is_some() { TRIALS_MAX } else { 0 },
             under_faults: 0,
         })
@@ -71,14 +84,14 @@ impl VerdictTrials {
                     event.kind,
                     EventKind::StateChanged { .. } | EventKind::RemoteChanged { .. }
                 );
-                self.look_at = changed.then_some(now).or(self.look_at);
+                self.check_at = changed.then_some(now).or(self.check_at);
             }
             _ => {}
         }
     }
 }
 
-/// Whether the event is the plan's, or an administrator's.
+/// Returns whether the event comes from the plan or from the simulated administrator.
 fn is_planned(event: &SimulatedEvent) -> bool {
     use SimulatedEvent as Event;
     matches!(
@@ -97,15 +110,15 @@ fn is_planned(event: &SimulatedEvent) -> bool {
 }
 
 impl DirectEngine<'_> {
-    /// Call it between two events.
+    /// Runs a trial if one is due. Call this between two events.
     pub(super) fn try_verdict(&mut self) {
         let Some(mut trials) = self.trials else { return };
-        let looks = trials.look_at.take_if(|at| *at <= self.now).is_some();
-        if looks && trials.after_changes < TRIALS_MAX {
+        let is_check_due = trials.check_at.take_if(|at| *at <= self.now).is_some();
+        if is_check_due && trials.after_changes < TRIALS_MAX {
             let verdict = self.verdict_of(&self.plan.setup.nodes());
-            // No event tells of the witness's answer.
+            // No event reports the witness's reply, so poll for it.
             if matches!(verdict.cause, VerdictCause::WitnessBehind { .. }) {
-                trials.look_at = Some(self.now + LOOK_PERIOD);
+                trials.check_at = Some(self.now + CHECK_PERIOD);
             }
             let protected = verdict.protection == Protection::Protected;
             let guests = self.machines.iter().filter(|machine| machine.os.has_guest).count();
@@ -115,15 +128,15 @@ impl DirectEngine<'_> {
             }
             if protected && !trials.was_protected && self.is_fair(trials) {
                 trials.after_changes += 1;
-                self.try_deaths();
+                self.try_power_cuts();
             }
             trials.was_protected = protected;
         }
         if let Some((at, _)) = self.queue.peek().filter(|(_, next)| self.disturbs(next)) {
-            let due = trials.under_faults < TRIALS_MAX && !self.is_whole();
+            let due = trials.under_faults < TRIALS_MAX && !self.is_fully_up();
             if due && self.is_fair(trials) && self.is_called_protected() {
                 trials.under_faults += 1;
-                self.try_deaths();
+                self.try_power_cuts();
             }
             trials.disturbed = at;
         }
@@ -133,15 +146,17 @@ impl DirectEngine<'_> {
     pub(super) fn try_last_verdict(&mut self) {
         let Some(trials) = self.trials.filter(|trials| self.is_fair(*trials)) else { return };
         if self.is_called_protected() {
-            self.try_deaths();
+            self.try_power_cuts();
         }
-        // A verdict that never said "protected" would pass every trial.
+        // Also check that a healed pair is reported as protected. Otherwise a verdict that never
+        // says "protected" would pass every trial.
         let healed = self.control.settled
-            && self.is_whole()
+            && self.is_fully_up()
             && self.now > trials.disturbed + WITNESS_NOTICED;
         let verdict = self.verdict_of(&self.plan.setup.nodes());
         let deserved = healed && self.plan.setup.failover && self.holds(Condition::InSync);
-        // A start or stop that has failed counts until somebody starts the module there again.
+        // After a failed start or stop, the verdict is right not to say "protected". This lasts
+        // until an administrator starts the module on that node again.
         let failed = matches!(
             verdict.cause,
             VerdictCause::StartFailed { .. }
@@ -156,7 +171,8 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// A switchover that `defaultprim` asks for disturbs the pair like one that is ordered.
+    /// Records the event as a disturbance if it is a switchover caused by `defaultprim`. A
+    /// switchover that an administrator requests counts as a disturbance too.
     pub(super) fn note_switchover(&mut self, event: &Event) {
         if let EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary } =
             event.kind
@@ -178,17 +194,20 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// The verdict of a console that reaches these nodes.
+    /// Returns the verdict that a console would compute if it could reach exactly these nodes.
     fn verdict_of(&self, hosts: &[HostId]) -> Verdict {
         let machines = hosts.iter().map(|host| &self.machines[host.index()]);
-        let said = machines.filter(|machine| machine.is_live()).filter_map(|machine| {
+        let statuses = machines.filter(|machine| machine.is_live()).filter_map(|machine| {
             let at = machine.clock.local(self.now);
             Some((machine.node()?.node.status(at), at))
         });
-        let said: Vec<_> = said.collect();
-        let statements =
-            said.iter().map(|(status, at)| NodeStatement { status, at: *at, age: Duration::ZERO });
-        let module = said.iter().find_map(|(status, _)| status.modules.first());
+        let statuses: Vec<_> = statuses.collect();
+        let statements = statuses.iter().map(|(status, at)| NodeStatement {
+            status,
+            at: *at,
+            age: Duration::ZERO,
+        });
+        let module = statuses.iter().find_map(|(status, _)| status.modules.first());
         Verdict::of(module.map_or("", |module| &module.name), &statements.collect::<Vec<_>>())
     }
 
@@ -202,19 +221,20 @@ impl DirectEngine<'_> {
         (0..self.plan.setup.nets).all(on)
     }
 
-    /// Whether every daemon runs, and no link is cut.
-    fn is_whole(&self) -> bool {
+    /// Returns whether every daemon is running and no link is cut.
+    fn is_fully_up(&self) -> bool {
         let runs = |host: HostId| self.daemon_runs(host) && self.is_live(host);
         self.plan.setup.daemons().into_iter().all(runs)
             && self.every_link(|net, from, to| self.net.is_open(net, from, to))
     }
 
-    /// Whether the nodes can know of everything that is wrong.
+    /// Returns whether a trial is fair, that is, whether the nodes could have detected every
+    /// current fault.
     fn is_fair(&self, trials: VerdictTrials) -> bool {
         let setup = &self.plan.setup;
-        let noticed = if self.is_whole() { Duration::ZERO } else { WITNESS_NOTICED };
+        let noticed = if self.is_fully_up() { Duration::ZERO } else { WITNESS_NOTICED };
         let daemons = setup.daemons();
-        // Nobody watches the way to the router, or to the client.
+        // No daemon monitors the links to the router or the client.
         let watched = |host| daemons.contains(&host);
         let sound_link = |net, from, to| {
             self.net.weather(net, from, to) == setup.weather
@@ -222,7 +242,7 @@ impl DirectEngine<'_> {
         };
         self.now >= trials.disturbed + noticed + setup.timeout * 2
             && self.oracle().violations().is_empty()
-            && self.control.cut_in_write.iter().all(Option::is_none)
+            && self.control.power_cut_in_write.iter().all(Option::is_none)
             && self.every_link(sound_link)
             && self.machines.iter().all(|machine| {
                 machine.lag_us == 0
@@ -232,7 +252,7 @@ impl DirectEngine<'_> {
             })
     }
 
-    fn try_deaths(&mut self) {
+    fn try_power_cuts(&mut self) {
         let mut victims = self.plan.setup.daemons();
         let first = self.hash % victims.len() as u64;
         victims.rotate_left(first as usize);
@@ -257,7 +277,7 @@ impl DirectEngine<'_> {
             machines: self.machines.clone(),
             net: self.net.clone(),
             streams: self.streams.clone(),
-            oracle: Some(Box::new(self.oracle().bookkeeper())),
+            oracle: Some(Box::new(self.oracle().with_ledger_only())),
             client: self.client.clone(),
             farm: self.farm.clone(),
             control: super::PlanProgress::new(self.plan),
@@ -273,7 +293,8 @@ impl DirectEngine<'_> {
 
     fn survives(mut self, victim: HostId) -> anyhow::Result<()> {
         let setup = &self.plan.setup;
-        // Without a witness, an earlier split brain may have cost blocks.
+        // Ignore blocks that are already wrong. Without a witness, an earlier split brain may have
+        // lost writes.
         let intact: Vec<_> = (0..setup.load.blocks).filter(|b| self.loss(*b).is_none()).collect();
         self.power_fails(victim);
         let noticed = self.now + setup.timeout;
@@ -282,9 +303,9 @@ impl DirectEngine<'_> {
         self.advance(noticed);
         while !self.has_served_since(noticed) {
             if self.now > limit {
-                anyhow::bail!("nobody serves: {}", self.cluster_status());
+                anyhow::bail!("no node serves: {}", self.cluster_status());
             }
-            self.advance(self.now + LOOK_PERIOD);
+            self.advance(self.now + CHECK_PERIOD);
         }
         intact
             .into_iter()
@@ -301,7 +322,8 @@ impl DirectEngine<'_> {
         self.holds(Condition::PrimaryServes) && (idle || acknowledged)
     }
 
-    /// What the primary of a mirror lacks of a block.
+    /// Returns how a block on a mirror's primary differs from the acknowledged writes, or `None` if
+    /// the block is correct.
     fn loss(&self, block: u64) -> Option<crate::ledger::WrongContent> {
         let primary = self.primary().filter(|_| self.plan.setup.farm.is_none())?;
         self.oracle().ledger().judge(block, &self.content(primary, block))

@@ -18,10 +18,10 @@ use crate::{
     net::HostId,
 };
 
-/// The file of the witness's record.
+/// The name of the file that holds the witness's record.
 pub(super) const WITNESS_FILE: &str = "witness";
 
-type Commands = Out<WitnessAction<havre_core::ids::ModuleId>>;
+type WitnessActions = Out<WitnessAction<havre_core::ids::ModuleId>>;
 
 impl DirectEngine<'_> {
     pub(super) fn witness_receive(&mut self, host: HostId, from: NodeId, message: Message) {
@@ -37,7 +37,7 @@ impl DirectEngine<'_> {
         let Daemon::Witness(daemon) = &mut machine.daemon else { return };
         let mut out = std::mem::take(&mut daemon.out);
         daemon.witness.handle(local, input, &mut out);
-        self.witness_commands(host, out);
+        self.perform_witness_actions(host, out);
     }
 
     pub(super) fn wake_witness(&mut self, host: HostId) {
@@ -50,10 +50,10 @@ impl DirectEngine<'_> {
         if daemon.witness.deadline().is_some_and(|at| local >= at) {
             daemon.witness.handle_timeout(local, &mut out);
         }
-        self.witness_commands(host, out);
+        self.perform_witness_actions(host, out);
     }
 
-    fn witness_commands(&mut self, host: HostId, mut out: Commands) {
+    fn perform_witness_actions(&mut self, host: HostId, mut out: WitnessActions) {
         for action in out.drain() {
             match action {
                 WitnessAction::Persist { op, key, record } => {

@@ -1,14 +1,14 @@
-//! One value for each block number, in two dense ranges: the data, and the mark log far behind
-//! them.
+//! Stores one value per disk block. Block numbers form two dense ranges: the data start at 0, and
+//! the write-intent log starts at 2^32.
 
 use super::BlockNumber;
 
-/// First block number of the second range.
+/// The first block number of the second range.
 const SECOND: BlockNumber = 1 << 32;
-/// Most blocks in one range.
+/// The maximum number of blocks in one range.
 const BLOCKS_MAX: u64 = 1 << 20;
 
-/// A value for each block; those never set have the default.
+/// A value for each block. A block that was never set has the default value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Area<T> {
     areas: [Vec<T>; 2],
@@ -30,7 +30,7 @@ impl<T: Copy + Default> Area<T> {
         self.areas[area].get(index as usize).copied().unwrap_or_default()
     }
 
-    /// The value of a block; the range grows to hold it.
+    /// Returns a mutable reference to the value of a block, and grows the range if necessary.
     pub(super) fn at(&mut self, block: BlockNumber) -> &mut T {
         let (area, index) = place(block);
         assert!(index < BLOCKS_MAX, "a simulated disk has few blocks");
@@ -41,7 +41,7 @@ impl<T: Copy + Default> Area<T> {
         &mut area[index as usize]
     }
 
-    /// The values of the first range, up to the last one that was set.
+    /// Returns the values of the first range, up to the highest block that was set.
     pub(super) fn first(&self) -> &[T] {
         &self.areas[0]
     }
@@ -54,7 +54,7 @@ impl<T: Copy + Default> Area<T> {
         self.areas[0] = values;
     }
 
-    /// Gives every block the default again.
+    /// Resets every block to the default value.
     pub(super) fn clear(&mut self) {
         self.areas.iter_mut().for_each(Vec::clear);
     }

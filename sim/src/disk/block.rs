@@ -1,19 +1,21 @@
-//! Content of one block: eight sectors, each a number that stands for 512 bytes.
+//! The content of a simulated disk block. A block has eight sectors, and a single number stands for
+//! the 512 bytes of each sector.
 
 use havre_core::rng::mix;
 use serde::{Deserialize, Serialize};
 
-/// Sectors in a block: the unit that a disk writes whole or not at all.
+/// The number of sectors in a block. A disk writes each sector atomically.
 pub const SECTORS: usize = 8;
 
-/// 4 KiB of data. Zero stands for bytes that are zero.
+/// A block that stands for 4 KiB of data. The sector value 0 stands for a zero-filled sector.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct Block(pub [u64; SECTORS]);
 
 impl Block {
-    /// Of the bytes that stand for a block in the data path.
+    /// The size of an encoded block. The data path stores and sends this many bytes instead of 4
+    /// KiB.
     pub const BYTES: usize = SECTORS * size_of::<u64>();
 
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
@@ -24,21 +26,21 @@ impl Block {
         Self(std::array::from_fn(|sector| u64::from_le_bytes(bytes.as_chunks().0[sector])))
     }
 
-    /// A block whose sectors all belong to the write tagged `tag`.
+    /// Returns a block whose sectors all come from the write identified by `tag`.
     pub const fn whole(tag: u64) -> Self {
         Self([tag; SECTORS])
     }
 
-    /// The tag, if all sectors belong to one write.
+    /// Returns the tag of the write that produced this block, or `None` if the sectors differ.
     pub fn tag(&self) -> Option<u64> {
         let first = self.0[0];
         self.0.iter().all(|sector| *sector == first).then_some(first)
     }
 
-    /// This block after some sectors of `new`, but not all, have reached the medium.
+    /// Returns this block after a torn write of `new`, in which only some sectors reach the medium.
     #[must_use]
     pub fn torn_by(self, new: Self, bits: u64) -> Self {
-        // 1..=254: at least one sector new, at least one old.
+        // The mask is in 1..=254, so at least one sector is new and at least one is old.
         let mask = 1 + bits % 254;
         let mut torn = self;
         for (index, sector) in torn.0.iter_mut().enumerate() {
@@ -49,7 +51,7 @@ impl Block {
         torn
     }
 
-    /// This block with one sector spoiled.
+    /// Returns this block with one sector corrupted.
     #[must_use]
     pub fn rotten(self, which: u64) -> Self {
         let mut spoiled = self;

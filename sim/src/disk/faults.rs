@@ -1,11 +1,11 @@
-//! What can go wrong with a disk, how long it takes, and what really went wrong.
+//! The faults and timing of a simulated disk, and counters of the operations that faults affected.
 
 use serde::{Deserialize, Serialize};
 
 use super::DiskOp;
 use crate::{chance::Chance, volume::INTENT_LOG};
 
-/// Every operation, in parts per million.
+/// A rate of 100 %, in parts per million.
 const ALL: u32 = 1_000_000;
 
 /// Why an operation failed.
@@ -28,24 +28,24 @@ impl std::fmt::Display for DiskError {
 
 impl std::error::Error for DiskError {}
 
-/// Shortest and longest duration of operations, in microseconds.
+/// The minimum and maximum durations of disk operations, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskTiming {
     pub read_us: (u64, u64),
-    /// Writes (into the cache), renames, removals.
+    /// The duration of a write into the cache, a rename or a removal.
     pub write_us: (u64, u64),
-    /// Flushes, file and directory syncs.
+    /// The duration of a flush, or of a sync of a file or directory.
     pub flush_us: (u64, u64),
 }
 
 impl Default for DiskTiming {
     fn default() -> Self {
-        // A solid-state disk under a file system; measured spans of docs/performance.md.
+        // These ranges model a file system on an SSD, as measured in docs/performance.md.
         Self { read_us: (20, 120), write_us: (5, 60), flush_us: (200, 3_000) }
     }
 }
 
-/// The part of a node's storage that a fault strikes.
+/// The part of a node's storage that a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum DiskArea {
     #[default]
@@ -57,28 +57,29 @@ pub enum DiskArea {
 }
 
 impl DiskArea {
-    /// Whether an operation touches this area.
+    /// Returns whether an operation accesses this area.
     fn has(self, op: &DiskOp) -> bool {
-        let its = match op {
+        let accessed = match op {
             DiskOp::Read(block) | DiskOp::Write(block, _) if *block < INTENT_LOG => Self::Data,
             DiskOp::Flush => Self::Data,
             DiskOp::Probe(area) => *area,
             _ => Self::State,
         };
-        self == Self::Whole || self == its
+        self == Self::Whole || self == accessed
     }
 }
 
-/// What goes wrong from now on. The default is a healthy disk.
+/// The active faults of a disk. The default is a healthy disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskFaults {
-    /// Where the faults strike.
+    /// The area that the faults affect.
     pub area: DiskArea,
-    /// No operation ends until the fault does.
+    /// If set, no operation completes until the fault ends.
     pub hangs: bool,
-    /// The data cannot be opened for the application, as when a mount fails or a port is taken.
+    /// If set, the data cannot be made available to the application. On a real server this happens
+    /// when a mount fails or a port is in use.
     pub cannot_serve: bool,
-    /// Every duration is multiplied by this.
+    /// The factor by which the duration of every operation is multiplied.
     pub slowdown: u32,
     /// Writes of blocks and files fail with ENOSPC.
     pub full: bool,
@@ -86,9 +87,11 @@ pub struct DiskFaults {
     pub read_error_ppm: u32,
     /// Writes that fail with EIO, per million.
     pub write_error_ppm: u32,
-    /// Flushes and syncs that fail with EIO, per million. What such a flush covered is forgotten.
+    /// Flushes and syncs that fail with EIO, per million. If a flush fails, its writes never become
+    /// durable, even through a later flush.
     pub flush_error_ppm: u32,
-    /// Flushes report success and do nothing (broken hardware; outside what Havre promises).
+    /// If set, flushes report success but do nothing. This models broken hardware, which Havre's
+    /// guarantees do not cover.
     pub lying_flush: bool,
     /// Writes that reach the neighbouring block instead, per million (broken hardware).
     pub misdirect_ppm: u32,
@@ -111,20 +114,21 @@ impl Default for DiskFaults {
     }
 }
 
-/// What went wrong so far: a fault that hit nothing proves nothing.
+/// Counts the operations that faults have affected. A fault that affected nothing has tested
+/// nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DiskHits {
     /// Operations that were slowed down.
     pub slowed: u64,
     /// Operations refused with ENOSPC.
     pub full: u64,
-    /// Operations failed with EIO.
+    /// Operations that failed with EIO.
     pub errors: u64,
-    /// Flushes that lied.
+    /// Flushes that falsely reported success.
     pub lied: u64,
-    /// Writes that went astray.
+    /// Writes that reached the wrong block.
     pub misdirected: u64,
-    /// Blocks and files spoiled.
+    /// Blocks and files that were corrupted.
     pub rotten: u64,
     /// Writes lost or torn at power cuts.
     pub lost_at_cut: u64,
@@ -143,13 +147,13 @@ impl DiskHits {
 }
 
 impl DiskFaults {
-    /// The same area, where every operation fails.
+    /// Returns these faults, changed so that every read, write and flush in the area fails.
     #[must_use]
     pub const fn failing(self) -> Self {
         Self { read_error_ppm: ALL, write_error_ppm: ALL, flush_error_ppm: ALL, ..self }
     }
 
-    /// Whether no write can become durable in the area.
+    /// Returns whether the faults are so bad that no write in the area can become durable.
     pub const fn is_broken(&self) -> bool {
         self.hangs || self.write_error_ppm == ALL || self.flush_error_ppm == ALL
     }
@@ -158,12 +162,13 @@ impl DiskFaults {
         self.hangs && !matches!(self.area, DiskArea::Data)
     }
 
-    /// The faults that strike this operation.
+    /// Returns the faults that apply to this operation.
     pub(super) fn of(&self, op: &DiskOp) -> Self {
         if self.area.has(op) { *self } else { Self::default() }
     }
 
-    /// Whether, and how, operation `number` fails.
+    /// Decides whether the operation with the sequence number `number` fails, and returns the
+    /// error.
     pub(super) fn draw(
         &self,
         chance: Chance,
@@ -180,8 +185,10 @@ impl DiskFaults {
             }
             DiskOp::Probe(area) => {
                 let rate = self.write_error_ppm.max(self.flush_error_ppm);
-                // `state full` stands for a state directory that takes no record, whatever the
-                // cause. A server gets through an ordinary full disk with the room that it keeps.
+                // A probe of the state directory reports ENOSPC only under the fault `state full`.
+                // That fault means that no record can be written, for whatever reason. An ordinary
+                // full disk is different: a real server survives it by using the free space that it
+                // has reserved.
                 (rate, (*area == DiskArea::Data || self.area == DiskArea::State) && rate == 0)
             }
             DiskOp::Rename(..) | DiskOp::RemoveFile(_) => (0, false),

@@ -1,15 +1,16 @@
-//! Small files of a simulated disk: content and names become durable separately.
+//! The small files on a simulated disk. File contents and file names become durable separately.
 //!
-//! A file's content is durable after its own sync, its name after the directory's. A rename is
-//! atomic: after a power cut either the old or the new name stands, but if the content was not
-//! synced before, the new name may show torn content. [`SaveJob`] is the one right sequence.
+//! A file's content is durable after the file is synced, and its name is durable after the
+//! directory is synced. A rename is atomic, so after a power cut the file has either its old or its
+//! new name. However, if the content was not synced before the rename, the new name may refer to
+//! torn content. [`SaveJob`] performs the correct sequence of operations.
 
 use std::collections::BTreeMap;
 
 use super::{DiskDone, DiskOp};
 use crate::chance::Chance;
 
-/// Number of a file's content, whatever its name is.
+/// Identifies a file's content independently of its name.
 type Inode = u64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -18,7 +19,7 @@ struct RecordContent {
     durable: Vec<u8>,
 }
 
-/// A change of names that is not durable yet.
+/// A change to the directory that is not durable yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NameChange {
     Create(String, Inode),
@@ -82,16 +83,19 @@ impl Records {
         Some(&content.cached)
     }
 
-    /// Ends an operation that was in flight when the power failed: done or not done.
+    /// Handles an operation that was in flight during a power cut. A random draw decides whether
+    /// the operation takes effect.
     pub(super) fn interrupt(&mut self, op: DiskOp, fate: Chance, number: u64) {
         if fate.bits(number) & 1 == 1 {
             self.perform(op, false);
         }
     }
 
-    /// Keeps what is durable, and of the rest whatever chance keeps.
+    /// Simulates a power cut. All durable state survives. Of the other state, a random part
+    /// survives.
     pub(super) fn power_cut(&mut self, fate: Chance, salt: u64) {
-        // A journalling file system makes changes of names durable in order: some prefix stands.
+        // A journalling file system commits directory changes in order, so a prefix of them
+        // survives.
         let kept = fate.child(salt).below(0, self.changes.len() as u64 + 1) as usize;
         for change in self.changes.drain(..).take(kept) {
             apply(&mut self.durable_names, &change);
@@ -124,7 +128,7 @@ impl Records {
     }
 
     fn write(&mut self, name: String, bytes: Vec<u8>) {
-        // Written in place: a file that exists keeps its inode.
+        // An existing file is overwritten in place and keeps its inode.
         if let Some(inode) = self.names.get(&name)
             && let Some(content) = self.contents.get_mut(inode)
         {
@@ -148,8 +152,8 @@ impl Records {
     }
 }
 
-/// Replaces a file so that after a power cut at any point either the old or the new content
-/// stands: write beside it, sync, rename, sync the directory.
+/// Replaces a file atomically. Whenever the power fails, the file ends up with either the old or
+/// the new content. The job writes a temporary file, syncs it, renames it, and syncs the directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaveJob {
     name: String,
@@ -158,20 +162,20 @@ pub struct SaveJob {
 }
 
 impl SaveJob {
-    /// Begins to save `bytes` under `name`.
+    /// Creates a job that saves `bytes` as the file `name`.
     pub const fn new(name: String, bytes: Vec<u8>) -> Self {
         Self { name, bytes, step: 0 }
     }
 
-    /// The next operation; `None`: everything is durable. To be called again only after the
-    /// operation before has succeeded.
+    /// Returns the next operation, or `None` when the file is durable. Call this again only after
+    /// the previous operation has succeeded.
     pub fn next_op(&mut self) -> Option<DiskOp> {
         self.step += 1;
-        let beside = format!("{}.new", self.name);
+        let temporary = format!("{}.new", self.name);
         match self.step {
-            1 => Some(DiskOp::WriteFile(beside, std::mem::take(&mut self.bytes))),
-            2 => Some(DiskOp::SyncFile(beside)),
-            3 => Some(DiskOp::Rename(beside, self.name.clone())),
+            1 => Some(DiskOp::WriteFile(temporary, std::mem::take(&mut self.bytes))),
+            2 => Some(DiskOp::SyncFile(temporary)),
+            3 => Some(DiskOp::Rename(temporary, self.name.clone())),
             4 => Some(DiskOp::SyncNames),
             _ => None,
         }

@@ -1,4 +1,4 @@
-//! What the simulated disk keeps and loses, by example.
+//! Tests of which writes the simulated disk keeps and which it loses.
 
 use super::*;
 
@@ -118,7 +118,7 @@ fn a_forgotten_write_does_not_come_back_over_a_later_durable_one() {
 }
 
 #[test]
-fn a_crash_of_the_process_keeps_what_was_complete() {
+fn a_process_crash_keeps_completed_writes() {
     for seed in 0..50 {
         let mut disk = disk(seed);
         run(&mut disk, DiskOp::Write(3, Block::whole(7)));
@@ -191,7 +191,7 @@ fn a_rename_without_a_sync_before_it_may_show_torn_content() {
 }
 
 #[test]
-fn a_misdirected_write_leaves_its_target_alone_and_spoils_the_neighbour() {
+fn a_misdirected_write_misses_its_target_and_overwrites_the_neighbour() {
     let mut disk = disk(1);
     disk.faults.misdirect_ppm = 1_000_000;
     run(&mut disk, DiskOp::Write(4, Block::whole(7)));
@@ -200,7 +200,7 @@ fn a_misdirected_write_leaves_its_target_alone_and_spoils_the_neighbour() {
 }
 
 #[test]
-fn rot_lasts() {
+fn corruption_survives_a_power_cut() {
     let mut disk = disk(1);
     run(&mut disk, DiskOp::Write(4, Block::whole(7)));
     run(&mut disk, DiskOp::Flush);

@@ -1,6 +1,8 @@
-//! Draws the lanes of all machines over a part of the run, with its faults and the violation.
+//! Draws a chart of one time window of a failed run. The chart has lanes (rows of bars) for each
+//! machine, and markers for the faults and the violation.
 //!
-//! Bars are boxes placed in per cent, not a picture: their words stay readable at any width.
+//! The chart is not an image. Its bars are HTML boxes with positions in per cent, so their labels
+//! stay readable at any page width.
 
 use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 
@@ -13,28 +15,28 @@ use super::{
 };
 use crate::time::SimTime;
 
-/// Bars of one chart, shared evenly between its lanes.
+/// The maximum number of bars in one chart, divided evenly among its lanes.
 const BARS_MAX: usize = 1_500;
-/// Marks of steps that are close to each other are put into so many rows.
-const MARK_ROWS: usize = 3;
-/// Room that a mark needs, in per cent of the width.
-const MARK_WIDTH: f64 = 3.5;
-/// A narrower bar has no room for its words; in per cent of the width.
-const WORDS_WIDTH_MIN: f64 = 3.5;
+/// If steps are close together, their markers are spread over this many rows.
+const MARKER_ROWS: usize = 3;
+/// The width that a step marker needs, in per cent of the chart's width.
+const MARKER_WIDTH: f64 = 3.5;
+/// A bar shows its label only if it is at least this wide, in per cent of the chart's width.
+const LABEL_WIDTH_MIN: f64 = 3.5;
 const TICKS_MAX: u64 = 10;
 
 pub(super) struct Chart<'a> {
     pub(super) run: &'a FailedRun<'a>,
     pub(super) lanes: &'a Lanes,
-    /// Never empty.
+    /// The time range that the chart shows. It must not be empty.
     pub(super) window: Range<SimTime>,
 }
 
 impl Chart<'_> {
     pub(super) fn render(&self, title: &str) -> Markup {
-        let room = BARS_MAX / self.lanes.values().map(BTreeMap::len).sum::<usize>().max(1);
+        let limit = BARS_MAX / self.lanes.values().map(BTreeMap::len).sum::<usize>().max(1);
         let mut all = self.lanes.values().flat_map(BTreeMap::values);
-        let crowded = all.any(|stretches| self.within(stretches).len() > room);
+        let crowded = all.any(|stretches| self.within(stretches).len() > limit);
         html! {
             h2 { (title) }
             .scrolls tabindex="0" role="group" aria-label=(title) {
@@ -42,21 +44,21 @@ impl Chart<'_> {
                     .lane { span { "seconds" } div { (self.ticks()) } }
                     @for (row, marks) in self.marks().iter().enumerate() {
                         .lane.marks {
-                            span { @if row == 0 { "faults, orders" } }
+                            span { @if row == 0 { "faults, commands" } }
                             div { @for (_, mark) in marks { (mark) } }
                         }
                     }
                     @for (host, lanes) in self.lanes {
                         .machine {
                             b { (story::machine(*host)) }
-                            @for (lane, stretches) in lanes { (self.lane(*lane, stretches, room)) }
+                            @for (lane, stretches) in lanes { (self.lane(*lane, stretches, limit)) }
                         }
                     }
                     .over { b.violation style=(self.left(self.run.violation.at)) { "violated" } }
                 }
             }
             @if crowded {
-                p.note { "A crowded row shows only its " (room) " longest bars." }
+                p.note { "A crowded row shows only its " (limit) " longest bars." }
             }
         }
     }
@@ -66,26 +68,26 @@ impl Chart<'_> {
         stretches.iter().filter(|stretch| stretch.until > start && stretch.from < end).collect()
     }
 
-    fn lane(&self, lane: Lane, stretches: &[Stretch], room: usize) -> Markup {
+    fn lane(&self, lane: Lane, stretches: &[Stretch], limit: usize) -> Markup {
         let mut shown = self.within(stretches);
-        // What was so at the violation is never left out.
+        // Always keep the bar that covers the time of the violation.
         let at = self.run.violation.at;
         shown.sort_by_key(|bar| Reverse(((bar.from..=bar.until).contains(&at), bar.lasts())));
-        shown.truncate(room);
+        shown.truncate(limit);
         shown.sort_by_key(|bar| (bar.from, bar.until));
         let name = match lane {
             Lane::State => "state",
             Lane::Application => "application",
             Lane::Address => "address",
             Lane::Share => "share",
-            Lane::Heartbeats => "does not hear",
+            Lane::Heartbeats => "no heartbeat from",
         };
         html! { .lane { span { (name) } div { @for stretch in shown { (self.bar(stretch)) } } } }
     }
 
     fn bar(&self, stretch: &Stretch) -> Markup {
         let Stretch { from, until, tone, label } = stretch;
-        // Nothing is known of the time after the run.
+        // End the bar where the run ends, because the later state is unknown.
         let last = self.run.timeline.last().map_or(SimTime::ZERO, |(at, _)| *at);
         let width = self.place(last.max(self.run.violation.at).min(*until)) - self.place(*from);
         let style = format!("{};width:{width:.2}%", self.left(*from));
@@ -99,20 +101,21 @@ impl Chart<'_> {
             BarTone::Down => "down",
         };
         html! {
-            i class=(class) style=(style) title=(title) { @if width >= WORDS_WIDTH_MIN { (label) } }
+            i class=(class) style=(style) title=(title) { @if width >= LABEL_WIDTH_MIN { (label) } }
         }
     }
 
-    /// Rows of links to the table of steps, each with its place. Later steps have the first choice.
+    /// Returns rows of step markers with their positions. Each marker links to the table of steps.
+    /// If the markers do not all fit, later steps take priority.
     fn marks(&self) -> Vec<Vec<(f64, Markup)>> {
-        let mut rows: Vec<Vec<(f64, Markup)>> = vec![Vec::new(); MARK_ROWS];
+        let mut rows: Vec<Vec<(f64, Markup)>> = vec![Vec::new(); MARKER_ROWS];
         for (number, at, step) in story::last_steps(self.run).into_iter().rev() {
             if !acts(step) || !self.window.contains(&at) {
                 continue;
             }
             let place = self.place(at);
             let is_free = |row: &&mut Vec<(f64, Markup)>| {
-                row.last().is_none_or(|(next, _)| next - place >= MARK_WIDTH)
+                row.last().is_none_or(|(next, _)| next - place >= MARKER_WIDTH)
             };
             let Some(row) = rows.iter_mut().find(is_free) else { continue };
             let mark = html! {
@@ -126,7 +129,7 @@ impl Chart<'_> {
         rows
     }
 
-    /// Round moments: 1, 2 or 5 times a power of ten apart.
+    /// Renders the labels of the time axis. Their spacing is 1, 2 or 5 times a power of ten.
     fn ticks(&self) -> Markup {
         let (start, end) = (self.window.start.as_micros(), self.window.end.as_micros());
         let mut spans = (3..18).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
@@ -142,7 +145,7 @@ impl Chart<'_> {
         format!("left:{:.2}%", self.place(at))
     }
 
-    /// In per cent of the width.
+    /// Returns the horizontal position of a time, in per cent of the chart's width.
     fn place(&self, at: SimTime) -> f64 {
         let Range { start, end } = self.window;
         (at.min(end) - start).div_duration_f64(end - start) * 100.0

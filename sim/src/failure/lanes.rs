@@ -1,4 +1,6 @@
-//! Turns facts into stretches of time: what each machine was and did, from when to when.
+//! Converts the facts of a run into the lanes of a chart. A *lane* shows one aspect of a machine,
+//! such as its state or its virtual IP address. It consists of *stretches*, which are time
+//! intervals during which that aspect did not change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,10 +18,10 @@ use crate::{fact::Fact, net::HostId, time::SimTime};
 
 /// The end of a stretch that lasts beyond the last fact.
 pub(super) const OPEN: SimTime = SimTime::from_micros(u64::MAX);
-/// Of more silent peers only the number is shown.
+/// If more links than this have lost their heartbeats, the label shows only their number.
 const PEERS_NAMED_MAX: usize = 3;
 
-/// One row of a machine.
+/// One row in a machine's part of the chart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     State,
@@ -29,7 +31,7 @@ pub(super) enum Lane {
     Heartbeats,
 }
 
-/// How a stretch is coloured.
+/// The colour of a stretch's bar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BarTone {
     Serves,
@@ -53,7 +55,7 @@ impl Stretch {
     }
 }
 
-/// The lanes in which something happened, by machine.
+/// The non-empty lanes of each machine.
 pub(super) type Lanes = BTreeMap<HostId, BTreeMap<Lane, Vec<Stretch>>>;
 
 pub(super) fn of(timeline: &[(SimTime, Fact)]) -> Lanes {
@@ -68,7 +70,7 @@ pub(super) fn of(timeline: &[(SimTime, Fact)]) -> Lanes {
 
 #[derive(Default)]
 struct Machine {
-    /// Why no daemon runs.
+    /// The reason why the daemon is not running, or `None` if it is running.
     down: Option<&'static str>,
     paused: bool,
     state: Option<(State, Phase)>,
@@ -94,7 +96,8 @@ impl Machine {
             Fact::AddressSet(_) => self.begin(at, Lane::Address, BarTone::Serves, "held"),
             Fact::AddressExpires(_) => self.begin(at, Lane::Address, BarTone::Changes, "expires"),
             Fact::AddressRemoved(_) => self.end(at, Lane::Address),
-            // The laboratory may read a line of the log after the death of who wrote it.
+            // The laboratory may read a daemon's last log lines after the daemon has died. Ignore
+            // those events.
             Fact::Event(_, event) if self.down.is_none() => self.reports(at, &event.kind),
             _ => {}
         }

@@ -1,4 +1,5 @@
-//! The page of a failed run: the promise first, then what led to its violation, ever closer.
+//! Renders the HTML page of a failed run. The page states the violated property first, and then
+//! shows in increasing detail what led to the violation.
 
 use std::time::Duration;
 
@@ -12,15 +13,17 @@ use crate::{
 };
 
 const STYLE: &str = include_str!("page.css");
-/// The second chart shows so many heartbeat time-outs before the violation.
+/// The second chart begins this many heartbeat timeouts before the violation.
 const CLOSE_TIMEOUTS: u32 = 3;
-/// Up to so many machines have a column each in the table of messages.
+/// With at most this many machines, each machine has its own column in the table of messages.
 const COLUMNS_MAX: usize = 4;
-/// Messages after the violation.
+/// The maximum number of messages shown after the violation.
 const AFTER_MAX: usize = 10;
-/// Lines of the unfiltered end of the timeline.
+/// The page also shows the end of the timeline without any filter. This is the maximum number of
+/// lines there.
 const DETAILS_MAX: usize = 400;
-/// Characters of a scenario's name or description, or of a violation.
+/// A scenario's name, its description and the text of a violation are each cut to this many
+/// characters.
 const PARAGRAPH_MAX: usize = 4_000;
 
 pub(super) fn render(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
@@ -39,7 +42,7 @@ pub(super) fn render(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
                     h1 { "Failed: " (name) }
                     (summary(run, file))
                     @if run.timeline.is_empty() {
-                        p { "The run broke off and left no timeline." }
+                        p { "The run was aborted and recorded no timeline." }
                     } @else {
                         (charts(run)) (steps(run)) (messages(run)) (details(run))
                     }
@@ -76,7 +79,8 @@ fn summary(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
 fn charts(run: &FailedRun<'_>) -> Markup {
     let lanes = lanes::of(run.timeline);
     let at = run.violation.at;
-    // A little of what follows is shown, or a bar that begins at the violation would have no width.
+    // Extend the chart slightly past the violation. Otherwise a bar that begins at the violation
+    // would have no width.
     let chart = |span: Duration| {
         let start = SimTime::from_micros(at.as_micros().saturating_sub(micros(span)));
         Chart { run, lanes: &lanes, window: start..at + (span / 10).max(Duration::from_millis(1)) }
@@ -85,8 +89,8 @@ fn charts(run: &FailedRun<'_>) -> Markup {
     html! {
         (chart(whole).render("Timeline"))
         p.note {
-            "Numbers lead to the steps below, as many as there is room for. "
-            "Point at a bar to see its words and times."
+            "The numbers link to the steps below. The chart shows as many as it has room for. "
+            "Point at a bar to see its label and times."
         }
         @if whole > close * 2 {
             (chart(close).render(&format!("The last {:.1} s", close.as_secs_f64())))
@@ -132,8 +136,9 @@ fn messages(run: &FailedRun<'_>) -> Markup {
     html! {
         h2 { "Messages that mattered" }
         p.note {
-            "The last things that the machines heard, decided and did; in bold, the write or "
-            "client that the violation names, however long ago."
+            "These are the last events that the machines received, decided or carried out. Bold \
+             lines concern "
+            "the write or client named in the violation, and are shown however old they are."
         }
         .scrolls.narrow tabindex="0" role="group" aria-label="Messages" {
             table.messages {

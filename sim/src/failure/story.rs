@@ -1,4 +1,5 @@
-//! Chooses the facts that matter for a violation, and says them in the words of a module's log.
+//! Selects the facts that are relevant to a violation. Describes them in the same words as a
+//! module's log would.
 
 use std::sync::LazyLock;
 
@@ -20,18 +21,19 @@ use crate::{
 };
 
 const STEPS_MAX: usize = 100;
-/// Messages before the violation.
+/// The maximum number of messages shown before the violation.
 const MESSAGES_MAX: usize = 60;
-/// Facts about the write or the client that the violation names, however old they are.
+/// A violation may name a write or a client. Up to this many facts about that write or client are
+/// shown, however old they are.
 const NAMED_MAX: usize = 10;
-/// Characters of one message.
+/// The maximum number of characters in one message.
 const TEXT_MAX: usize = 300;
 
 static NAMES: LazyLock<EventNames> = LazyLock::new(|| EventNames {
     nodes: (0..NODES_MAX).map(|number| HostId::node(number).to_string()).collect(),
 });
 
-/// The steps before the violation, each with the number that a replay gives it.
+/// Returns the last steps before the violation, each with the index that a replay prints for it.
 pub(super) fn last_steps<'a>(run: &'a FailedRun<'_>) -> Vec<(usize, SimTime, &'a PlanStep)> {
     let numbered = run.around()[0].iter().filter_map(|(at, fact)| match fact {
         Fact::Step { index, .. } => Some((*index, *at, run.step(fact)?)),
@@ -40,12 +42,12 @@ pub(super) fn last_steps<'a>(run: &'a FailedRun<'_>) -> Vec<(usize, SimTime, &'a
     numbered.skip(run.steps().count().saturating_sub(STEPS_MAX)).collect()
 }
 
-/// The messages that led to the violation, oldest first.
+/// Returns the facts that led to the violation, oldest first.
 pub(super) fn before<'a>(run: &'a FailedRun<'_>) -> Vec<&'a (SimTime, Fact)> {
     let facts = run.around()[0];
     let newest = (0..facts.len()).rev();
     let named = newest.filter(|index| is_named(run, &facts[*index].1)).take(NAMED_MAX);
-    // How the cluster was formed matters only if nothing else was done to it.
+    // Omit the facts from the cluster's formation, but only if a later step acted on the cluster.
     let forming = first_steps(run.scenario.plan.setup.start).len();
     let first_fault = facts.iter().position(|(_, fact)| {
         matches!(fact, Fact::Step { index, .. } if *index >= forming)
@@ -59,7 +61,8 @@ pub(super) fn before<'a>(run: &'a FailedRun<'_>) -> Vec<&'a (SimTime, Fact)> {
     chosen.into_iter().map(|index| &facts[index]).collect()
 }
 
-/// Whether a fact is a decision, a fault or a change of service, and not said by another one.
+/// Returns whether a fact is worth showing: a decision, a fault or a change of service. A fact that
+/// only repeats another fact is not.
 pub(super) fn matters(fact: &Fact) -> bool {
     match fact {
         Fact::Event(_, event) => match &event.kind {
@@ -85,7 +88,7 @@ pub(super) fn matters(fact: &Fact) -> bool {
     }
 }
 
-/// Whether the violation speaks of this write or this client.
+/// Returns whether the fact concerns the write or the client that the violation names.
 pub(super) fn is_named(run: &FailedRun<'_>, fact: &Fact) -> bool {
     let subject = run.violation.subject;
     let write = |tag: &u64| subject == Some(ViolationSubject::Write(*tag));
@@ -100,7 +103,7 @@ pub(super) fn is_named(run: &FailedRun<'_>, fact: &Fact) -> bool {
     }
 }
 
-/// Whether a fact tells of trouble.
+/// Returns whether a fact indicates a problem.
 pub(super) fn warns(fact: &Fact) -> bool {
     match fact {
         Fact::Event(_, event) => event.kind.level() >= EventLevel::Warning,
@@ -120,7 +123,7 @@ pub(super) fn words(run: &FailedRun<'_>, fact: &Fact) -> String {
             let holder = record.holder.map_or("nobody", node);
             let copies: Vec<&str> = record.in_sync.iter().copied().map(node).collect();
             let copies = if copies.is_empty() { "none".to_owned() } else { copies.join(", ") };
-            format!("Right to run given to {holder} ({}); copies in sync: {copies}", record.epoch)
+            format!("Lease granted to {holder} ({}); copies in sync: {copies}", record.epoch)
         }
         other => run.step(other).map_or_else(|| other.to_string(), step),
     };
@@ -151,7 +154,7 @@ pub(super) fn node(node: NodeId) -> &'static str {
     NAMES.nodes.get(usize::from(node.0)).map_or("witness", String::as_str)
 }
 
-/// One line of plain text.
+/// Formats a fact as one line of plain text.
 pub(super) fn line(run: &FailedRun<'_>, (at, fact): &(SimTime, Fact)) -> String {
     let host = fact.host().map_or("-", HostId::name);
     format!("{:>9}  {host:<3} {}\n", seconds(*at), words(run, fact))

@@ -1,4 +1,5 @@
-//! Adds faults that replace the data of a node while it is off: by nothing, or by an old backup.
+//! Adds faults that happen while a node is powered off: its data are erased, or restored from an
+//! old backup.
 
 use std::time::Duration;
 
@@ -10,10 +11,11 @@ use crate::{
     time::SimTime,
 };
 
-/// Adds one or two such faults between two moments, in microseconds. In half of them the other node
-/// is off too.
+/// Adds one or two such faults, starting between the times `from` and `to` (in microseconds). In
+/// half of the cases, the other node is powered off too.
 ///
-/// Their draws are a sequence of their own, so that the rest of the seed's plan stays the same.
+/// The faults use a separate sequence of random draws, so that the rest of the seed's plan does not
+/// change.
 pub(super) fn add(seed: u64, setup: &ClusterSetup, from: u64, to: u64, steps: &mut Vec<PlanStep>) {
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 5), number: 0 };
     let timeout = crate::time::micros(setup.timeout);
@@ -29,7 +31,7 @@ pub(super) fn add(seed: u64, setup: &ClusterSetup, from: u64, to: u64, steps: &m
         let disk = |fault| PlanAction::Disk { who, fault, span: None };
         if put_back {
             push(at, disk(DiskStep::BackUp));
-            // An older backup differs from the data, a fresh one does not.
+            // Let the backup age, because a fresh backup would be identical to the data.
             at += draw.between(12_000_000, 30_000_000);
         }
         let off = draw.between(200_000, timeout * 5);

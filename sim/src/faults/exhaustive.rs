@@ -1,7 +1,7 @@
-//! Enumerates every way in which up to three faults strike a pair at steps of its protocol.
+//! Enumerates all plans in which up to three faults hit a mirror pair at steps of its protocol.
 //!
-//! Nothing is drawn: the number of a plan says which faults strike and at which steps, so that a
-//! run over all numbers covers every combination.
+//! The plans are not random. Each plan has a number, which encodes the faults and the moments at
+//! which they fire. Running all numbers therefore covers every combination.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use crate::{
     time::SimTime,
 };
 
-/// Time-out of heartbeats.
+/// The heartbeat timeout.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// Time from the first fault until everything is healed, in microseconds.
+/// The time from the first fault until all faults are healed, in microseconds.
 const TROUBLE_US: u64 = 8_000_000;
 
 const A: Selector = Selector::Host(HostId::A);
 const B: Selector = Selector::Host(HostId::B);
 const W: Selector = Selector::Host(HostId::W);
 
-/// The faults. A cut network stays cut until it is healed.
+/// Returns the faults to choose from. A network cut lasts until a `HealAll` or the final healing.
 fn faults() -> Vec<PlanAction> {
     let back_after = Some(TIMEOUT * 3);
     let power = |who| PlanAction::PowerCut { who, in_write: false, back_after };
@@ -43,7 +43,7 @@ fn faults() -> Vec<PlanAction> {
     ]
 }
 
-/// When the second and the third fault strike, counted from the fault before.
+/// Returns the possible times of the second and third faults, relative to the previous fault.
 fn moments() -> Vec<When> {
     let event = |trigger, nth| When::Event { trigger, nth, delay: Duration::ZERO };
     let records = (1..=8).map(|nth| event(Trigger::Record, nth));
@@ -53,13 +53,13 @@ fn moments() -> Vec<When> {
     events.chain(times.into_iter().map(When::After)).collect()
 }
 
-/// How many plans have at most this many faults.
+/// Returns the number of plans that have at most `faults_max` faults.
 pub fn count(faults_max: u32) -> u64 {
     let (faults, moments) = (faults().len() as u64, moments().len() as u64);
     (0..faults_max).map(|others| faults * (faults * moments).pow(others)).sum()
 }
 
-/// The plan with this number, counted from 1; numbers after the last plan start over.
+/// Returns the plan with this number, counted from 1. Numbers beyond the last plan wrap around.
 pub fn plan(number: u64) -> RunPlan {
     let (faults, moments) = (faults(), moments());
     let mut rest = number.saturating_sub(1) % count(3);
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_is_another_plan() {
+    fn every_number_gives_a_different_plan() {
         let text = |number| format!("{:?}", plan(number).steps);
         let all: BTreeSet<String> = (1..=count(2)).map(text).collect();
         assert_eq!(all.len() as u64, count(2));

@@ -1,6 +1,7 @@
-//! Plans that repeat one combination of faults in several rounds. Independent faults reach such
-//! combinations too rarely, because several things must happen within a fraction of a heartbeat
-//! timeout.
+//! Generates plans that repeat one specific combination of faults for several rounds.
+//!
+//! Independent random faults produce these combinations too rarely, because several things must
+//! happen within a fraction of a heartbeat timeout.
 
 use std::time::Duration;
 
@@ -15,24 +16,27 @@ use crate::{
     time::{SimTime, micros},
 };
 
-/// One seed in this many repeats a combination.
+/// One seed in this many gets a plan that repeats a combination.
 const ONE_IN: u64 = 4;
-/// Time in which the pair forms again after a round, in microseconds; some heartbeat timeouts are
-/// added.
+/// The time that the pair is given to re-form after a round, in microseconds. A few heartbeat
+/// timeouts are added to it.
 const RECOVERY_US: u64 = 4_000_000;
 
 /// A combination of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultCombination {
-    /// The witness restarts while an isolated primary runs on its lease alone.
+    /// The witness restarts while an isolated primary depends only on its lease from the witness.
     ForgetfulWitness,
-    /// The secondary restarts while the primary runs on its promise alone.
+    /// The secondary restarts while the primary depends only on the secondary's promise not to take
+    /// over.
     HastyRestart,
-    /// The secondary does not hear the primary, but the primary hears it, and no witness.
+    /// The primary's heartbeats do not reach the secondary, but the opposite direction works. The
+    /// primary is also cut off from the witness.
     DeafSecondary,
     /// The secondary takes over while it still has many received writes to apply.
     Backlog,
-    /// Roles are swapped under load, and the node that is being resynchronised dies.
+    /// A switchover happens under load, and a node dies during the switchover or the resync after
+    /// it.
     BusySwaps,
 }
 
@@ -44,7 +48,7 @@ const FAMILIES: [FaultCombination; 5] = [
     FaultCombination::BusySwaps,
 ];
 
-/// The combination that a seed repeats, if any.
+/// Returns the combination that the plan of `seed` repeats, if any.
 pub(super) fn of(seed: u64) -> Option<FaultCombination> {
     let chance = Chance::new(seed, DrawPurpose::Plan, 2);
     let index = chance.below(2, FAMILIES.len() as u64) as usize;
@@ -65,7 +69,8 @@ struct FaultRound<'a> {
 }
 
 impl FaultRound<'_> {
-    /// A moment between `low` and `high` hundredths of a heartbeat timeout after the round began.
+    /// Returns a random time after the start of the round. `low` and `high` bound the delay, in per
+    /// cent of a heartbeat timeout.
     fn at(&mut self, low: u64, high: u64) -> u64 {
         let share = self.draw.between(low * 1_000, high * 1_000);
         self.began + self.timeout * share / 100_000
@@ -92,7 +97,7 @@ impl FaultRound<'_> {
 }
 
 impl FaultCombination {
-    /// Changes the setup so that these faults can meet.
+    /// Adjusts the cluster setup so that the faults of this combination can coincide.
     pub(super) fn bend(self, setup: &mut ClusterSetup, draw: &mut DrawSequence) {
         setup.failover = true;
         setup.weather.delay_us = draw.pick(&[(50, 300), (100, 900)]);
@@ -115,7 +120,8 @@ impl FaultCombination {
         }
     }
 
-    /// Adds several rounds from `at` on. Returns when the last one is over.
+    /// Adds several rounds, starting at the time `at`. Returns the time at which the last round is
+    /// over.
     pub(super) fn rounds(
         self,
         mut at: u64,
@@ -139,8 +145,8 @@ impl FaultCombination {
     fn round(self, round: &mut FaultRound<'_>) -> u64 {
         match self {
             Self::ForgetfulWitness => {
-                // Both notice the cut after one heartbeat timeout; until then the witness renews
-                // the lease.
+                // Both nodes detect the cut after one heartbeat timeout. Until then, the witness
+                // keeps renewing the lease.
                 round.cut(round.began, PRIMARY, SECONDARY, true);
                 let alone = round.at(70, 98);
                 let restart = round.at(60, 100);
@@ -149,7 +155,7 @@ impl FaultCombination {
                 round.heal(round.began + round.timeout * 3)
             }
             Self::HastyRestart => {
-                // The lease has run out long before the secondary dies.
+                // The lease that the witness granted expires long before the secondary dies.
                 round.cut(round.began, PRIMARY, WITNESS, true);
                 let at = round.at(120, 250);
                 let apart = round.draw.between(0, 5_000);

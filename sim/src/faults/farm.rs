@@ -1,4 +1,5 @@
-//! Fault plans of farms from a seed: two to five nodes, now and then eight.
+//! Generates random fault plans for farms from seeds. A farm has two to five nodes, or occasionally
+//! eight.
 
 use std::time::Duration;
 
@@ -17,11 +18,11 @@ use crate::{
     time::{SimTime, micros},
 };
 
-/// When the first fault may strike: the farm has been formed by then.
+/// The earliest time of the first fault. The farm has formed by then.
 const FIRST_FAULT_US: u64 = 15_000_000;
 
-/// One seed in this many gives a node another configuration for a while; the seed after it
-/// reinstalls modules.
+/// One seed in this many temporarily gives a node a different configuration. The next seed after
+/// each of these reinstalls modules.
 const OUTSIDERS: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +129,7 @@ fn any_node(setup: &ClusterSetup, draw: &mut DrawSequence) -> Selector {
     Selector::Host(HostId::node(draw.between(0, u64::from(nodes) - 1) as u8))
 }
 
-/// Orders that a farm's node may get at any time.
+/// The commands that a farm node may receive at any time.
 const COMMANDS: [ModuleCommand; 8] = [
     ModuleCommand::Start,
     ModuleCommand::Stop,
@@ -204,15 +205,15 @@ fn fault(
                 1 => PlanAction::Pause { who, span: Some(span) },
                 _ => PlanAction::PowerCut { who, in_write: false, back_after },
             };
-            // A step that waits for an event is armed by the step before it, which needs a time.
+            // Add a timed step first. It arms the next step, which waits for an event.
             push(now, PlanAction::Command { who, command: ModuleCommand::StopStart });
             push(When::Event { trigger, nth: 1, delay }, action);
         }
     }
 }
 
-/// Lets a node boot with another configuration, once or a few times, and come back with the right
-/// one.
+/// Adds steps that reboot a node with a different configuration, and later reboot it with the
+/// correct configuration. This is repeated up to three times.
 fn outsiders(until: u64, setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep>) {
     let timeout = micros(setup.leader_timeout()) / 1_000;
     for _ in 0..draw.between(1, 3) {
@@ -230,13 +231,13 @@ fn outsiders(until: u64, setup: &ClusterSetup, draw: &mut DrawSequence, steps: &
     }
 }
 
-/// Heals everything and expects the farm to be whole again.
+/// Adds the steps that heal all faults and expect the farm's buckets to be evenly shared again.
 fn finish(at: u64, setup: &ClusterSetup, steps: &mut Vec<PlanStep>) {
     let then = |span, action| PlanStep { when: When::After(span), action, line: None };
     let within = HEALED_WITHIN + setup.leader_timeout() * 4;
     let when = When::At(SimTime::from_micros(at));
     steps.push(PlanStep { when, action: PlanAction::Calm, line: None });
-    // Nodes that are being drained take clients again; the others refuse the order.
+    // Make drained nodes accept clients again. The other nodes refuse this command.
     let who = Selector::Nodes;
     let undrain = PlanAction::Command { who, command: ModuleCommand::Undrain };
     steps.push(then(Duration::from_secs(30), undrain));

@@ -1,8 +1,9 @@
-//! Adds a test of liveness: after the faults, two of the three members are healed while the third
-//! stays in trouble. The two must serve, if they may. Then all are healed.
+//! Adds a liveness test to a plan. A mirror has three members: two nodes and the witness. After the
+//! faults, two members are healed while the third stays faulty. The two healed members must serve
+//! the application, if they are allowed to. Finally the third member is healed too.
 //!
-//! A cluster that recovers only when everything is repaired would pass every plan that heals
-//! everything (TigerBeetle's simulator found such bugs only in a mode like this).
+//! Without this test, a cluster that recovers only when everything is repaired would pass every
+//! plan. TigerBeetle's simulator found such bugs only in a mode like this one.
 
 use std::time::Duration;
 
@@ -14,21 +15,21 @@ use crate::{
     time::SimTime,
 };
 
-/// Draws what is wrong with the member that is not healed.
-fn fate(third: HostId, draw: &mut DrawSequence) -> PlanAction {
+/// Chooses the fault of the member that is not healed.
+fn lasting_fault(third: HostId, draw: &mut DrawSequence) -> PlanAction {
     let who = Selector::Host(third);
     let cut = |from, to| PlanAction::Cut { from, to, both: false, net: None };
     match draw.between(0, 4) {
         0 => PlanAction::PowerCut { who, in_write: false, back_after: None },
         1 => PlanAction::Pause { who, span: None },
         2 => PlanAction::Isolate(who),
-        // It is heard but hears nothing, or hears but is not heard.
+        // Cut one direction only, so that the member can send but not receive, or the reverse.
         3 => cut(Selector::Others, who),
         _ => cut(who, Selector::Others),
     }
 }
 
-/// Heals two members and expects them to serve, if they may.
+/// Adds the steps that heal two members and expect them to serve, if they are allowed to.
 pub(super) fn core_first(
     at: u64,
     setup: &ClusterSetup,
@@ -44,6 +45,6 @@ pub(super) fn core_first(
     let within = HEALED_WITHIN + setup.timeout * 4;
     let when = When::At(SimTime::from_micros(at));
     steps.push(PlanStep { when, action: PlanAction::Calm, line: None });
-    steps.push(then(fate(third, draw)));
+    steps.push(then(lasting_fault(third, draw)));
     steps.push(then(PlanAction::Expect { conditions, within, property: Property::WaitsEnd }));
 }

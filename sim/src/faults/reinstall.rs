@@ -1,4 +1,5 @@
-//! An administrator stops a module on a node that runs, installs it anew and starts it.
+//! Adds steps in which an administrator stops a module on a running node, reinstalls the module and
+//! starts it again.
 
 use havre_core::effect::ModuleCommand;
 
@@ -9,9 +10,10 @@ use crate::{
     time::SimTime,
 };
 
-/// Does so a few times between two moments, in microseconds.
+/// Adds up to four reinstallations, starting between the times `from` and `to` (in microseconds).
 ///
-/// The draws are a sequence of their own, so that the rest of the seed's plan stays the same.
+/// The steps use a separate sequence of random draws, so that the rest of the seed's plan does not
+/// change.
 pub(super) fn add(seed: u64, setup: &ClusterSetup, from: u64, to: u64, steps: &mut Vec<PlanStep>) {
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 4), number: 0 };
     let nodes = setup.nodes();
@@ -20,7 +22,8 @@ pub(super) fn add(seed: u64, setup: &ClusterSetup, from: u64, to: u64, steps: &m
         let command = |command| PlanAction::Command { who, command };
         let mut actions = vec![command(ModuleCommand::Stop)];
         if setup.farm.is_some() {
-            // In one of three cases the node has other shares than the others from then on.
+            // In one case out of three, configure the node with load shares that differ from those
+            // of the other nodes.
             actions.push(PlanAction::Configuration { who, other: draw.one_in(3) });
         }
         actions.extend([PlanAction::Reinstall(who), command(ModuleCommand::Start)]);

@@ -1,8 +1,10 @@
-//! Plans in which nodes are alive but sick, under the time-outs that the product has by default.
+//! Generates plans in which nodes are *sick*: they are alive but do not work properly, for example
+//! because a disk hangs. These plans use Havre's default timeouts.
 //!
-//! An even seed strikes a protected pair with one lasting fault at a time, and expects the
-//! application to serve again within the bound of docs/user/guarantees.md. An odd seed adds such
-//! faults to an ordinary random plan, where only safety and the final recovery are judged.
+//! The plan of an even seed injects one lasting fault at a time into a protected pair. It expects
+//! the application to serve again within the time given in docs/user/guarantees.md. The plan of an
+//! odd seed adds such faults to an ordinary random plan, and checks only safety and the final
+//! recovery.
 
 use std::time::Duration;
 
@@ -26,20 +28,20 @@ use crate::{
     time::SimTime,
 };
 
-/// Time for the scripts and records of one change of role, and for a short resync.
+/// The time allowed for the scripts and records of one role change, and for a short resync.
 const ROLE_CHANGE: Duration = Duration::from_secs(2);
-/// `primary serves` needs an acknowledgement that is no older than this.
+/// The condition `primary serves` requires an acknowledged write that is no older than this.
 const ACK_WINDOW: Duration = Duration::from_secs(2);
-/// Rest of a pair in sync before a fault: the witness has it on record by then.
+/// How long the pair stays in sync before a fault, so that the witness has recorded this state.
 const REST: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sickness {
     Fails,
     Hangs,
-    /// Every request is answered, but too late to be of use.
+    /// The disk completes every request, but too slowly to be usable.
     Crawls,
-    /// Shorter than `disktimeout`, as for a snapshot.
+    /// The disk hangs for less than `disktimeout`, as it would during a snapshot.
     Freezes,
     StartFails,
     CannotServe,
@@ -62,7 +64,8 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     }
     super::finish(0, &setup, &mut steps);
     let mut plan = super::whole(format!("sick {seed}"), setup, steps);
-    // No network is cut between the nodes, so every property holds without a witness too.
+    // The nodes are never partitioned from each other, so every property holds even without a
+    // witness.
     plan.expect.always = Property::ALL.to_vec();
     plan
 }
@@ -80,10 +83,10 @@ fn setup(draw: &mut DrawSequence) -> ClusterSetup {
         product_limits: true,
         ..super::setup(draw)
     };
-    // Lost datagrams would add to the bounds.
+    // Disable packet loss, because it would lengthen the recovery times.
     setup.weather.loss_ppm = 0;
     setup.load.every = Duration::from_millis(draw.pick(&[30, 100]));
-    setup.watchdog.on_start_failure = draw.pick(&[StartFailure::Stop, StartFailure::Failover]);
+    setup.restart_limit.on_start_failure = draw.pick(&[StartFailure::Stop, StartFailure::Failover]);
     setup
 }
 
@@ -104,13 +107,13 @@ fn disk_faults(sickness: Sickness, draw: &mut DrawSequence) -> DiskStep {
         }
         Sickness::Fails => healthy.failing(),
         Sickness::CannotServe => DiskFaults { cannot_serve: true, ..healthy },
-        // The shortest sync then takes 40 s.
+        // With this slowdown, even the shortest sync takes 40 s.
         Sickness::Crawls => DiskFaults { slowdown: 200_000, ..healthy },
         _ => DiskFaults { hangs: true, ..healthy },
     })
 }
 
-/// One fault, the expectation that the application serves beside it, and the repair.
+/// Adds one fault, the expectation that the application serves despite the fault, and the repair.
 fn round(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep>) {
     use Sickness::{
         CannotServe, Crawls, Fails, Freezes, Hangs, ReplicationNetworkDown, Restored, StartFails,
@@ -121,7 +124,8 @@ fn round(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep
     let who = draw.pick(&[Selector::Primary, Selector::Secondary]);
     let rest = REST + draw.millis(0, 5_000);
     let limits = StorageLimits::new(setup.timeout, DISK_TIMEOUT);
-    // A dead node costs the heartbeat time-out, and a sick one must not cost more.
+    // Failing over from a dead node takes one heartbeat timeout. Failing over from a sick node must
+    // not take longer.
     let mut bound = setup.timeout + ROLE_CHANGE;
     match sickness {
         Fails | Hangs | Crawls => {
@@ -165,7 +169,8 @@ fn round(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep
     serve_and_heal(setup, bound, draw, steps);
 }
 
-/// A disk of the new primary breaks during a switchover, before the application has committed.
+/// Adds a switchover with a disk fault. A disk of the new primary breaks before the application has
+/// committed its first transaction there.
 fn strike_the_start(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep>) {
     let (who, command) = (Selector::Host(HostId::A), ModuleCommand::Swap);
     steps.push(after(REST, PlanAction::Command { who, command }));
@@ -178,7 +183,7 @@ fn strike_the_start(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut V
     serve_and_heal(setup, limits.period + noticed + setup.timeout + ROLE_CHANGE, draw, steps);
 }
 
-/// Expects the application to serve within `bound`, then ends the fault.
+/// Adds steps that expect the application to serve within `bound`, and then end the fault.
 fn serve_and_heal(
     setup: &ClusterSetup,
     bound: Duration,
@@ -193,7 +198,7 @@ fn serve_and_heal(
     steps.push(after(Duration::ZERO, expect(healed, within, Property::WaitsEnd)));
 }
 
-/// Takes a snapshot of a running node, and later reverts the node to it.
+/// Adds steps that take a snapshot of a running node and later revert the node to that snapshot.
 fn restore(
     setup: &ClusterSetup,
     rest: Duration,
@@ -210,12 +215,14 @@ fn restore(
     steps.push(after(draw.millis(100, longest), PlanAction::PowerOn(who)));
 }
 
-/// The ordinary plan of the seed, with sick disks and failing starts at random moments.
+/// Generates an ordinary random plan, and adds disk faults and failing starts at random times.
 fn among_other_faults(seed: u64, draw: &mut DrawSequence) -> RunPlan {
     let mut plan = super::plan(seed / 2);
     plan.name = format!("sick {seed}");
-    plan.setup.watchdog.on_start_failure = draw.pick(&[StartFailure::Stop, StartFailure::Failover]);
-    // The steps from the last `calm` on heal the cluster and wait for each other.
+    plan.setup.restart_limit.on_start_failure =
+        draw.pick(&[StartFailure::Stop, StartFailure::Failover]);
+    // Insert the faults before the last `calm`. The steps from there on heal the cluster, and each
+    // of them is timed relative to the previous step.
     let calm = plan.steps.iter().rposition(|step| step.action == PlanAction::Calm);
     let calm = calm.expect("a random plan ends with a calm");
     let When::At(over) = plan.steps[calm].when else { return plan };

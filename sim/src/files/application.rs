@@ -1,6 +1,8 @@
-//! The application, and the front end that turns its calls into operations as FUSE does.
+//! The simulated application and its front end. The front end converts the application's calls into
+//! replicated operations, as the FUSE layer does on a server.
 //!
-//! Like the kernel, it knows a file only by the names through which it has been reached.
+//! A file can have several names. Like the kernel, the front end knows a name only after the
+//! application has used it.
 
 use std::{collections::BTreeMap, io, ops::Range};
 
@@ -27,7 +29,7 @@ type Name = (Handle, Vec<u8>);
 #[derive(Debug)]
 struct KnownFile {
     handle: Handle,
-    /// The latest is last.
+    /// The known names of the file, with the most recently used name last.
     names: Vec<Name>,
 }
 
@@ -35,22 +37,22 @@ struct KnownFile {
 pub(super) struct SimulatedApplication {
     fs: SimulatedFileSystem,
     places: ReplicatedDirectories,
-    /// By time of birth, which is the file's id too.
+    /// The files that the application has accessed. `ids` finds a file's ID from its birth time.
     files: BTreeMap<FileId, KnownFile>,
     ids: BTreeMap<u64, FileId>,
     last_id: u64,
     open: Option<FileId>,
-    /// Makes every written value a new one.
+    /// A counter that makes each written value differ from the previous values.
     count: u8,
 }
 
-/// A call that has been turned into an operation.
+/// An application call that has been converted into an operation but not yet applied.
 #[derive(Debug)]
 pub(super) struct PreparedCall {
     pub(super) changes: Vec<ReplicatedChange>,
     pub(super) payload: Vec<u8>,
     pub(super) range: Option<Range<u64>>,
-    /// The file or other entry that is changed or linked.
+    /// The file or other directory entry that the call changes or links.
     subject: Option<FileId>,
     file: Option<FileReference>,
     last_name_of: Option<FileId>,
@@ -110,7 +112,7 @@ impl SimulatedApplication {
         FileId(self.last_id)
     }
 
-    /// Looks a path up, and remembers the name.
+    /// Looks up a path, and remembers it as a name of the file.
     fn look_up(&mut self, place: &Location) -> Option<FileId> {
         if place.path == OPEN.as_bytes() {
             return self.open;
@@ -132,7 +134,8 @@ impl SimulatedApplication {
         self.files = files;
     }
 
-    /// Forgets the files that have no name and are not open, so that their inodes are free.
+    /// Closes the files that have no name and are not open, so that their inodes can be reused.
+    /// Returns their IDs.
     pub(super) fn close_unused(&mut self) -> Vec<FileId> {
         let is_unused =
             |id: &FileId, file: &mut KnownFile| file.names.is_empty() && Some(*id) != self.open;
@@ -145,7 +148,8 @@ impl SimulatedApplication {
         self.location(id).map_or(AttributeTarget::Id(id), AttributeTarget::Path)
     }
 
-    /// `None` if the kernel would refuse the call, or if it changes nothing.
+    /// Converts a step into an operation. Returns `None` if the kernel would refuse the call, or if
+    /// the call would change nothing.
     pub(super) fn prepare(&mut self, step: &FileStep) -> Option<PreparedCall> {
         self.count = self.count % u8::MAX + 1;
         let at = |path: &String| Location::new(0, path.as_bytes());
@@ -239,7 +243,7 @@ impl SimulatedApplication {
         Some((change, Some(id)))
     }
 
-    /// What an action makes of a path that does not exist.
+    /// Returns the change that `action` makes at a path that does not exist yet.
     fn creation(&mut self, action: PathAction, location: Location) -> Option<ReplicatedChange> {
         use ReplicatedChange as Change;
         let access = |mode| AccessRights { mode, uid: 0, gid: 0 };
@@ -278,7 +282,7 @@ impl SimulatedApplication {
         };
         match action {
             PairAction::Link if there.is_none() => {
-                // The file system refuses a file that has lost its last name.
+                // The file system itself refuses to link a file that has lost its last name.
                 self.status(moved).filter(|it| it.kind != InodeKind::Directory)?;
                 let change = match self.location(moved) {
                     Some(from) => ReplicatedChange::Link { from, to },
@@ -293,7 +297,8 @@ impl SimulatedApplication {
         }
     }
 
-    /// Carries a call out. Returns the file that has got a new modification time by it.
+    /// Applies a call to the file system. If the call changed a file's modification time, returns
+    /// the file and the new time.
     pub(super) fn apply(&mut self, call: &PreparedCall) -> io::Result<Option<(FileId, FileTime)>> {
         use ReplicatedChange as Change;
         let subject = call.subject.and_then(|id| self.files.get(&id)).map(|it| it.handle.clone());

@@ -1,7 +1,8 @@
-//! A file system in memory, with inodes, hard links, attributes and holes.
+//! An in-memory file system with inodes, hard links, attributes and holes.
 //!
-//! It reuses inode numbers at once, as ext4 does. A power cut keeps a prefix of the changes to
-//! names and attributes since the last sync; the unsynced data of each file are lost, kept or torn.
+//! It reuses inode numbers immediately, as ext4 does. After a power cut, the unsynced changes to
+//! names and attributes survive in order, up to a random point. The unsynced data of each file are
+//! lost, kept or torn.
 
 use std::{
     any::Any,
@@ -27,23 +28,26 @@ mod inodes;
 
 use inodes::{Inode, Inodes, ROOT};
 
-/// As on Linux, an access control list and the mode share these bits. Here they end the list.
+/// The permission bits. As on Linux, they are part of both the file mode and the access control
+/// list. This simulation stores them at the end of the list.
 const PERMISSIONS: u16 = 0o777;
 
-/// One file system. Clones are the same one; [`fork`](Self::fork) makes another.
+/// A simulated file system. Clones refer to the same file system. Use [`fork`](Self::fork) for an
+/// independent copy.
 #[derive(Debug, Clone)]
 pub struct SimulatedFileSystem(Arc<Mutex<State>>);
 
 #[derive(Debug, Clone)]
 struct State {
     now: Inodes,
-    /// What the disk holds for certain, and each state between that and `now`.
+    /// The last durable state, followed by each state between it and `now`.
     unsynced: Vec<Inodes>,
-    /// How many handles each inode has.
+    /// The number of open handles of each inode.
     open: BTreeMap<usize, u32>,
-    /// Counts changes; it is the clock and the time of birth.
+    /// The number of changes so far. It serves as the clock for modification and birth times.
     clock: i64,
-    /// After so many more changes, the next one fails with this error.
+    /// A pending failure. The given number of changes still succeed, and the next change fails with
+    /// this error.
     failure: Option<(u32, ErrorKind)>,
     syncs_fail: bool,
 }
@@ -55,7 +59,7 @@ struct SimulatedHandle {
 }
 
 impl SimulatedFileSystem {
-    /// An empty one whose clock begins at `seconds`.
+    /// Creates an empty file system whose clock starts at `seconds`.
     pub fn new(seconds: i64) -> Self {
         Self::of(Inodes::new(), seconds)
     }
@@ -79,7 +83,8 @@ impl SimulatedFileSystem {
         Arc::new(SimulatedHandle { fs: self.clone(), inode })
     }
 
-    /// A copy of the present state, all of it durable, with nothing open.
+    /// Returns an independent copy of the current state, which is fully durable and has no open
+    /// handles.
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.state();
@@ -91,7 +96,7 @@ impl SimulatedFileSystem {
         self.state().unsynced.clear();
     }
 
-    /// What is on the disk after a power cut at this moment.
+    /// Returns the file system that a power cut at this moment would leave on the disk.
     #[must_use]
     pub fn after_power_cut(&self, rng: &mut Rng) -> Self {
         let survivor = self.fork();
@@ -101,22 +106,23 @@ impl SimulatedFileSystem {
         survivor
     }
 
-    /// Lets `changes` more changes succeed, and refuses the next, as a full or failing disk does.
+    /// Schedules a failure like that of a full or failing disk. The next `changes` changes succeed,
+    /// and the one after them fails.
     pub fn fail_after(&self, changes: u32, error: ErrorKind) {
         self.state().failure = Some((changes, error));
     }
 
-    /// Makes each later sync of one file or directory fail.
+    /// Makes every later sync of a single file or directory fail.
     pub fn fail_syncs(&self) {
         self.state().syncs_fail = true;
     }
 
-    /// Takes back a failure that has not happened yet.
+    /// Cancels a failure that [`fail_after`](Self::fail_after) has scheduled.
     pub fn repair(&self) {
         self.state().failure = None;
     }
 
-    /// The path of a directory; `None` if it was removed.
+    /// Returns the path of a directory, or `None` if the directory was removed.
     pub(super) fn path_of(&self, directory: &dyn FileHandle) -> Option<Vec<u8>> {
         self.state().now.path_of(own(directory).inode)
     }
@@ -127,7 +133,7 @@ impl State {
         FileTime { seconds: self.clock, nanoseconds: 0 }
     }
 
-    /// Makes an inode that inherits from `parent`, and has no name yet.
+    /// Allocates an unnamed inode that inherits the default ACL of `parent`.
     fn allocate(&mut self, parent: usize, kind: InodeKind, mode: u16) -> usize {
         let attributes = ComparedAttributes { mode, uid: 0, gid: 0, modified: self.time() };
         let mut inode = Inode::new(kind, attributes, self.clock.cast_unsigned());
@@ -164,7 +170,7 @@ impl SimulatedHandle {
         Ok(look(number, &state.now[number]))
     }
 
-    /// Makes one change, or none if it fails.
+    /// Applies one change atomically. If the change fails, the files stay as they were.
     fn change<T>(&self, act: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let state = &mut *self.fs.state();
         match state.failure.take() {
@@ -401,7 +407,7 @@ impl FileHandle for SimulatedHandle {
         })
     }
 
-    /// As on ext4, this commits every name and attribute, but only the data of this file.
+    /// As on ext4, a sync commits all names and attributes, but only the data of this file.
     fn sync(&self) -> io::Result<()> {
         let state = &mut *self.fs.state();
         if state.syncs_fail {

@@ -1,7 +1,9 @@
-//! Plays a script on two nodes, and judges the copies.
+//! Runs a script of file operations and faults on a simulated primary and secondary, and checks
+//! their copies.
 //!
-//! A resync blocks while it waits for answers, so the script goes on from within its link: after
-//! the number of steps that `resync N` names.
+//! The resync code blocks while it waits for replies, so the script cannot run beside it. Instead,
+//! the link that the resync sends through (`ScriptedLink`) runs the script. After the script step
+//! `resync N`, the link lets `N` resync steps pass and then continues the script.
 
 use std::{collections::VecDeque, fmt, io::ErrorKind, sync::LazyLock};
 
@@ -34,19 +36,20 @@ mod primary;
 mod secondary;
 mod verifying;
 
-/// Attempts at a resync, without further faults, after which the pair counts as stuck.
+/// The pair counts as stuck if this many resync attempts fail without further faults.
 const ATTEMPTS_MAX: u32 = 3;
-/// Steps after which a resync counts as endless.
+/// A resync counts as endless after this many steps.
 const STEPS_MAX: u32 = 5_000;
 
 #[derive(Debug, Clone, Copy)]
 pub struct FileRunOptions {
-    /// Decides what power cuts and disk errors do.
+    /// The seed that decides the effects of power cuts and disk errors.
     pub seed: u64,
-    /// The version of the stream that the nodes agree on.
+    /// The version of the replication protocol that the nodes use.
     pub protocol: u16,
-    /// Whether the dirty sets are judged after every step and the copies are verified, or the dirty
-    /// sets are judged only before each `resync`.
+    /// If `true`, the dirty sets (the items that each node has marked as dirty) are checked after
+    /// every step, and `havre verify` runs on the copies. If `false`, the dirty sets are checked
+    /// only before each `resync`.
     pub judges_every_step: bool,
 }
 
@@ -56,20 +59,21 @@ impl Default for FileRunOptions {
     }
 }
 
-/// A promise that a run has broken.
+/// An invariant that a run has violated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FileFault {
     DifferentInSync(String),
-    /// A resync of exactly the durable dirty sets would leave this difference.
+    /// The durable dirty sets do not cover this difference, so it would remain after a resync.
     NotDirty(String),
     NeverInSync(String),
-    /// A resync was given up on healthy disks. Under steady changes it might never end.
+    /// A resync was aborted although the disks were healthy. If the application keeps changing
+    /// files, such a resync might never finish.
     ResyncFailed(String),
-    /// A verification reports this of equal copies.
+    /// A verification reported this difference although the copies are equal.
     FalseAlarm(CopyDifference),
-    /// A whole verification has missed this difference.
+    /// A complete verification missed this difference.
     NotVerified(String),
-    /// A node takes its own copy for another one, or a backup for its own.
+    /// A node mistook its own copy for a foreign copy, or mistook a backup for its current copy.
     LabelMisjudged,
 }
 
@@ -83,20 +87,22 @@ impl fmt::Display for FileFault {
             Self::FalseAlarm(found) => {
                 write!(f, "a false alarm at {}: {}", found.place, found.kind)
             }
-            Self::LabelMisjudged => f.write_str("a label does not tell a copy from its backup"),
+            Self::LabelMisjudged => {
+                f.write_str("a label does not distinguish a copy from its backup")
+            }
             Self::NotVerified(what) => write!(f, "a verification finds nothing, but {what}"),
         }
     }
 }
 
-/// What a run has done.
+/// Counts the work that a run has done.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FileRunTally {
-    /// Calls of the application that were carried out or are held.
+    /// The number of application calls that were applied or are still blocked.
     pub operations: u32,
-    /// Steps of resyncs.
+    /// The number of resync steps.
     pub steps: u32,
-    /// Steps of the resyncs by which the dirty sets are judged.
+    /// The number of steps in the trial resyncs that check the dirty sets.
     pub trial_steps: u32,
 }
 
@@ -104,7 +110,7 @@ struct FilePair {
     primary: Primary,
     secondary: Secondary,
     script: VecDeque<FileStep>,
-    /// Steps of the resync until the script goes on.
+    /// The number of resync steps that remain before the script continues.
     budget: u32,
     options: FileRunOptions,
     rng: Rng,
@@ -114,7 +120,7 @@ struct FilePair {
     fault: Option<FileFault>,
 }
 
-/// Both nodes with the tree of [`START`].
+/// The initial state of both nodes. They are in sync and hold the tree that [`START`] creates.
 static BEGINNING: LazyLock<[FileNode; 2]> = LazyLock::new(|| {
     let first = FileNode::new(1_000);
     let mut application = SimulatedApplication::new(first.fs.clone(), first.places(), 200);
@@ -130,7 +136,7 @@ static BEGINNING: LazyLock<[FileNode; 2]> = LazyLock::new(|| {
     [pair.primary.node.fork(), pair.secondary.node.fork()]
 });
 
-/// Plays a script, and brings the pair in sync at its end.
+/// Runs a script, and then brings the pair in sync.
 pub fn run(script: &FileScript, options: FileRunOptions) -> Result<FileRunTally, FileFault> {
     let mut pair = FilePair::new(BEGINNING.each_ref().map(FileNode::fork), options);
     pair.finish();
@@ -166,14 +172,14 @@ impl FilePair {
         self.primary.mode() == SourceMode::InSync
     }
 
-    /// Delivers messages until both nodes are quiet.
+    /// Delivers messages until neither node has anything left to send.
     fn exchange(&mut self) {
         while let Some((message, payload)) = self.primary.next_message() {
             self.primary.take_messages(self.secondary.receive(message, &payload));
         }
     }
 
-    /// Plays steps up to the next `resync`.
+    /// Runs the script's steps up to the next `resync`.
     fn play(&mut self) {
         self.budget = u32::MAX;
         while let Some(step) = self.script.pop_front().filter(|_| self.fault.is_none()) {
@@ -207,7 +213,7 @@ impl FilePair {
     }
 
     fn event(&mut self, event: PairEvent) {
-        // After a cut no barrier completes, so the secondary may still take over.
+        // No barrier completes while the peer is lost, so the secondary may still take over.
         let is_in_sync = self.is_in_sync() || self.primary.mode() == SourceMode::PeerLost;
         match event {
             PairEvent::Cut => self.primary.lose_secondary("the stream is cut"),
@@ -215,9 +221,9 @@ impl FilePair {
                 self.primary.take_messages(self.secondary.reconnect());
             }
             PairEvent::Reconnect => {}
-            PairEvent::Away => self.primary.go_on_alone(),
+            PairEvent::Away => self.primary.become_standalone(),
             PairEvent::Quarantine => {
-                self.primary.go_on_alone();
+                self.primary.become_standalone();
                 self.secondary.quarantines = true;
             }
             PairEvent::Checkpoint => {
@@ -233,7 +239,7 @@ impl FilePair {
             }
             PairEvent::PowerCutOfSecondary => {
                 self.secondary = Secondary::new(self.secondary.node.after_power_cut(&mut self.rng));
-                self.primary.go_on_alone();
+                self.primary.become_standalone();
             }
             PairEvent::PowerCutOfPrimary | PairEvent::Failover => {
                 let first = self.primary.node.after_power_cut(&mut self.rng);
@@ -263,9 +269,10 @@ impl FilePair {
         self.secondary = Secondary::new(second);
     }
 
-    /// The search for offline changes sees only that the directory has changed.
+    /// Deletes a file on the stopped secondary. Only the parent directory is marked as dirty,
+    /// because a scan for offline changes would see only that the directory has changed.
     fn damage(&mut self, place: &Location) {
-        self.primary.go_on_alone();
+        self.primary.become_standalone();
         self.secondary = Secondary::new(self.secondary.node.clone());
         let mut places = self.secondary.node.places();
         if let Some((directory, _)) = place.split()
@@ -276,7 +283,7 @@ impl FilePair {
         }
     }
 
-    /// Runs a resync until it has ended or is given up.
+    /// Runs a resync until it finishes or is aborted.
     fn resync(&mut self) {
         if self.primary.is_alone() {
             self.primary.admit();
@@ -332,7 +339,7 @@ impl FilePair {
         self.fault = difference.map(FileFault::DifferentInSync);
     }
 
-    /// Restarts a copy of the pair, and lets it resynchronise.
+    /// Checks the dirty sets. Clones the pair, restarts the clone and lets it resynchronise.
     fn judge_dirty_sets(&mut self) {
         if self.is_in_sync() || self.fault.is_some() {
             return;
@@ -372,8 +379,8 @@ impl StepLink for ScriptedLink<'_> {
         if pair.budget == 0 && pair.primary.round() == self.round {
             pair.play();
         }
-        let goes_on = pair.primary.round() == self.round && pair.fault.is_none();
-        if goes_on { Ok(()) } else { Err(CopyStop::Cancelled) }
+        let continues = pair.primary.round() == self.round && pair.fault.is_none();
+        if continues { Ok(()) } else { Err(CopyStop::Cancelled) }
     }
 
     fn answer(&mut self) -> Result<StepAnswer, CopyStop> {

@@ -1,17 +1,20 @@
-//! What happens in one run, and its text form: steps separated by `;` or line ends.
+//! The script of one run on simulated file systems, and its text form. Steps are separated by `;`
+//! or by line breaks.
 //!
-//! Every run begins with the pair in sync on the tree that [`START`] makes, with no dirty regions.
-//! A region is 4 bytes long. `x`, `d/x` and names that end in `.tmp` are excluded.
+//! At the start of every run, both nodes hold the tree that [`START`] creates. They are in sync and
+//! have no dirty regions. A region is 4 bytes long. The paths `x` and `d/x`, and names that end in
+//! `.tmp`, are excluded from replication.
 
 use std::{fmt, str::FromStr};
 
 use crate::syntax::SyntaxError;
 
-/// A small and a large file, hard links, a directory and an excluded directory.
+/// The script that creates the initial tree: a small file, a large file, hard links, a directory
+/// and an excluded directory.
 pub const START: &str = "create a; write a 0; create b; write b 0; write b 5; write b 9; mkdir d; \
     create d/a; write d/a 0; link b d/b; mkdir x; create x/a; write x/a 1; acl d";
 
-/// What the application does to one path.
+/// An operation of the application on one path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathAction {
     Create,
@@ -23,24 +26,24 @@ pub enum PathAction {
     Write(u64),
     Truncate(u64),
     Chown,
-    /// Sets an access control list; on a directory, the one that new entries inherit. A symbolic
-    /// link gets another extended attribute.
+    /// Sets an access control list (ACL). On a directory, sets the default ACL that new entries
+    /// inherit. On a symbolic link, sets an ordinary extended attribute instead.
     Acl,
-    /// Keeps the file open, for the path [`OPEN`].
+    /// Opens the file, so that later steps can refer to it by the path [`OPEN`].
     Open,
     Chmod,
-    /// Removes what [`Self::Acl`] sets.
+    /// Removes the ACL that [`Self::Acl`] sets.
     RemoveAcl,
     Mkfifo,
-    /// Opens a new file without a name in the directory of the path, as [`OPEN`].
+    /// Creates an unnamed file in the path's directory, and opens it as [`OPEN`].
     Tmpfile,
-    /// Makes a hole of the bytes 3 to 8.
+    /// Punches a hole over bytes 3 to 8.
     Punch,
-    /// Fills the bytes 7 to 16 with zeros, which may make the file longer.
+    /// Fills bytes 7 to 16 with zeros, which may extend the file.
     Zero,
 }
 
-/// The path that stands for the file which was opened last, whatever its names are by now.
+/// The path that refers to the most recently opened file, even if that file was renamed or removed.
 pub const OPEN: &str = "@";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,25 +55,26 @@ pub enum PairAction {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PairEvent {
-    /// The stream breaks, and the primary has not gone on alone yet.
+    /// The stream breaks, but the primary does not become standalone yet.
     Cut,
-    /// The secondary connects again before the primary has gone on alone.
+    /// The secondary reconnects before the primary has become standalone.
     Reconnect,
-    /// The secondary leaves, and the primary goes on alone.
+    /// The secondary disconnects, and the primary continues standalone.
     Away,
     /// Clears every dirty region that may be cleared.
     Checkpoint,
-    /// Both daemons restart, so they know only what is durable.
+    /// Both daemons restart, so they keep only their durable state.
     Restart,
     PowerCutOfPrimary,
     PowerCutOfSecondary,
-    /// The primary loses power, and the secondary takes over unless it has been left behind.
+    /// The primary loses power. The secondary takes over, unless its copy is out of date.
     Failover,
-    /// The secondary's disk refuses one of its next changes.
+    /// One of the next changes on the secondary's disk fails.
     DiskError,
-    /// Each `fsync` of the primary fails from now on, until its next power cut.
+    /// Every `fsync` on the primary fails from now on, until the primary's next power cut.
     SyncError,
-    /// The secondary leaves, and its next resync quarantines what it would change.
+    /// The secondary disconnects, and its next resync quarantines the files that it would
+    /// overwrite.
     Quarantine,
 }
 
@@ -79,9 +83,9 @@ pub enum FileStep {
     On(PathAction, String),
     Between(PairAction, String, String),
     Event(PairEvent),
-    /// The secondary connects unless it is connected, and the resync takes so many steps.
+    /// The secondary connects if necessary, and the resync runs for this many steps.
     Resync(u32),
-    /// A file of the stopped secondary is removed behind Havre's back.
+    /// A file on the stopped secondary is removed without Havre's knowledge.
     Damage(String),
 }
 
@@ -97,7 +101,7 @@ pub(super) const PATH_ACTIONS: [(&str, PathAction); 7] = [
     ("acl", PathAction::Acl),
     ("open", PathAction::Open),
 ];
-/// Enumeration leaves these out.
+/// The actions that only random scripts use. The exhaustive search omits them.
 pub(super) const RARE_ACTIONS: [(&str, PathAction); 6] = [
     ("chmod", PathAction::Chmod),
     ("remove-acl", PathAction::RemoveAcl),
@@ -180,14 +184,14 @@ impl FileStep {
 impl FromStr for FileScript {
     type Err = SyntaxError;
 
-    /// `#` begins a comment.
+    /// Parses a script. `#` begins a comment.
     fn from_str(text: &str) -> Result<Self, SyntaxError> {
         let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
         let steps =
             lines.flat_map(|line| line.split(';')).map(str::trim).filter(|it| !it.is_empty());
         let parse = |step| {
             FileStep::parse(step).ok_or_else(|| {
-                SyntaxError::Invalid(format!("`{step}` is no step: see scenarios/README.md"))
+                SyntaxError::Invalid(format!("`{step}` is not a step; see scenarios/README.md"))
             })
         };
         steps.map(parse).collect::<Result<_, _>>().map(Self)

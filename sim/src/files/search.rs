@@ -1,4 +1,5 @@
-//! Looks for scripts that break a promise: all short ones, or long ones drawn from seeds.
+//! Searches for file scripts that violate an invariant. The search either enumerates all short
+//! scripts, or generates long random scripts from seeds.
 
 use havre_core::rng::Rng;
 
@@ -10,20 +11,20 @@ use super::{
     },
 };
 
-/// The paths of enumerated scripts: three names in a replicated directory, a directory below it,
-/// and an excluded one.
+/// The paths used in short enumerated scripts: three names at the top of the replicated directory,
+/// a subdirectory with two names, and an excluded file.
 const FEW_PATHS: [&str; 7] = ["a", "b", "c", "d", "d/a", "d/b", "x/a"];
-/// The paths of long enumerated scripts: a small file, a large one with a second hard link, a free
-/// name, and an excluded file.
+/// The paths used in long enumerated scripts: a small file, a large file with a second hard link,
+/// an unused name, and an excluded file.
 const FEWEST_PATHS: [&str; 4] = ["a", "b", "c", "x/a"];
-/// Sequences up to this length are tried with every call, and at every step of a resync.
+/// Sequences of up to this length use every kind of call, and are tried at every step of a resync.
 const SHORT_CALLS: usize = 2;
 const MANY_PATHS: [&str; 16] = [
     "a", "b", "c", "d", "d/a", "d/b", "d/c", "c/a", "c/b", "a/a", "d/c/a", "x/a", "x/b", "d/x",
     "d/x/a", "c/a.tmp",
 ];
 
-/// A script that breaks a promise.
+/// A script that violates an invariant.
 #[derive(Debug, Clone)]
 pub struct FileFinding {
     pub script: FileScript,
@@ -31,23 +32,24 @@ pub struct FileFinding {
     pub fault: FileFault,
 }
 
-/// How much a search has tried.
+/// Counts the work that a search has done.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FileSearchTally {
     pub runs: u64,
-    /// Calls of the application and steps of resyncs.
+    /// The number of application calls and resync steps.
     pub operations: u64,
 }
 
-/// Counts runs, and hands each finding to a function that says whether the search goes on.
+/// A search in progress. It counts the runs and passes each finding to a callback. The callback
+/// returns whether the search should continue.
 pub struct FileSearch<'a> {
     pub tally: FileSearchTally,
     options: FileRunOptions,
     report: &'a mut dyn FnMut(FileFinding) -> bool,
-    goes_on: bool,
+    continues: bool,
 }
 
-/// Every call of the application on these paths.
+/// Returns every application call on these paths.
 fn calls(paths: &[&str]) -> Vec<FileStep> {
     let writes = [PathAction::Write(0), PathAction::Write(13), PathAction::Truncate(0)];
     let mut calls = Vec::new();
@@ -62,7 +64,8 @@ fn calls(paths: &[&str]) -> Vec<FileStep> {
     calls
 }
 
-/// The calls of long sequences: those that change names, one write, and opening a file.
+/// Returns the calls used in long sequences: the calls that change names, one kind of write, and
+/// opening a file.
 fn basic_calls() -> Vec<FileStep> {
     use PathAction::{Create, Open, Remove, Write};
     let mut calls = calls(&FEWEST_PATHS);
@@ -77,10 +80,11 @@ fn basic_calls() -> Vec<FileStep> {
 
 impl<'a> FileSearch<'a> {
     pub fn new(options: FileRunOptions, report: &'a mut dyn FnMut(FileFinding) -> bool) -> Self {
-        Self { tally: FileSearchTally::default(), options, report, goes_on: true }
+        Self { tally: FileSearchTally::default(), options, report, continues: true }
     }
 
-    /// Returns the operations and steps of a run that keeps every promise.
+    /// Runs a script, and returns its numbers of operations and resync steps. If the run violates
+    /// an invariant, reports the finding and returns `None`.
     fn attempt(&mut self, steps: Vec<FileStep>, options: FileRunOptions) -> Option<(u32, u32)> {
         let script = FileScript(steps);
         self.tally.runs += 1;
@@ -91,16 +95,18 @@ impl<'a> FileSearch<'a> {
                 Some((tally.operations, tally.steps))
             }
             Err(fault) => {
-                self.goes_on &= (self.report)(shrunk(FileFinding { script, options, fault }));
+                self.continues &= (self.report)(shrunk(FileFinding { script, options, fault }));
                 None
             }
         }
     }
 
-    /// Tries every sequence of up to `depth` possible calls, with the secondary in sync, away or
-    /// resynchronising. Short sequences have every call, and their resync is interrupted at every
-    /// step; longer ones have the basic calls. Of `parts` searches side by side, this one is number
-    /// `part`.
+    /// Tries every sequence of up to `depth` possible calls, while the secondary is in sync,
+    /// disconnected or resynchronising.
+    ///
+    /// Short sequences use every kind of call, and interrupt the resync at every step. Longer
+    /// sequences use only the basic calls. The work is divided into `parts` parts, and this call
+    /// searches the part with the index `part`.
     pub fn enumerate(&mut self, depth: usize, part: usize, parts: usize) {
         let short = (calls(&FEW_PATHS), depth.min(SHORT_CALLS));
         let long = (depth > SHORT_CALLS).then(|| (basic_calls(), depth));
@@ -115,7 +121,7 @@ impl<'a> FileSearch<'a> {
         let options = FileRunOptions { judges_every_step: false, ..self.options };
         let away = [&[FileStep::Event(PairEvent::Away)], &sequence[..]].concat();
         let possible = |(operations, _)| operations as usize == sequence.len();
-        if !self.goes_on || !self.attempt(away, options).is_some_and(possible) {
+        if !self.continues || !self.attempt(away, options).is_some_and(possible) {
             return;
         }
         for split in 0..=sequence.len() {
@@ -128,8 +134,9 @@ impl<'a> FileSearch<'a> {
         }
     }
 
-    /// Makes the first calls while the secondary is away, and the others at each step of its resync
-    /// and after it.
+    /// Tries a family of scripts. Each script makes the `first` calls while the secondary is
+    /// disconnected. The scripts differ in when they make the `later` calls: at one of the resync's
+    /// steps, or after the resync.
     fn place(&mut self, (first, later): (&[FileStep], &[FileStep]), options: FileRunOptions) {
         let [away, checkpoint] = [PairEvent::Away, PairEvent::Checkpoint].map(FileStep::Event);
         let end = FileStep::Resync(u32::MAX);
@@ -138,7 +145,7 @@ impl<'a> FileSearch<'a> {
             [std::slice::from_ref(&away), first, &resync, later, rest].concat()
         };
         let Some((_, steps)) = self.attempt(script(u32::MAX, &[]), options) else { return };
-        // A long sequence meets the resync halfway and at its end.
+        // For a long sequence, try only the middle and the end of the resync.
         let is_short = first.len() + later.len() <= SHORT_CALLS;
         for step in (1..=steps).filter(|step| is_short || *step == steps.div_ceil(2)) {
             let endings = [vec![end.clone()], vec![away.clone()]];
@@ -148,14 +155,14 @@ impl<'a> FileSearch<'a> {
         }
     }
 
-    /// Tries the script of a seed.
+    /// Tries the random script of a seed. Returns whether the search should continue.
     pub fn draw(&mut self, seed: u64) -> bool {
         self.attempt(drawn(seed).0, FileRunOptions { seed, ..self.options });
-        self.goes_on
+        self.continues
     }
 }
 
-/// Linked files and directories trade places while a resync runs.
+/// Generates a script in which hard-linked files and directories exchange places during a resync.
 fn churn(below: &mut dyn FnMut(usize) -> usize) -> FileScript {
     const PATHS: [&str; 12] =
         ["a", "b", "c", "d", "d/a", "d/b", "d/c", "c/a", "c/b", "a/a", "b/a", "d/c/a"];
@@ -175,8 +182,9 @@ fn churn(below: &mut dyn FnMut(usize) -> usize) -> FileScript {
     script
 }
 
-/// An open file loses and gains names on both sides of an exclusion. After a restart the front end
-/// knows none of them.
+/// Generates a script in which an open file loses and gains names. Some of the names are replicated
+/// and some are excluded. The script also restarts the daemons, and the front end then forgets
+/// these names.
 fn edges(below: &mut dyn FnMut(usize) -> usize) -> FileScript {
     use PathAction::{Chown, Create, Open, Remove, Tmpfile, Truncate, Write};
     const PATHS: [&str; 8] = ["a", "b", "c", "d/b", "x/a", "x/b", "d/x/a", "d"];
@@ -205,8 +213,8 @@ fn edges(below: &mut dyn FnMut(usize) -> usize) -> FileScript {
     script
 }
 
-/// A script of many calls and faults. Each seed uses only some paths and kinds of call, so that the
-/// calls meet each other.
+/// Generates a random script with many calls and faults. Each seed uses only some of the paths and
+/// kinds of call, so that the calls often affect the same files.
 pub fn drawn(seed: u64) -> FileScript {
     let mut rng = Rng::new(seed);
     let mut below = |count: usize| (rng.next_u64() % count as u64) as usize;
@@ -238,7 +246,7 @@ pub fn drawn(seed: u64) -> FileScript {
     FileScript((0..80).map(step).collect())
 }
 
-/// Leaves out every step that the fault does not need.
+/// Removes every step that is not needed to reproduce the failure.
 fn shrunk(mut finding: FileFinding) -> FileFinding {
     finding.options.judges_every_step = true;
     let mut index = finding.script.0.len();

@@ -1,4 +1,5 @@
-//! Describes what is replicated of a directory, so that two copies can be compared.
+//! Reads the replicated content and metadata of a directory tree, so that two copies can be
+//! compared.
 
 use std::{collections::BTreeMap, io};
 
@@ -8,26 +9,28 @@ use havre_replication::{
     fs::{FileIdentity, ITSELF, InodeKind, OpenFor, Xattrs},
 };
 
-/// Names, content, length, owner, mode, extended attributes and groups of hard links.
+/// The replicated state of a tree: names, contents, lengths, owners, modes, extended attributes and
+/// groups of hard links.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComparedTree {
     entries: BTreeMap<Location, ComparedEntry>,
-    /// Excluded entries. The secondary keeps the directories above them, even if the primary has
-    /// removed those.
+    /// The entries that are excluded from replication. The secondary keeps a directory that
+    /// contains such an entry, even if the primary has removed the directory.
     excluded: Vec<Location>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ComparedEntry {
     kind: InodeKind,
-    /// Of a file, or the target of a symbolic link.
+    /// The content of a file, or the target of a symbolic link.
     content: Vec<u8>,
     mode: u16,
     owner: (u32, u32),
-    /// Of files only.
+    /// The modification time. It is compared only for regular files.
     modified: Option<FileTime>,
     xattrs: Xattrs,
-    /// The first of its names in this tree.
+    /// The first name under which this inode was found in the tree. It identifies a group of hard
+    /// links.
     first_name: Location,
 }
 
@@ -72,7 +75,7 @@ impl ComparedTree {
         Ok(Self { entries: tree, excluded })
     }
 
-    /// The same tree without modification times.
+    /// Returns the same tree without modification times.
     #[must_use]
     pub fn timeless(mut self) -> Self {
         self.entries.values_mut().for_each(|entry| entry.modified = None);
@@ -88,7 +91,8 @@ impl ComparedTree {
         self.excluded.iter().any(|place| place.path.starts_with(&prefix))
     }
 
-    /// The first difference from the secondary's tree in words; `None` if they are equal.
+    /// Describes the first difference from the secondary's tree, or returns `None` if the trees are
+    /// equal.
     pub fn difference(&self, secondary: &Self) -> Option<String> {
         let (own, other) = (&self.entries, &secondary.entries);
         let mut places = own.keys().chain(other.keys().filter(|it| !secondary.holds_excluded(it)));
@@ -97,12 +101,12 @@ impl ComparedTree {
             (None, _) => "exists only on the secondary".to_owned(),
             (_, None) => "exists only on the primary".to_owned(),
             (Some(one), Some(two)) if one.first_name != two.first_name => {
-                format!("has other hard links: {} and {}", one.first_name, two.first_name)
+                format!("has different hard links: {} and {}", one.first_name, two.first_name)
             }
             (Some(one), Some(two)) if one.content != two.content => {
-                format!("has other content: {:?} and {:?}", one.content, two.content)
+                format!("has different content: {:?} and {:?}", one.content, two.content)
             }
-            (Some(one), Some(two)) => format!("has other attributes: {one:?} and {two:?}"),
+            (Some(one), Some(two)) => format!("has different attributes: {one:?} and {two:?}"),
         };
         Some(format!("{} {what}", place.path.escape_ascii()))
     }

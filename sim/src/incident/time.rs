@@ -1,4 +1,4 @@
-//! Reads moments as people write them, and selects the part of a journal between them.
+//! Parses the times given on the command line, and selects the part of a journal between them.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -8,11 +8,11 @@ use crate::syntax::SyntaxError;
 
 const SECOND_US: u64 = 1_000_000;
 const DAY_US: u64 = 86_400 * SECOND_US;
-/// How much `--around` shows before a moment and after it, in microseconds.
+/// How much `--around` shows before and after the given time, in microseconds.
 const AROUND_US: u64 = 60 * SECOND_US;
 
-/// A moment as written: `2026-12-18 14:32:05`, or without the date the first such time in the
-/// journal. UTC, as in the logs.
+/// A time given by the user, such as `2026-12-18 14:32:05`. It is in UTC, like the logs. Without a
+/// date, it means the first occurrence of that time of day in the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WrittenTime {
     /// Days since 1970.
@@ -27,7 +27,7 @@ impl std::str::FromStr for WrittenTime {
     fn from_str(text: &str) -> Result<Self, SyntaxError> {
         let wrong = || {
             SyntaxError::Invalid(format!(
-                "`{text}` is no time: write \"2026-12-18 14:32:05\" or 14:32, in UTC as in logs"
+                "`{text}` is not a time: write \"2026-12-18 14:32:05\" or 14:32, in UTC as in logs"
             ))
         };
         let (date, time) = match text.trim().split_once([' ', 'T']) {
@@ -39,7 +39,7 @@ impl std::str::FromStr for WrittenTime {
     }
 }
 
-/// Microseconds since midnight of `14:32`, `14:32:05` or `14:32:05.25`.
+/// Parses `14:32`, `14:32:05` or `14:32:05.25` into microseconds since midnight.
 fn us_of(time: &str) -> Option<u64> {
     let mut parts = time.split(':');
     let hour: u64 = parts.next()?.parse().ok().filter(|hour| *hour < 24)?;
@@ -54,35 +54,36 @@ fn us_of(time: &str) -> Option<u64> {
     Some(((hour * 60 + minute) * 60 + second) * SECOND_US + micros)
 }
 
-/// Days since 1970 of `2026-12-18`.
+/// Parses a date such as `2026-12-18` into days since 1970.
 fn day_of(date: &str) -> Option<u64> {
     let year: u64 =
         date.split('-').next()?.parse().ok().filter(|year| (1970..10_000).contains(year))?;
-    // Counting 365 days a year leaves out the leap days: fewer than 2,000 until the year 10000.
+    // Estimate with 365 days a year and search forwards. The estimate is too low by the number of
+    // leap days, which is below 2,000 until the year 10000.
     let first = (year - 1970) * 365;
     (first..first + 3_000).find(|day| events::time::date_of(day * DAY_US / SECOND_US) == date)
 }
 
-/// A moment as the logs show it.
+/// Formats a time as the logs do.
 pub fn stamp(unix_us: u64) -> String {
     events::time::stamp(UNIX_EPOCH + Duration::from_micros(unix_us))
 }
 
-/// A part of a journal.
+/// The time range of a journal that is shown.
 #[derive(Debug, Clone, Default)]
 pub struct JournalWindow {
-    /// `None`: from the beginning.
+    /// The start of the range. If `None`, the range starts at the beginning of the journal.
     pub from: Option<WrittenTime>,
-    /// `None`: to the end.
+    /// The end of the range. If `None`, the range extends to the end of the journal.
     pub until: Option<WrittenTime>,
-    /// The moment in its middle, instead of both.
+    /// The middle of the range. If set, it replaces `from` and `until`.
     pub around: Option<WrittenTime>,
-    /// The same in microseconds since 1970, once the journal has begun.
+    /// The resolved range in microseconds since 1970. Set when the journal's first time is known.
     span: Option<(u64, u64)>,
 }
 
 impl JournalWindow {
-    /// The part between two moments, or around one.
+    /// Creates the range between two times, or around one time.
     pub const fn new(
         from: Option<WrittenTime>,
         until: Option<WrittenTime>,
@@ -91,14 +92,15 @@ impl JournalWindow {
         Self { from, until, around, span: None }
     }
 
-    /// Turns the written times into moments, which needs the first moment of the journal: a time
-    /// without a date is the first such time after it. Only the first call counts.
+    /// Resolves the given times against the start of the journal, `begin_us`. A time without a date
+    /// means its first occurrence after that start. Only the first call has an effect.
     pub(super) fn begins(&mut self, begin_us: u64) {
         let at = |time: WrittenTime, earliest: u64| match time.day {
             Some(day) => day * DAY_US + time.us,
             None => {
                 let today = earliest / DAY_US * DAY_US + time.us;
-                // Written to the minute or second, it may be the one in which the journal begins.
+                // Allow one minute of slack. The user may give a time without seconds, such as
+                // 14:32, for a journal that begins at 14:32:10.
                 if today + 60 * SECOND_US > earliest { today } else { today + DAY_US }
             }
         };
@@ -112,7 +114,7 @@ impl JournalWindow {
         });
     }
 
-    /// Whether it holds this moment.
+    /// Returns whether the range contains this time.
     pub(super) fn has(&self, unix_us: u64) -> bool {
         self.span.is_some_and(|(from, until)| (from..=until).contains(&unix_us))
     }
@@ -141,10 +143,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_refused() {
+    fn invalid_times_are_refused() {
         for text in ["", "14", "24:00", "14:60", "1:2:3:4", "2026-02-30 10:00", "18.12. 14:32"] {
             let read = text.parse::<WrittenTime>();
-            assert!(read.is_err_and(|error| error.to_string().contains("is no time")), "{text}");
+            assert!(read.is_err_and(|error| error.to_string().contains("is not a time")), "{text}");
         }
     }
 }

@@ -1,6 +1,7 @@
-//! A node that starts the application holds every acknowledged write.
+//! Checks that a node has every acknowledged write when it starts the application.
 //!
-//! Judged at each start on the copy as it is then; [`crate::ledger`] knows the one documented loss.
+//! The check reads the node's copy at each start. [`crate::ledger`] handles the one documented case
+//! in which acknowledged writes may be lost.
 
 use crate::{expect::Property, fact::Fact, oracle::InvariantContext};
 

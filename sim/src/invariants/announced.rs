@@ -1,7 +1,8 @@
-//! A node that holds the address announces it again when it hears a network come back.
+//! Checks that the holder of the virtual IP address announces the address again when a network
+//! comes back.
 //!
-//! Setting an address announces it; during a cut, switches and neighbours behind it may have
-//! learnt another place.
+//! A node announces the address when it sets it, but that is not enough. During a network cut, the
+//! switches and hosts on the other side may have learnt a different location for the address.
 
 use havre_core::event::EventKind;
 
@@ -9,7 +10,7 @@ use crate::{expect::Property, fact::Fact, net::HostId, oracle::InvariantContext,
 
 use super::Invariant;
 
-/// Time in which it must announce the address, in microseconds.
+/// The time within which the node must announce the address, in microseconds.
 const WITHIN_US: u64 = 1_000_000;
 
 #[derive(Default)]
@@ -23,7 +24,7 @@ impl Announced {
         for host in HostId::DATA {
             let Some(due) = self.due[host.index()].take_if(|due| cx.now > *due) else { continue };
             if cx.world.is_prompt(host) {
-                let text = format!("{host} did not announce its address until {due}");
+                let text = format!("{host} did not announce its address by {due}");
                 cx.violated(Property::Announced, text);
             } else {
                 self.due[host.index()] = Some(cx.now.plus_micros(WITHIN_US));
@@ -48,7 +49,7 @@ impl Invariant for Announced {
         if let Fact::Resumed(host) = fact
             && let Some(Some(due)) = self.due.get_mut(host.index())
         {
-            // It could do nothing while it stood still.
+            // Restart the deadline, because the node could not act while it was paused.
             *due = cx.now.plus_micros(WITHIN_US);
         }
         self.judge(cx);

@@ -1,8 +1,10 @@
-//! No new client is taken by two nodes of a farm that hear each other.
+//! Checks that two connected nodes of a farm never both accept the same new client.
 //!
-//! Judged on the filters as they stand, bucket by bucket, whenever one changes, and on the clients
-//! that come. Two nodes that did not hear each other until a moment ago may both serve everything:
-//! that is what isolation means. A node that merely slept is not excused.
+//! The check compares the nodes' packet filters bucket by bucket (a bucket is a group of clients).
+//! It runs whenever a filter changes and whenever a client is accepted twice.
+//!
+//! An isolated node must serve every client. Two nodes that were disconnected until recently may
+//! therefore both serve all buckets. A node that was merely paused gets no such exemption.
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use super::Invariant;
 
 pub(super) struct ClientsOnce;
 
-/// Nodes agree within this time once they hear each other.
+/// Returns how long nodes may take to agree on their shares after they have reconnected.
 pub(super) fn agreed_after(cx: &InvariantContext<'_>) -> Duration {
     cx.setup.leader_timeout() * 2 + Duration::from_secs(1)
 }
@@ -29,7 +31,8 @@ fn judge(host: HostId, cx: &mut InvariantContext<'_>) {
         let theirs = cx.world.taken(other);
         let shared = own.iter().filter(|bucket| theirs.contains(*bucket)).count();
         if shared > 0 {
-            let text = format!("{host} and {other} take clients of the same {shared} buckets");
+            let text =
+                format!("{host} and {other} both accept clients of the same {shared} buckets");
             return cx.violated(Property::ClientsOnce, text);
         }
     }

@@ -1,5 +1,6 @@
-//! A connection to a node of a farm is not reset by another node that hears it: not when a node
-//! returns, not when shares change.
+//! Checks that a farm node never resets a client's connection to another node, provided that the
+//! two nodes can reach each other. This must also hold when a node rejoins and when the shares
+//! change.
 
 use super::{Invariant, clients_once::agreed_after};
 use crate::{

@@ -1,5 +1,8 @@
-//! A copy that calls itself caught up with a generation holds every write that was acknowledged
-//! until its source left that generation, and two nodes in sync hold the same bytes.
+//! Checks that copies which are reported as in sync really are in sync.
+//!
+//! Suppose that a copy finishes its resync during some generation. It must then contain every write
+//! that was acknowledged before the next generation began. At the end of a run, two nodes that are
+//! in sync must have identical data.
 
 use std::collections::VecDeque;
 
@@ -15,10 +18,11 @@ use crate::{expect::Property, fact::Fact, net::HostId, oracle::InvariantContext,
 
 use super::Invariant;
 
-/// How many generations are remembered.
+/// The number of recent generations that are remembered.
 const BEGUN_MAX: usize = 8;
 
-/// The newest acknowledged write of each block when a generation began.
+/// A generation, and the newest acknowledged write of each block at the time when the generation
+/// began.
 struct BegunGeneration {
     generation: Generation,
     acked: Vec<u64>,
@@ -33,7 +37,8 @@ pub(super) struct CopiesEqual {
 impl CopiesEqual {
     fn begins(&mut self, generation: Generation, cx: &InvariantContext<'_>) {
         if generation.origin == Origin::Forced {
-            // The administrator gave up what was acknowledged before.
+            // By forcing a primary, the administrator has discarded the earlier acknowledged
+            // writes.
             self.begun.clear();
         }
         if self.begun.len() == BEGUN_MAX {
@@ -43,7 +48,8 @@ impl CopiesEqual {
         self.begun.push_back(BegunGeneration { generation, acked });
     }
 
-    /// What is wrong with a copy that was caught up with `generation`.
+    /// Returns the first wrong block in the copy on `host`. That copy finished its resync during
+    /// `generation`.
     fn wrong(
         &self,
         host: HostId,
@@ -76,13 +82,14 @@ impl Invariant for CopiesEqual {
         let Fact::VolumeTold(host, VolumeEvent::CaughtUp { generation, .. }) = fact else { return };
         if cx.setup.contract == BarrierAcknowledgement::Received || cx.setup.policy != Policy::Lease
         {
-            // What is acknowledged may have been received and not applied yet, or may have been
-            // acknowledged by the other of two primaries.
+            // In these setups the copy may rightly lack an acknowledged write. The node may have
+            // received the write but not applied it yet. Or, without a lease, a second primary may
+            // have acknowledged the write.
             return;
         }
         if let Some(wrong) = self.wrong(*host, *generation, cx) {
             self.spoiled = true;
-            let text = format!("{host} calls itself caught up: {wrong}");
+            let text = format!("{host} reports that its resync has finished, but {wrong}");
             cx.violated_by(wrong.subject(), Property::CopiesEqual, text);
         }
     }
@@ -95,7 +102,7 @@ impl Invariant for CopiesEqual {
         let states = [state(HostId::A), state(HostId::B)];
         let in_sync = states.contains(&Some((State::Prim, Phase::Ready)))
             && states.contains(&Some((State::Second, Phase::Ready)));
-        // What a secondary has received may still wait for its disk.
+        // Skip the check if a slow disk may still be writing data that the secondary has received.
         if !in_sync || HostId::DATA.into_iter().any(|host| cx.world.disk_lags(host)) {
             return;
         }

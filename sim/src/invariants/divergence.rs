@@ -1,4 +1,5 @@
-//! When both nodes wrote separately, joining them again is reported, never silent.
+//! Checks that a split brain is reported. If both nodes acknowledged writes independently, at least
+//! one node must report the split brain after the nodes have reconnected.
 
 use havre_core::event::EventKind;
 
@@ -9,10 +10,12 @@ use super::Invariant;
 #[derive(Default)]
 pub(super) struct NoSilentDivergence {
     runs: [bool; 2],
-    /// Which node has acknowledged writes since both run.
+    /// For each node, whether it has acknowledged writes while both nodes were running the
+    /// application.
     acked_apart: [bool; 2],
     diverged: bool,
-    /// The first write since both run: earlier ones may have been under way and do not count.
+    /// The tag of the first write that was submitted while both nodes ran the application. Earlier
+    /// writes may have been in flight already, so they do not count.
     first_tag: u64,
     reported: bool,
 }
@@ -53,7 +56,8 @@ impl Invariant for NoSilentDivergence {
         if settled && joined && self.diverged && !self.reported {
             cx.violated(
                 Property::NoSilentDivergence,
-                "both nodes acknowledged writes separately and nobody said so".into(),
+                "both nodes acknowledged writes separately, but neither reported a split brain"
+                    .into(),
             );
         }
     }

@@ -1,4 +1,5 @@
-//! No two nodes ever obtain the right to run with the same epoch, or begin the same generation.
+//! Checks that two nodes never obtain a lease with the same epoch, and never begin the same
+//! generation. Also checks that the witness's epoch never decreases.
 
 use std::collections::BTreeMap;
 

@@ -1,20 +1,23 @@
-//! Detections repair no more often than the loop guard allows, whatever happens to the power.
+//! Checks that checkers trigger no more repairs than the restart limit (`maxloop`) allows, even
+//! across power cuts.
 
 use havre_core::event::{Actor, EventKind, ModuleAction};
 
 use super::Invariant;
 use crate::{expect::Property, fact::Fact, oracle::InvariantContext, time::SimTime};
 
-/// Counts the repairs of each node since an order or a retry began the count anew.
+/// Counts the repairs on each node. A command or a retry resets the count.
 #[derive(Default)]
 pub(super) struct LoopsBounded {
     repairs: [u32; 2],
     first: [SimTime; 2],
-    /// What followed the last repair first: a write of the count, or a power cut.
+    /// For each node, which came first after the last repair: saving the repair count, or a power
+    /// cut.
     sequel: [Option<RepairSequel>; 2],
-    /// When the disk last refused the count.
+    /// For each node, the last time that saving the repair count failed.
     refused: [Option<SimTime>; 2],
-    /// The number of the `stopstart` whose start is still to come.
+    /// For each node, set while a `stopstart` has not reached its start yet. The value is the
+    /// repair count of that `stopstart`.
     unfinished: [Option<u32>; 2],
 }
 
@@ -31,7 +34,8 @@ impl Invariant for LoopsBounded {
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         let (host, event) = match fact {
-            // A repair goes on if the disk refuses the count, which a restart then loses.
+            // Reset the count after a command, and also after a failed save. The node repairs even
+            // if it cannot save the count, and it then loses the count when it restarts.
             Fact::Commanded(host, _) | Fact::ChecksNotRecorded(host) => {
                 if let Some(repairs) = self.repairs.get_mut(host.index()) {
                     *repairs = 0;
@@ -57,7 +61,8 @@ impl Invariant for LoopsBounded {
             (ModuleAction::StopStart, Actor::Detected(cause)) => Some(cause.count),
             _ => None,
         };
-        // A `stopstart` is announced again if a failed disk has turned its stop into a fence.
+        // Do not count a `stopstart` twice. If a disk fails during the stop, the node fences itself
+        // and reports the same `stopstart` again.
         if *action != ModuleAction::Wait
             && std::mem::replace(&mut self.unfinished[index], number) == number
             && number.is_some()
@@ -66,22 +71,23 @@ impl Invariant for LoopsBounded {
         }
         match by {
             Actor::Retry => self.repairs[index] = 0,
-            // The loop guard does not count a failed disk.
+            // A disk failure has the count 0, because the restart limit does not apply to it.
             Actor::Detected(cause) if cause.count > 0 && !matches!(action, ModuleAction::Stop) => {
-                // The first repair after an order may have been counted before that order,
-                // whose reset of the count is then written after the repair.
+                // A command resets the count, but the node may count a repair before it processes
+                // the command. In that case, the reset is saved after that first repair.
                 let was_reset = self.sequel[index].take() != Some(RepairSequel::PowerCut);
                 if self.repairs[index] == 1 && cause.count == 1 && was_reset {
                     self.repairs[index] = 0;
                 }
-                let watchdog = &cx.setup.watchdog;
+                let watchdog = &cx.setup.restart_limit;
                 // The node's clock may run a little faster than true time.
                 let window = watchdog.interval - watchdog.interval / 50;
                 if self.repairs[index] == 0 || cx.now - self.first[index] >= window {
                     self.repairs[index] = 0;
                     self.first[index] = cx.now;
                 }
-                // A repair that has waited for the refused write is not in the count.
+                // If the node waited to save this repair and the save failed, the node has not
+                // counted the repair.
                 self.repairs[index] += u32::from(self.refused[index] != Some(cx.now));
                 let (repairs, max) = (self.repairs[index], watchdog.maxloop);
                 if repairs > max && !watchdog.interval.is_zero() {

@@ -1,18 +1,22 @@
-//! The application, and the address, are in one place at a time.
+//! Checks that at most one node at a time runs the application, and that at most one node at a time
+//! holds the virtual IP address.
 //!
-//! Judged on intervals of true time. A machine that was paused and goes on still has both until
-//! its daemon has had a moment to act on its clock; that moment is [`THAW_US`], and during it the
-//! data path must complete nothing (which [`super::acked_survive`] judges). An address that
-//! nobody renews, because the daemon died, is the kernel's to remove and does not count.
+//! The check uses the simulation's true time, and makes two exceptions:
+//!
+//! - A machine that resumes after a pause keeps the application and the address until its daemon
+//!   reacts to the elapsed time. The check allows [`THAW_US`] for that. During this time the data
+//!   path must not complete any write, which [`super::acked_survive`] checks.
+//! - An address does not count after its daemon has died, because the kernel removes an address
+//!   that is no longer renewed.
 
 use crate::{expect::Property, fact::Fact, net::HostId, oracle::InvariantContext, time::SimTime};
 
 use super::Invariant;
 
-/// How long a machine that goes on after a pause may take to give up what it lost meanwhile.
+/// The time that a resumed machine may take to give up a role that it lost during the pause.
 pub(super) const THAW_US: u64 = 1_500_000;
 
-/// The property, for the application or for the address.
+/// Checks either the application or the virtual IP, depending on `property`.
 pub(super) struct OneHolder {
     property: Property,
     held: [bool; 2],
@@ -75,7 +79,7 @@ impl Invariant for OneHolder {
             let what = if self.property == Property::OnePrimary {
                 "the application runs on a and on b at the same time"
             } else {
-                "the virtual address is set on a and on b at the same time"
+                "the virtual IP is set on a and on b at the same time"
             };
             cx.violated(self.property, what.into());
         }

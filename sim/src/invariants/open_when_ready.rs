@@ -1,5 +1,5 @@
-//! Traffic to a node of a farm is open only while its application runs: it opens after the start
-//! script and closes before the stop script.
+//! Checks that a farm node accepts clients only while its application runs. The packet filter must
+//! open after the start script and close before the stop script.
 
 use super::Invariant;
 use crate::{
@@ -17,7 +17,9 @@ impl Invariant for OpenWhenReady {
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         if let Fact::TurnedAway(client, host) = fact {
-            let text = format!("{host} takes client {client:08x} and runs no application");
+            let text = format!(
+                "{host} accepts client {client:08x} although its application is not running"
+            );
             cx.violated_by(Some(ViolationSubject::Client(*client)), Property::OpenWhenReady, text);
         }
     }

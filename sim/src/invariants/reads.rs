@@ -1,8 +1,7 @@
-//! A client reads the last acknowledged value of a block or a later one.
+//! Checks that a client reads the last acknowledged value of a block, or a later value.
 //!
-//! A machine that goes on after a pause may answer a read from its caches before anything of
-//! Havre runs again; without fencing from outside nobody can prevent that, so its first moment
-//! does not count.
+//! A read is exempt if its machine has just resumed from a pause. Such a machine may serve a read
+//! from its caches before any Havre code runs again. Only external fencing could prevent that.
 
 use crate::{expect::Property, fact::Fact, oracle::InvariantContext, time::SimTime};
 

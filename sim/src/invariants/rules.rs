@@ -1,5 +1,7 @@
-//! A module waits while a wait rule says so. If a target is marked as shared and no node reaches
-//! it, no module waits for it.
+//! Checks that a module waits for as long as a failover rule tells it to wait.
+//!
+//! There is one exception, which is checked too. The host or service that a checker monitors can be
+//! marked as shared. If no node can reach it, no module waits for it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,23 +20,23 @@ use crate::{
     plan::ClusterSetup, time::SimTime,
 };
 
-/// Room for scripts, heartbeats and slow machines.
+/// Extra time allowed for scripts, heartbeats and slow machines.
 const MARGIN: Duration = Duration::from_secs(3);
 
-/// Remembers since when each subject of checkers has failed on each node.
+/// Remembers, for each node, when each monitored resource began to fail.
 #[derive(Default)]
 pub(super) struct RulesKept {
     failing: BTreeMap<(HostId, String), SimTime>,
 }
 
-/// The longest time from a failure until the module must react to it.
+/// Returns how long the module may take to react to a failure.
 fn grace_period(setup: &ClusterSetup, checker: &CheckerSettings) -> Duration {
-    let asked = checker.interval + checker.limit.unwrap_or_default();
+    let detection = checker.interval + checker.limit.unwrap_or_default();
     let handle = setup.checks.failover.handle_time + setup.checks.failover.period;
-    asked + handle + MARGIN
+    detection + handle + MARGIN
 }
 
-/// The label of the rule by which a checker acts, unless a rule of the user has it too.
+/// Returns the label of a checker's default rule. A user's rule with the same label replaces it.
 fn label(checker: &CheckerConfig) -> String {
     match checker.kind.spec().rule {
         CheckerRule::Each(letter) => format!("{letter}_{}", checker.ident),
@@ -48,7 +50,7 @@ impl RulesKept {
         self.failing.get(&(host, what.to_owned())).map(|since| now - *since)
     }
 
-    /// The checkers that make a module wait, with their configuration.
+    /// Returns the checkers that make a module wait, with their configuration.
     fn waiters(setup: &ClusterSetup) -> Vec<(CheckerSettings, CheckerConfig)> {
         let of = |checker: &CheckerConfig| {
             let settings = checkers(setup);
@@ -95,9 +97,9 @@ impl Invariant for RulesKept {
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         match fact {
-            Fact::Subject(host, what, works) => {
+            Fact::Subject(host, what, is_working) => {
                 let key = (*host, what.clone());
-                if *works {
+                if *is_working {
                     self.failing.remove(&key);
                 } else {
                     self.failing.entry(key).or_insert(cx.now);

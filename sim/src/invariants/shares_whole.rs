@@ -1,5 +1,5 @@
-//! Some time after the last fault, each bucket of a farm is taken by exactly one node, and every
-//! node reports the share that it takes.
+//! Checks that a farm has recovered some time after the last fault. Each bucket of clients must be
+//! served by exactly one node, and each node must report the share that it really serves.
 
 use havre_core::members::buckets;
 
@@ -24,15 +24,15 @@ impl Invariant for SharesWhole {
         let takers = |bucket| nodes.iter().filter(|n| cx.world.taken(**n).contains(bucket)).count();
         let wrong = buckets().filter(|bucket| takers(*bucket) != 1).count();
         if wrong > 0 {
-            let text = format!("{wrong} buckets are taken by nobody or by several");
+            let text = format!("{wrong} buckets are served by no node or by several nodes");
             return cx.violated(Property::SharesWhole, text);
         }
         for host in nodes {
             let Some(farm) = cx.world.module(host).and_then(|module| module.farm) else { continue };
-            let says = farm.groups.first().map_or(0, |group| u32::from(group.share));
-            let takes = cx.world.taken(host).len();
-            if says != takes {
-                let text = format!("{host} says {says} buckets and takes {takes}");
+            let reported = farm.groups.first().map_or(0, |group| u32::from(group.share));
+            let served = cx.world.taken(host).len();
+            if reported != served {
+                let text = format!("{host} reports {reported} buckets but serves {served}");
                 cx.violated(Property::SharesWhole, text);
             }
         }

@@ -1,5 +1,6 @@
-//! The application never starts on a copy whose own durable record says that it is blank, half
-//! copied or outdated, unless an administrator forced it.
+//! Checks that the application never starts on unfit data, unless an administrator forced the
+//! start. A copy is unfit if the node's durable record says that it is blank, inconsistent or
+//! outdated.
 
 use havre_core::{effect::ModuleCommand, generation::CopyState};
 

@@ -1,5 +1,6 @@
-//! A status does not claim anything untrue for longer than an instant: a primary that is Ready runs
-//! its application and holds its address, a stopped or waiting node does neither.
+//! Checks that a node's status is never wrong for longer than an instant. A primary that is Ready
+//! must run the application and hold the virtual IP address. A stopped, waiting or secondary node
+//! must do neither.
 
 use havre_core::{
     event::EventKind,
@@ -14,13 +15,15 @@ use super::Invariant;
 pub(super) struct StatusTruthful {
     runs: [bool; 2],
     address: [bool; 2],
-    /// What each node claims, until it has lasted for an instant.
+    /// The state that each node last reported, and the time of the report. The state is checked as
+    /// soon as the simulation has moved past that time.
     claims: [Option<(SimTime, State, Phase)>; 2],
 }
 
 impl StatusTruthful {
-    /// Judges the claims of earlier moments: a node that takes back in the same instant what it
-    /// concluded from its inbox has misled nobody.
+    /// Checks the states that were reported before the current instant. Newer states are not
+    /// checked yet, because a node that processes queued inputs may report a state and correct it
+    /// in the same instant. No observer can see such a state.
     fn judge_claims(&mut self, cx: &mut InvariantContext<'_>) {
         for host in HostId::DATA {
             if let Some((_, state, phase)) =
@@ -58,7 +61,7 @@ impl Invariant for StatusTruthful {
             Fact::AppStopped(host, _) => self.runs[host.index()] = false,
             Fact::AddressSet(host) => self.address[host.index()] = true,
             Fact::AddressRemoved(host) => self.address[host.index()] = false,
-            // The new daemon is not responsible for what the dead one left behind.
+            // A new daemon is not responsible for what the previous daemon left behind.
             Fact::PoweredOff(host, _) | Fact::Crashed(host) if host.index() < 2 => {
                 self.claims[host.index()] = None;
                 self.runs[host.index()] = false;
@@ -80,12 +83,13 @@ impl Invariant for StatusTruthful {
         for host in HostId::DATA {
             let Some(module) = cx.world.module(host) else { continue };
             self.judge(host, module.state, module.phase, cx);
-            // On the way to a role, the node reports the address as held once it has ordered it.
+            // Skip transient states. A node reports that it holds the address as soon as it has
+            // asked the system to set it.
             let settled = module.phase != Phase::Transient;
             if settled && module.address_held != self.address[host.index()] {
                 cx.violated(
                     Property::StatusTruthful,
-                    format!("{host} says address_held={} wrongly", module.address_held),
+                    format!("{host} wrongly reports address_held={}", module.address_held),
                 );
             }
         }

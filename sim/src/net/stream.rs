@@ -1,8 +1,9 @@
-//! Reliable ordered streams between two hosts, as TCP offers them to a data path.
+//! Reliable, ordered streams between two hosts. They model the TCP connections used for
+//! replication.
 //!
-//! A chunk arrives once, in order, or the stream breaks. A lost packet costs a retransmission; a
-//! cut link holds everything back and breaks the stream once the sender has tried for
-//! [`BREAK_AFTER_US`].
+//! Each chunk of data arrives exactly once and in order, unless the stream breaks. A lost packet
+//! delays a chunk by one retransmission. A cut link blocks all chunks, and breaks the stream after
+//! the sender has retried for [`BREAK_AFTER_US`].
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,12 +13,12 @@ use crate::{
     time::SimTime,
 };
 
-/// How long a sender tries before its stream breaks.
+/// How long a sender retries before its stream breaks.
 pub const BREAK_AFTER_US: u64 = 10_000_000;
-/// Pause between retransmissions, in microseconds.
+/// The interval between retransmissions, in microseconds.
 const RETRY_US: u64 = 200_000;
-/// Most chunks under way in one direction. More means that a data path ignores its window, and ends
-/// the simulation.
+/// The maximum number of chunks in flight in one direction. The simulation panics above this limit,
+/// because a data path must then be ignoring its send window.
 const CHUNKS_MAX: usize = 65_536;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -32,14 +33,15 @@ struct StreamDirection<M> {
     blocked_since: Option<SimTime>,
 }
 
-/// One stream: `ends[0]` connected to `ends[1]`.
+/// A stream that `ends[0]` opened to `ends[1]`.
 #[derive(Debug, Clone)]
 struct SimulatedStream<M> {
     ends: [HostId; 2],
-    /// Which ends still have it open.
+    /// For each end, whether that end is still open.
     open: [bool; 2],
-    /// Ends whose machine has no power: it answers nothing, not even with a refusal.
-    silent: [bool; 2],
+    /// For each end, whether its machine is powered off. Such a machine does not reply at all, not
+    /// even with a reset.
+    powered_off: [bool; 2],
     lanes: [StreamDirection<M>; 2],
 }
 
@@ -51,22 +53,22 @@ pub struct Streams<M> {
     made: u64,
 }
 
-/// What became of the first chunk in one direction when it was due.
+/// The result of trying to deliver the next chunk in one direction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChunkOutcome<M> {
-    /// It arrived.
+    /// The chunk has arrived.
     Arrived {
         chunk: M,
-        /// Who receives it.
+        /// The receiving host.
         to: HostId,
         /// When the next chunk is due, if there is one.
         next: Option<SimTime>,
     },
-    /// It could not pass; it is due again at this moment.
+    /// The chunk cannot be delivered yet. The next attempt is due at this time.
     Blocked(SimTime),
-    /// The sender gave up.
+    /// The stream has broken.
     Broken,
-    /// There is no chunk, or no such stream.
+    /// No chunk is waiting, or the stream does not exist.
     Idle,
 }
 
@@ -87,22 +89,22 @@ impl<M> Streams<M> {
         let stream = SimulatedStream {
             ends: [from, to],
             open: [true; 2],
-            silent: [false; 2],
+            powered_off: [false; 2],
             lanes: [lane(0), lane(1)],
         };
         self.streams.insert(id, stream);
         id
     }
 
-    /// The other end of a stream that is open at `host`.
+    /// Returns the other end of a stream, or `None` if the stream is not open at `host`.
     pub fn peer(&self, id: StreamId, host: HostId) -> Option<HostId> {
         let stream = self.streams.get(&id)?;
         let side = stream.ends.iter().position(|end| *end == host)?;
         stream.open[side].then_some(stream.ends[1 - side])
     }
 
-    /// Sends a chunk. If none was under way, returns the direction and when [`step`](Self::step) is
-    /// due.
+    /// Sends a chunk. If no other chunk is in flight in that direction, returns the direction and
+    /// the time at which the caller must call [`step`](Self::step).
     pub fn send(
         &mut self,
         now: SimTime,
@@ -122,7 +124,7 @@ impl<M> Streams<M> {
         lane.number += 1;
         let (low, high) = weather.delay_us;
         let mut delay = lane.delay.between(number, low, high).max(1);
-        // A lost packet is sent again after a time-out; the same draw decides how often.
+        // Each loss of the packet adds one retransmission timeout.
         let mut again = 0;
         while again < 5 && lane.delay.child(number).hits(again, weather.loss_ppm) {
             delay += RETRY_US;
@@ -135,7 +137,7 @@ impl<M> Streams<M> {
         (lane.chunks.len() == 1).then_some((side, at))
     }
 
-    /// Delivers the first chunk in one direction, if it can pass now.
+    /// Delivers the next chunk in one direction, if that is possible now.
     pub fn step(
         &mut self,
         now: SimTime,
@@ -150,9 +152,9 @@ impl<M> Streams<M> {
         if *at > now {
             return ChunkOutcome::Blocked(*at);
         }
-        let silent = stream.silent[1 - side];
-        if silent || !net.arrives(0, from, to) || !net.is_open(0, to, from) {
-            // Without acknowledgements the sender cannot go on either.
+        let powered_off = stream.powered_off[1 - side];
+        if powered_off || !net.arrives(0, from, to) || !net.is_open(0, to, from) {
+            // The reverse direction must be open too, because the sender needs acknowledgements.
             let since = *lane.blocked_since.get_or_insert(now);
             if now.since(since).as_micros() as u64 >= BREAK_AFTER_US {
                 return ChunkOutcome::Broken;
@@ -168,7 +170,7 @@ impl<M> Streams<M> {
         ChunkOutcome::Arrived { chunk, to, next }
     }
 
-    /// Closes one end. Returns the other end, if it is still open and must be told.
+    /// Closes one end. Returns the other end if it is still open, so that the caller can notify it.
     pub fn close(&mut self, id: StreamId, host: HostId) -> Option<HostId> {
         let stream = self.streams.get_mut(&id)?;
         let side = stream.ends.iter().position(|end| *end == host)?;
@@ -180,25 +182,27 @@ impl<M> Streams<M> {
         other
     }
 
-    /// A machine lost its power: it does not answer its peers any more.
-    pub fn falls_silent(&mut self, host: HostId) {
+    /// Records that a machine has lost power, so that it no longer replies on its streams.
+    pub fn power_lost(&mut self, host: HostId) {
         for stream in self.streams.values_mut() {
             for side in 0..2 {
-                stream.silent[side] |= stream.ends[side] == host;
+                stream.powered_off[side] |= stream.ends[side] == host;
             }
         }
     }
 
-    /// A machine has power again: it refuses what belongs to its earlier streams.
-    pub fn speaks_again(&mut self, host: HostId) {
+    /// Records that a machine has power again. From now on, it resets the streams that it had
+    /// before the power cut.
+    pub fn power_restored(&mut self, host: HostId) {
         for stream in self.streams.values_mut() {
             for side in 0..2 {
-                stream.silent[side] &= stream.ends[side] != host;
+                stream.powered_off[side] &= stream.ends[side] != host;
             }
         }
     }
 
-    /// Microseconds until what `host` has sent will have arrived.
+    /// Returns how long it takes, in microseconds, until the last chunk from `host` is due to
+    /// arrive.
     pub fn drained_after(&self, id: StreamId, host: HostId, now: SimTime) -> u64 {
         let Some(stream) = self.streams.get(&id) else { return 0 };
         let Some(side) = stream.ends.iter().position(|end| *end == host) else { return 0 };
@@ -206,7 +210,7 @@ impl<M> Streams<M> {
         last.since(now).as_micros() as u64
     }
 
-    /// The streams that are open at `host`.
+    /// Returns the streams that are open at `host`.
     pub fn of(&self, host: HostId) -> Vec<StreamId> {
         let open = |stream: &SimulatedStream<M>| {
             stream.ends.iter().zip(stream.open).any(|(end, open)| open && *end == host)
@@ -221,7 +225,7 @@ mod tests {
     use crate::net::LinkConditions;
 
     #[test]
-    fn chunks_arrive_in_order_whatever_the_weather() {
+    fn chunks_arrive_in_order_despite_loss_and_delay() {
         let weather = LinkConditions {
             loss_ppm: 300_000,
             delay_us: (1, 50_000),

@@ -1,17 +1,18 @@
-//! Test cases as workflow commands, which GitHub Actions shows beside a file's line.
+//! Formats test cases as workflow commands, which GitHub Actions shows as annotations on source
+//! lines.
 //!
-//! Source of the escapes: `packages/core/src/command.ts` of GitHub's `actions/toolkit`.
+//! The escaping follows `packages/core/src/command.ts` in GitHub's `actions/toolkit`.
 
 use std::{env, path::Path};
 
 use super::{TestCase, TestOutcome};
 
-/// Whether this process is a step of a workflow.
-pub(super) fn runs_this() -> bool {
+/// Returns whether this process runs in a GitHub Actions workflow.
+pub(super) fn is_in_workflow() -> bool {
     env::var_os("GITHUB_ACTIONS").is_some_and(|value| value == "true")
 }
 
-/// One line for each case that did not pass.
+/// Returns one annotation line for each case that did not pass.
 pub(super) fn annotations(cases: &[TestCase]) -> String {
     cases.iter().filter_map(annotation).collect()
 }
@@ -32,7 +33,8 @@ fn annotation(case: &TestCase) -> Option<String> {
     Some(format!("::{level} {}::{}\n", properties.join(","), message(text)))
 }
 
-/// The path from the root of the repository: GitHub does not know where a step has gone.
+/// Returns the path of `file` relative to the repository root, because GitHub does not know the
+/// working directory of a workflow step.
 fn in_repository(file: &str) -> Option<String> {
     let root = Path::new(&env::var_os("GITHUB_WORKSPACE")?).canonicalize().ok()?;
     let file = Path::new(file).canonicalize().ok()?;

@@ -1,4 +1,4 @@
-//! Test cases as JUnit XML, in the dialect that Jenkins and GitLab read.
+//! Formats test cases as JUnit XML, in the dialect that Jenkins and GitLab read.
 
 use std::{io, time::Duration};
 
@@ -9,12 +9,12 @@ use quick_xml::{
 
 use super::{TestCase, TestOutcome};
 
-/// Output that is kept of one case: CI servers refuse reports of many megabytes.
+/// The maximum output kept per case, because CI servers reject reports of many megabytes.
 const OUTPUT_BYTES_MAX: usize = 64 * 1024;
 
 type Xml = Writer<Vec<u8>>;
 
-/// The whole file. Suites are in the order of their first cases.
+/// Returns the complete XML document. Suites appear in the order of their first cases.
 pub(super) fn document(cases: &[TestCase]) -> io::Result<Vec<u8>> {
     let mut suites: Vec<Vec<&TestCase>> = Vec::new();
     for case in cases {
@@ -48,7 +48,7 @@ fn count(cases: &[&TestCase], element: &str) -> String {
     remarks.filter(|(name, _)| *name == element).count().to_string()
 }
 
-/// The element that stands for an outcome, and its text.
+/// Returns the XML element name and the text for an outcome, or `None` for a passed case.
 fn remark(outcome: &TestOutcome) -> Option<(&'static str, &str)> {
     match outcome {
         TestOutcome::Passed => None,
@@ -104,7 +104,8 @@ fn end_of(output: &str) -> String {
     }
 }
 
-/// Replaces what XML 1.0 (section 2.2) forbids even when escaped, such as a script's colours.
+/// Replaces the characters that XML 1.0 (section 2.2) forbids even when they are escaped. The
+/// colour codes in a script's output are an example.
 fn legal(text: &str) -> String {
     let allowed = |c| matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
     text.chars().map(|c| if allowed(c) { c } else { char::REPLACEMENT_CHARACTER }).collect()

@@ -1,4 +1,5 @@
-//! Collects what came of scenarios and seeds, in simulator or laboratory, and writes their pages.
+//! Collects the results of scenarios and seeds, from the simulator or the laboratory, and writes an
+//! HTML page for each failed run.
 
 use std::{
     collections::BTreeSet,
@@ -14,25 +15,26 @@ use crate::{
     scenario::{self, Scenario},
 };
 
-/// Characters of a page's name that come from the scenario's; file systems allow 255 bytes.
+/// A page's file name uses at most this many characters of the scenario's name. File systems allow
+/// only 255 bytes per name.
 const STEM_MAX: usize = 55;
 
-// No documentation comment: clap would show it as the description of the command.
+// This is not a doc comment, because clap would show it as the description of the command.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct RunResultArguments {
     #[command(flatten)]
     pub results: ResultArguments,
-    /// Write one HTML page for each failing run into this folder.
+    /// Write one HTML page for each failing run into this directory.
     #[arg(long, value_name = "DIR")]
     pub html: Option<PathBuf>,
 }
 
-/// What a case is about.
+/// The thing that a test case tested.
 #[derive(Clone, Copy, Debug)]
 pub enum CaseSubject<'a> {
-    /// A scenario file, by its path.
+    /// The path of a scenario file.
     File(&'a str),
-    /// Plans drawn from seeds, in words.
+    /// A description of plans generated from seeds.
     Seeds(&'a str),
 }
 
@@ -51,20 +53,22 @@ impl<'a> CaseSubject<'a> {
 #[derive(Debug)]
 pub struct RunResults<'a> {
     arguments: &'a RunResultArguments,
-    /// `direct`, `turmoil` or `lab`.
+    /// The name of what performs the runs: `direct`, `turmoil` or `lab`.
     performer: &'static str,
     cases: Vec<TestCase>,
-    /// Names of the pages so far, in lower case as some file systems compare them.
+    /// The names of the pages written so far. They are in lower case, because some file systems
+    /// ignore case.
     pages: BTreeSet<String>,
-    /// Why a page is missing. The other runs go on.
+    /// The first error that occurred while a page was written. It is reported only at the end, so
+    /// that the other runs continue.
     unwritten: Option<io::Error>,
 }
 
 impl<'a> RunResults<'a> {
-    /// Makes sure that everything can be written.
+    /// Checks that all result files can be written, and starts collecting results.
     ///
     /// # Errors
-    /// It cannot; the text names option, path and remedy.
+    /// Fails if a file cannot be written. The message names the option, the path and the remedy.
     pub fn begin(arguments: &'a RunResultArguments, performer: &'static str) -> io::Result<Self> {
         arguments.results.prepare()?;
         if let Some(folder) = &arguments.html {
@@ -83,7 +87,8 @@ impl<'a> RunResults<'a> {
         })
     }
 
-    /// Whether anybody will read them: if not, a failed run need not be recorded.
+    /// Returns whether any result output was requested. If not, the caller does not need to record
+    /// the timeline of a failed run.
     pub fn are_wanted(&self) -> bool {
         let RunResultArguments { results, html } = self.arguments;
         html.is_some() || results.junit.is_some() || results.annotates()
@@ -92,7 +97,8 @@ impl<'a> RunResults<'a> {
     /// Reads a scenario file.
     ///
     /// # Errors
-    /// It is none, which is noted as a broken case at the line of the mistake.
+    /// Fails if the file is unreadable or invalid. The error is also recorded as a broken test
+    /// case, at the line of the mistake.
     pub fn read(&mut self, path: &Path) -> anyhow::Result<Scenario> {
         let name = path.display().to_string();
         scenario::load(path).inspect_err(|error| {
@@ -102,13 +108,14 @@ impl<'a> RunResults<'a> {
         })
     }
 
-    /// Notes a case that has no page. A reason to skip that begins with `line 7:` points there.
+    /// Records a case that has no page. The reason of a skipped case may begin with a line number,
+    /// such as `line 7:`. The case then refers to that line.
     pub fn add(&mut self, subject: CaseSubject<'_>, took: Duration, outcome: TestOutcome) {
         let line = if let TestOutcome::Skipped(why) = &outcome { leading_line(why) } else { None };
         self.cases.push(self.case(subject, line, took, outcome));
     }
 
-    /// Notes a violation. Returns the path of its page, if one was written.
+    /// Records a violation. Returns the path of its page, if a page was written.
     pub fn add_failure(
         &mut self,
         subject: CaseSubject<'_>,
@@ -131,9 +138,10 @@ impl<'a> RunResults<'a> {
     /// Publishes all cases.
     ///
     /// # Errors
-    /// The report or a page could not be written.
+    /// Fails if the report or a page could not be written.
     pub fn finish(self) -> io::Result<()> {
-        // A report without cases would pass for green; the one that says "did not end" stays.
+        // A report without cases would look like a success, so keep the placeholder report, which
+        // says that the run did not end.
         if !self.cases.is_empty() {
             self.arguments.results.publish(&self.cases)?;
         }
@@ -178,7 +186,7 @@ impl<'a> RunResults<'a> {
     }
 }
 
-/// A path as one word of a shell's command.
+/// Quotes a path, if necessary, so that a shell reads it as one argument.
 pub fn shell_word(text: &str) -> String {
     if text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
         return text.to_owned();

@@ -1,5 +1,5 @@
-//! Reads the checkers, the rules and the loop guard of a scenario (`[[check]]`, `[rules]`,
-//! `[guard]`) and the steps that concern them, and writes them back as TOML.
+//! Parses and exports the parts of a scenario that concern monitoring: the checkers (`[[check]]`),
+//! the failover rules (`[rules]`), the restart limit (`[guard]`), and the related steps.
 
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ use toml::Spanned;
 
 use super::{SpannedError, SpannedText, span_of};
 use crate::{
-    plan::{CheckCommand, CheckStep, WatchdogSetup},
+    plan::{CheckCommand, CheckStep, RestartLimitSetup},
     syntax::SyntaxError,
 };
 
-/// `[[check]]`.
+/// A `[[check]]` table, which defines one checker.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawCheck {
@@ -37,7 +37,7 @@ pub(super) struct RawCheck {
     restart_services: Option<String>,
 }
 
-/// `[rules]`.
+/// The `[rules]` table, which defines the failover rules.
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawRules {
@@ -47,10 +47,10 @@ pub(super) struct RawRules {
     text: SpannedText,
 }
 
-/// `[guard]`: the loop guard.
+/// The `[guard]` table, which defines the restart limit.
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
-pub(super) struct RawGuard {
+pub(super) struct RawRestartLimit {
     maxloop: Option<u32>,
     interval: SpannedText,
     retry: SpannedText,
@@ -61,7 +61,9 @@ pub(super) struct RawGuard {
 fn class(text: &SpannedText, default: CheckerClass) -> Result<CheckerClass, SpannedError> {
     let Some(text) = text else { return Ok(default) };
     match CheckerClass::named(text.get_ref()) {
-        CheckerClass::User(other) => Err((text.span(), format!("`{other}` is no class"))),
+        CheckerClass::User(other) => {
+            Err((text.span(), format!("`{other}` is not a checker class")))
+        }
         class => Ok(class),
     }
 }
@@ -69,7 +71,8 @@ fn class(text: &SpannedText, default: CheckerClass) -> Result<CheckerClass, Span
 fn action(text: &SpannedText, default: CheckAction) -> Result<CheckAction, SpannedError> {
     let Some(text) = text else { return Ok(default) };
     let word = text.get_ref();
-    CheckAction::named(word).ok_or_else(|| (text.span(), format!("`{word}` is no action")))
+    CheckAction::named(word)
+        .ok_or_else(|| (text.span(), format!("`{word}` is not a checker action")))
 }
 
 fn time(text: &SpannedText, default: Duration) -> Result<Duration, SpannedError> {
@@ -146,9 +149,9 @@ fn checked(check: &RawCheck) -> Result<CheckerConfig, SpannedError> {
     })
 }
 
-impl RawGuard {
-    pub(super) fn read(&self) -> Result<WatchdogSetup, SpannedError> {
-        let default = WatchdogSetup::default();
+impl RawRestartLimit {
+    pub(super) fn read(&self) -> Result<RestartLimitSetup, SpannedError> {
+        let default = RestartLimitSetup::default();
         let on_start_failure = match &self.on_start_failure {
             None => StartFailure::Ignore,
             Some(text) => match text.get_ref().as_str() {
@@ -158,7 +161,7 @@ impl RawGuard {
                 _ => return Err((text.span(), "write stop, failover or ignore".into())),
             },
         };
-        Ok(WatchdogSetup {
+        Ok(RestartLimitSetup {
             maxloop: self.maxloop.unwrap_or(default.maxloop),
             interval: time(&self.interval, default.interval)?,
             retry: self.retry.as_ref().map(span_of).transpose()?,
@@ -168,7 +171,7 @@ impl RawGuard {
     }
 }
 
-/// What a `check` step can do.
+/// The names of the changes that a `check` step can make.
 pub(super) const CHANGES: [(&str, CheckStep); 4] = [
     ("fails", CheckStep::Fails),
     ("works", CheckStep::Works),
@@ -176,7 +179,7 @@ pub(super) const CHANGES: [(&str, CheckStep); 4] = [
     ("silent", CheckStep::Silent),
 ];
 
-/// Reads `custom.x down` or `errd off`.
+/// Parses the command of an `ask` step, such as `custom.x down` or `errd off`.
 pub(super) fn question(text: &str) -> Result<CheckCommand, SyntaxError> {
     let (what, to) = text.split_once(' ').ok_or_else(|| {
         SyntaxError::Invalid(format!("`{text}`: write `custom.x down` or `errd off`"))
@@ -190,18 +193,20 @@ pub(super) fn question(text: &str) -> Result<CheckCommand, SyntaxError> {
     match (switches.into_iter().find(|s| s.word() == what), to) {
         (Some(switch), "on") => Ok(CheckCommand::Switch(switch, true)),
         (Some(switch), "off") => Ok(CheckCommand::Switch(switch, false)),
-        (Some(_), _) => Err(SyntaxError::Invalid(format!("`{to}`: a switch is on or off"))),
+        (Some(_), _) => {
+            Err(SyntaxError::Invalid(format!("a switch must be `on` or `off`, not `{to}`")))
+        }
         (None, _) => Ok(CheckCommand::Set(what.parse()?, to.parse()?)),
     }
 }
 
-/// Checkers, rules and loop guard back to TOML.
+/// Exports the checkers, the rules and the restart limit as TOML.
 pub(super) fn text(setup: &crate::plan::ClusterSetup) -> String {
     use std::fmt::Write as _;
     let mut out = String::new();
-    let watchdog = &setup.watchdog;
+    let watchdog = &setup.restart_limit;
     let ms = |span: Duration| format!("\"{}ms\"", span.as_millis());
-    if *watchdog != WatchdogSetup::default() {
+    if *watchdog != RestartLimitSetup::default() {
         let _ = write!(out, "\n[guard]\nmaxloop = {}\n", watchdog.maxloop);
         let _ = writeln!(out, "interval = {}\nreboot = {}", ms(watchdog.interval), watchdog.reboot);
         if let Some(retry) = watchdog.retry {

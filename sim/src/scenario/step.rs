@@ -1,4 +1,5 @@
-//! One line of a timeline: an inline table with a moment, a verb and its modifiers.
+//! Parses one step of a scenario's timeline. A step is an inline TOML table with a time, one *verb*
+//! (the key that names the action), and that verb's modifiers.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::{
     time::{SimTime, micros},
 };
 
-/// Reads a span such as `300ms`, `2s`, `1.5s`, `40us` or `2min`.
+/// Parses a duration such as `300ms`, `2s`, `1.5s`, `40us` or `2min`.
 pub fn parse_span(text: &str) -> Result<Duration, SyntaxError> {
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -29,16 +30,16 @@ pub fn parse_span(text: &str) -> Result<Duration, SyntaxError> {
         "min" => 60e6,
         _ => {
             return Err(SyntaxError::Invalid(format!(
-                "`{text}` is no span: write 40us, 300ms, 1.5s or 2min"
+                "`{text}` is not a duration: write 40us, 300ms, 1.5s or 2min"
             )));
         }
     };
     let number: f64 =
-        number.parse().map_err(|_| SyntaxError::Invalid(format!("`{text}` is no span")))?;
+        number.parse().map_err(|_| SyntaxError::Invalid(format!("`{text}` is not a duration")))?;
     Ok(Duration::from_micros((number * scale).round() as u64))
 }
 
-/// The names of triggers.
+/// The names of the events that a step can wait for.
 pub(super) const TRIGGERS: [(&str, Trigger); 11] = [
     ("promotion", Trigger::Promotion),
     ("resync starts", Trigger::ResyncStarts),
@@ -50,10 +51,10 @@ pub(super) const TRIGGERS: [(&str, Trigger); 11] = [
     ("right lost", Trigger::LeaseLost),
     ("stop script", Trigger::StopScript),
     ("record", Trigger::Record),
-    ("solo", Trigger::Standalone),
+    ("solo", Trigger::Standalone), // Stored name.
 ];
 
-/// The names of orders.
+/// The names of the commands that a step can send.
 pub(super) const COMMANDS: [(&str, ModuleCommand); 14] = [
     ("start", ModuleCommand::Start),
     ("prim", ModuleCommand::Prim { full_resync: false, force: false }),
@@ -71,7 +72,7 @@ pub(super) const COMMANDS: [(&str, ModuleCommand); 14] = [
     ("undrain", ModuleCommand::Undrain),
 ];
 
-/// The names of what scripts do on demand.
+/// The names of the script faults.
 pub(super) const SCRIPT_FAULTS: [(&str, (ScriptKind, ScriptFault)); 8] = [
     ("start hangs", (ScriptKind::Start, ScriptFault::Hang)),
     ("start fails", (ScriptKind::Start, ScriptFault::Fail)),
@@ -94,7 +95,7 @@ fn named<T: Copy>(
     })
 }
 
-/// Two sides: `a | b` in both directions, `a > b` in one.
+/// Parses the two sides of a link. `a | b` means both directions, and `a > b` means one direction.
 fn sides(text: &str) -> Result<(Selector, Selector, bool), SyntaxError> {
     let (both, halves) = match text.split_once('|') {
         Some(halves) => (true, halves),
@@ -114,8 +115,7 @@ fn conditions(text: &str) -> Result<Vec<Condition>, SyntaxError> {
     text.split(',').map(|part| part.trim().parse()).collect()
 }
 
-/// Reads a step: its moment, its verb and their modifiers. A key that none of them reads is a
-/// mistake.
+/// Parses a step: its time, its verb and their modifiers. Any other key is an error.
 pub(super) fn read(keys: &toml::Table, line: usize) -> Result<PlanStep, SyntaxError> {
     let mut keys = StepKeys(keys.clone());
     let when = keys.when()?;
@@ -128,7 +128,7 @@ pub(super) fn read(keys: &toml::Table, line: usize) -> Result<PlanStep, SyntaxEr
         let (count, keys) = (verbs.len(), keys.join(", "));
         if count > 0 {
             return Err(SyntaxError::Invalid(format!(
-                "a step has exactly one verb, not {count}: {keys}"
+                "a step must have exactly one verb, not {count}: {keys}"
             )));
         }
         let known: Vec<&str> = VERBS.iter().map(|(verb, _)| *verb).collect();
@@ -140,24 +140,26 @@ pub(super) fn read(keys: &toml::Table, line: usize) -> Result<PlanStep, SyntaxEr
     let text = match keys.0.remove(*verb) {
         Some(toml::Value::String(text)) => text,
         Some(toml::Value::Boolean(true)) => "true".to_owned(),
-        other => return Err(SyntaxError::Invalid(format!("`{verb}` is a text, not {other:?}"))),
+        other => {
+            return Err(SyntaxError::Invalid(format!("`{verb}` must be a string, not {other:?}")));
+        }
     };
     let action = read(&text, &mut keys)?;
     match keys.0.keys().next() {
-        Some(name) => Err(SyntaxError::Invalid(format!("`{name}` means nothing to this verb"))),
+        Some(name) => Err(SyntaxError::Invalid(format!("`{name}` does not apply to this verb"))),
         None => Ok(PlanStep { when, action, line: Some(line) }),
     }
 }
 
 impl std::str::FromStr for PlanStep {
     type Err = SyntaxError;
-    /// Reads a step as it stands in a timeline, without its braces.
+    /// Parses a step as it is written in a timeline, but without the braces.
     fn from_str(text: &str) -> Result<Self, SyntaxError> {
         let entry: toml::Table = toml::from_str(&format!("step = {{ {text} }}"))
             .map_err(|error: toml::de::Error| SyntaxError::from(error.message()))?;
         match entry.get("step") {
             Some(toml::Value::Table(keys)) => read(keys, 1),
-            _ => Err("a step is a list of keys and values".into()),
+            _ => Err("a step must be a list of keys and values".into()),
         }
     }
 }
@@ -189,16 +191,16 @@ impl StepKeys {
         }
     }
 
-    /// What a verb does.
+    /// Takes the key `do`, which is required and specifies the action of `verb`.
     fn what(&mut self, verb: &str) -> Result<String, SyntaxError> {
         self.take("do")?.ok_or_else(|| SyntaxError::Invalid(format!("`{verb}` needs `do`")))
     }
 
-    /// Whether a modifier is there, which takes one word only.
-    fn says(&mut self, name: &str, word: &str) -> Result<bool, SyntaxError> {
+    /// Takes the modifier `name`, whose only valid value is `word`. Returns whether it was present.
+    fn has_flag(&mut self, name: &str, word: &str) -> Result<bool, SyntaxError> {
         match self.take::<String>(name)? {
             Some(given) if given != word => {
-                Err(SyntaxError::Invalid(format!("`{name}` is `{word}`, not `{given}`")))
+                Err(SyntaxError::Invalid(format!("`{name}` must be `{word}`, not `{given}`")))
             }
             given => Ok(given.is_some()),
         }
@@ -214,15 +216,15 @@ impl StepKeys {
                 delay: self.span("delay")?.unwrap_or_default(),
             }),
             (None, None, None) => Ok(When::After(Duration::ZERO)),
-            _ => Err("a step has one of `at`, `after` and `when`".into()),
+            _ => Err("a step may have only one of `at`, `after` and `when`".into()),
         }
     }
 }
 
-/// Reads the text of a verb, and its modifiers.
+/// A function that parses the value of a verb and the verb's modifiers.
 type VerbReader = fn(&str, &mut StepKeys) -> Result<PlanAction, SyntaxError>;
 
-/// Every verb. What is read here is written by `text::action_text`.
+/// All verbs and their parsers. `text::action_text` must write the same syntax.
 const VERBS: [(&str, VerbReader); 26] = [
     ("cut", |text, keys| {
         let (from, to, both) = sides(text)?;
@@ -234,7 +236,7 @@ const VERBS: [(&str, VerbReader); 26] = [
     }),
     ("isolate", |who, _| Ok(PlanAction::Isolate(who.parse()?))),
     ("power_cut", |who, keys| {
-        let (in_write, back_after) = (keys.says("in", "write")?, keys.span("back_after")?);
+        let (in_write, back_after) = (keys.has_flag("in", "write")?, keys.span("back_after")?);
         Ok(PlanAction::PowerCut { who: who.parse()?, in_write, back_after })
     }),
     ("power_on", |who, _| Ok(PlanAction::PowerOn(who.parse()?))),
@@ -245,13 +247,13 @@ const VERBS: [(&str, VerbReader); 26] = [
         let other = match keys.take::<String>("do")?.as_deref() {
             Some("other") => true,
             Some("same") => false,
-            _ => return Err("`configuration` needs `do`: `other` or `same`".into()),
+            _ => return Err("`configuration` needs `do` with the value `other` or `same`".into()),
         };
         Ok(PlanAction::Configuration { who: who.parse()?, other })
     }),
     ("reinstall", |who, _| Ok(PlanAction::Reinstall(who.parse()?))),
     ("clone", |who, keys| {
-        let (has_taken_name, span) = (keys.says("name", "taken")?, keys.span("for")?);
+        let (has_taken_name, span) = (keys.has_flag("name", "taken")?, keys.span("for")?);
         Ok(PlanAction::Clone { who: who.parse()?, has_taken_name, span })
     }),
     ("pause", |who, keys| Ok(PlanAction::Pause { who: who.parse()?, span: keys.span("for")? })),
@@ -263,7 +265,7 @@ const VERBS: [(&str, VerbReader); 26] = [
     ("drift", |who, keys| {
         let ppm: i32 = keys.take("ppm")?.ok_or("`drift` needs `ppm`")?;
         if ppm.abs() > 10_000 {
-            return Err("clocks drift by 10000 ppm (1 %) at most".into());
+            return Err("`ppm` must be between -10000 and 10000 (1 %)".into());
         }
         Ok(PlanAction::Drift { who: who.parse()?, ppm })
     }),
@@ -272,7 +274,7 @@ const VERBS: [(&str, VerbReader); 26] = [
     ("script", script),
     ("order", |who, keys| {
         let (who, command) = (who.parse()?, named(&COMMANDS, &keys.what("order")?, "order")?);
-        Ok(match keys.says("by", "detector")? {
+        Ok(match keys.has_flag("by", "detector")? {
             false => PlanAction::Command { who, command },
             true => PlanAction::CommandBy { who, command },
         })
@@ -289,7 +291,7 @@ const VERBS: [(&str, VerbReader); 26] = [
     ("load", |text, _| match text {
         "on" => Ok(PlanAction::Load(true)),
         "off" => Ok(PlanAction::Load(false)),
-        _ => Err("`load` is `on` or `off`".into()),
+        _ => Err("`load` must be `on` or `off`".into()),
     }),
     ("expect", |text, keys| {
         let property = keys.take::<String>("property")?;
@@ -333,18 +335,18 @@ fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
     let mut words = fault.split_whitespace();
     let name = words.next().unwrap_or_default();
     let amount: Option<f64> = match words.next() {
-        Some(word) => {
-            Some(word.parse().map_err(|_| SyntaxError::Invalid(format!("`{word}` is no number")))?)
-        }
+        Some(word) => Some(
+            word.parse().map_err(|_| SyntaxError::Invalid(format!("`{word}` is not a number")))?,
+        ),
         None => None,
     };
     let rate = ppm(amount.unwrap_or(1.0));
     let healthy = DiskFaults { area, ..DiskFaults::default() };
     let once = |fault| match area {
         DiskArea::Whole => Ok(PlanAction::Disk { who, fault, span: None }),
-        _ => {
-            Err(SyntaxError::Invalid(format!("`{name}` takes no `data` or `state` in front of it")))
-        }
+        _ => Err(SyntaxError::Invalid(format!(
+            "the fault `{name}` cannot be prefixed with `data` or `state`"
+        ))),
     };
     let faults = match name {
         "healthy" => DiskFaults::default(),

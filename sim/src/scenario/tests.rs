@@ -1,4 +1,4 @@
-//! Scenario files are read strictly, and written as they are read.
+//! Tests that scenario files are parsed strictly, and that an exported plan parses back unchanged.
 
 use super::*;
 
@@ -24,22 +24,22 @@ fn a_minimal_scenario_gets_every_default() {
 }
 
 #[test]
-fn an_unknown_key_is_an_error_at_its_place() {
+fn an_unknown_key_is_reported_with_its_position() {
     let text = error(&MINIMAL.replace("cut =", "kut ="));
     assert!(text.starts_with("x.toml:5:"), "{text}");
     assert!(text.contains("kut"), "{text}");
 }
 
 #[test]
-fn an_unknown_host_is_an_error_at_its_step() {
+fn an_unknown_host_is_reported_at_its_step() {
     let text = error(&MINIMAL.replace("primary |", "primry |"));
     assert!(text.starts_with("x.toml:5:3: unknown host `primry`"), "{text}");
 }
 
 #[test]
-fn a_modifier_that_means_nothing_to_the_verb_is_an_error() {
+fn a_modifier_that_does_not_apply_to_the_verb_is_an_error() {
     let text = error(&MINIMAL.replace("others\"", "others\", lag = \"1s\""));
-    assert!(text.contains("`lag` means nothing to this verb"), "{text}");
+    assert!(text.contains("`lag` does not apply to this verb"), "{text}");
 }
 
 #[test]
@@ -49,16 +49,16 @@ fn a_network_that_does_not_exist_and_a_span_without_effect_are_errors() {
     let rot = "disk = \"a\", fault = \"rot\"";
     let text =
         error(&MINIMAL.replace("cut = \"primary | others\"", &format!("{rot}, for = \"1s\"")));
-    assert!(text.contains("`for` means nothing to this verb"), "{text}");
+    assert!(text.contains("`for` does not apply to this verb"), "{text}");
 }
 
 #[test]
 fn a_share_above_one_and_a_time_out_of_zero_are_errors() {
     let weather = "weather = \"a | b\", loss = 30";
     let text = error(&MINIMAL.replace("cut = \"primary | others\"", weather));
-    assert!(text.contains("30 is no share"), "{text}");
+    assert!(text.contains("30 is not a fraction"), "{text}");
     let text = error(&format!("{MINIMAL}\n[links]\nloss = 7\n"));
-    assert!(text.contains("7 is no share"), "{text}");
+    assert!(text.contains("7 is not a fraction"), "{text}");
     for (key, value) in [("timeout", "0s"), ("pulse", "0s"), ("pulse", "2min")] {
         let text = error(&format!("{MINIMAL}\n[module]\n{key} = \"{value}\"\n"));
         assert!(text.contains("between 1ms") || text.contains("at least 10ms"), "{text}");

@@ -1,4 +1,5 @@
-//! Plans back to TOML: for messages, and for exporting a failing run as a scenario.
+//! Formats plans and their steps as TOML, for messages and for exporting a failing run as a
+//! scenario.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -50,7 +51,7 @@ fn listed(conditions: &[Condition]) -> String {
     conditions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// One line of a timeline.
+/// Formats a step as one line of a scenario's timeline.
 pub fn step_text(step: &PlanStep) -> String {
     format!("{{ {} }}", keys_text(step))
 }
@@ -180,7 +181,7 @@ fn weather_text(weather: &LinkConditions) -> String {
     text
 }
 
-/// What can happen to datagrams, and how often in a million.
+/// Returns the name of each datagram fault and its rate in parts per million.
 fn rates(weather: &LinkConditions) -> [(&'static str, u32); 3] {
     [
         ("loss", weather.loss_ppm),
@@ -231,7 +232,7 @@ fn faults_text(faults: &DiskFaults) -> String {
     }
 }
 
-/// A plan as a scenario file, with what is known of its origin.
+/// Formats a plan as a scenario file. `origin` records where the plan came from.
 pub fn export(plan: &RunPlan, about: &str, runs: u32, origin: &[(&str, String)]) -> String {
     let mut origins = String::new();
     if !origin.is_empty() {
@@ -299,7 +300,7 @@ fn module(setup: &ClusterSetup) -> String {
     )
 }
 
-/// Farm, machines, networks and disks.
+/// Formats the tables for the farm, the machines, the networks and the disks.
 fn surroundings(setup: &ClusterSetup) -> String {
     let mut text = String::new();
     if let Some(farm) = &setup.farm {

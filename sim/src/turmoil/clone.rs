@@ -1,9 +1,10 @@
-//! The clone of a node: a second production agent with the node's keys, configuration and records,
-//! on a host of its own at another address.
+//! Simulates the clone of a node. The clone is a second production agent, which runs on a separate
+//! host with a different address. It has the node's keys, configuration and records.
 //!
-//! Its datagrams pass the real seals and gates of the other members, without loss or delay. It has
-//! no data path, and its operating system carries out every order at once. The oracle sees what the
-//! clone does to the real members; a clone that sets the virtual address ends the run.
+//! The clone's datagrams are never lost or delayed, and the other members check them with their
+//! real authentication and filtering code. The clone has no data path, and its operating system
+//! completes every request immediately. The oracle sees only the clone's effects on the real
+//! members. If the clone sets the virtual IP address, the run fails.
 
 use std::{
     cell::Cell,
@@ -37,11 +38,12 @@ use super::{
 };
 use crate::net::HostId;
 
-/// How far the clone's run number is ahead of the real node's. The real node stays behind when it
-/// restarts, as it would beside a clone whose clock is fast.
+/// A daemon's run number increases with each start. The clone's run number is this far ahead of the
+/// real node's, as if the clone's clock were fast. The real node does not catch up even if it
+/// restarts.
 const RUN_LEAD: u64 = 1_000;
 
-/// What a clone begins with.
+/// The initial state of a clone.
 #[derive(Debug, Clone)]
 pub(crate) struct CloneStart {
     pub(crate) config: NodeConfig,
@@ -49,12 +51,12 @@ pub(crate) struct CloneStart {
     /// The run number of the real node.
     pub(crate) run: u32,
     pub(crate) secret: u64,
-    /// On the clone, the node's host name resolves to the clone itself.
+    /// Whether the clone resolves the node's host name to its own address.
     pub(crate) has_taken_name: bool,
     pub(crate) span: Option<Duration>,
 }
 
-/// The address of the n-th clone of a run.
+/// Returns the IP address of the clone with this number.
 pub(super) const fn clone_ip(number: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 9, number))
 }
@@ -63,7 +65,7 @@ pub(super) const fn is_clone(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(ip) if ip.octets()[2] == 9)
 }
 
-/// Runs a clone of the node on `original` until it is switched off.
+/// Runs a clone of the node on the host `original`, until the clone is switched off.
 pub(super) async fn run(original: HostId, start: CloneStart) -> anyhow::Result<()> {
     let CloneStart { config, saved, run, secret, has_taken_name, span } = start;
     let name = config.cluster.name_of(config.node).to_owned();
@@ -73,13 +75,13 @@ pub(super) async fn run(original: HostId, start: CloneStart) -> anyhow::Result<(
     let net = CloneNet { sockets: bind().await?, own: OwnAddresses { missing, is_unknown: false } };
     let booted = tokio::time::Instant::now();
     let os = Rc::new(CloneOs { booted, saved: saved.into(), serves: Notify::new() });
-    let (_inbox, letters) = inbox();
+    let (_inbox, inbox_receiver) = inbox();
     let node = Node::new(config, Rng::new(secret));
     tokio::select! {
         biased;
-        () = os.serves.notified() => Err(anyhow::anyhow!("the clone of {name} sets the virtual address")),
+        () = os.serves.notified() => Err(anyhow::anyhow!("a clone of {name} set the virtual IP")),
         () = tokio::time::sleep(span.unwrap_or_default()), if span.is_some() => Ok(()),
-        ended = agent::run(node, net, Rc::clone(&os), of_agent, letters) => ended,
+        ended = agent::run(node, net, Rc::clone(&os), of_agent, inbox_receiver) => ended,
     }
 }
 
@@ -104,7 +106,7 @@ impl CloneNet {
 impl Net for CloneNet {
     fn send(&self, link: LinkId, to: SocketAddr, bytes: &[u8]) {
         let datagram = [&[0; NUMBER_BYTES], bytes].concat();
-        // As on a real network, the sender is not told if no socket is open there.
+        // As on a real network, the sender gets no error if the destination has no open socket.
         let _ = self.sockets[usize::from(net_of(link))].try_send_to(&datagram, to);
     }
 

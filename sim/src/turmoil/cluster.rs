@@ -1,4 +1,4 @@
-//! The daemons of a cluster, put together as the production binaries put them together.
+//! Assembles the daemon of a node or a witness from the same parts as the production binaries.
 
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, rc::Rc};
 
@@ -37,19 +37,19 @@ use crate::{
     port::{DaemonPort, DaemonRequest},
 };
 
-/// The one cluster of a simulation.
+/// The ID of the simulated cluster.
 pub(super) const CLUSTER: ClusterId = ClusterId(0x4a76);
 
-/// Runs the daemon of a host until it is crashed.
+/// Runs the daemon of a host until the simulation crashes the host.
 pub(super) async fn daemon(port: Rc<DaemonPort>) -> anyhow::Result<()> {
-    if port.host == HostId::W { arbiter(port).await } else { member(port).await }
+    if port.host == HostId::W { witness_daemon(port).await } else { member(port).await }
 }
 
 fn cluster_key() -> ClusterKey {
     Redacted::new([0x48; KEY_BYTES])
 }
 
-/// The state machine of a node, shared so that the oracle can look at it between two steps.
+/// The state machine of a node. It is shared so that the oracle can inspect it between two steps.
 struct SharedNode(Rc<RefCell<Node>>);
 
 impl Machine for SharedNode {
@@ -69,7 +69,7 @@ impl Machine for SharedNode {
     }
 }
 
-/// What the agent of a node needs in order to talk to the other members.
+/// Builds the configuration that a node's agent needs to communicate with the other members.
 pub(super) fn agent_config(config: &NodeConfig, incarnation: Incarnation, run: u64) -> AgentConfig {
     let own = config.node;
     let mut peers = Peers::new();
@@ -97,20 +97,20 @@ async fn member(port: Rc<DaemonPort>) -> anyhow::Result<()> {
     let node = Rc::new(RefCell::new(Node::new(config, Rng::new(secret))));
     port.show(Rc::clone(&node));
     let os = Rc::new(HostOs::new(Rc::clone(&port)));
-    let (inbox, letters) = inbox();
-    // The data path's loop comes first, so that it listens before the agent gives it an order.
+    let (inbox, inbox_receiver) = inbox();
+    // Poll the data path first, so that it is listening before the agent sends it a request.
     tokio::select! {
         biased;
         ended = volume::run(Rc::clone(&port), volume, ends.volume, inbox.clone()) => ended,
         ended = listen(&port, &sockets) => ended,
         () = administer(&port, ends.commands, &inbox) => Ok(()),
         () = watch(ends.findings, &inbox) => Ok(()),
-        () = tell_of_connections(ends.filter, &inbox) => Ok(()),
-        ended = agent::run(SharedNode(node), net, os, config_of_agent, letters) => ended,
+        () = forward_filter_events(ends.filter, &inbox) => Ok(()),
+        ended = agent::run(SharedNode(node), net, os, config_of_agent, inbox_receiver) => ended,
     }
 }
 
-/// Passes an administrator's orders on, and the answers back.
+/// Forwards an administrator's commands to the agent, and reports the replies.
 async fn administer(
     port: &DaemonPort,
     mut commands: mpsc::UnboundedReceiver<Command>,
@@ -118,26 +118,27 @@ async fn administer(
 ) {
     while let Some(command) = commands.recv().await {
         if let Ok(answer) = inbox.ask(command).await {
-            port.wish(DaemonRequest::Answered(answer));
+            port.queue_request(DaemonRequest::Answered(answer));
         }
     }
 }
 
-/// Passes on what watching checkers find.
+/// Forwards findings to the agent. They come from checkers that watch for changes instead of
+/// probing.
 async fn watch(mut findings: mpsc::UnboundedReceiver<(CheckerId, Finding)>, inbox: &Inbox) {
     while let Some((checker, finding)) = findings.recv().await {
         inbox.checked(MODULE, checker, finding);
     }
 }
 
-/// Passes on what the operating system sees of a farm's connections.
-async fn tell_of_connections(mut event: mpsc::UnboundedReceiver<FilterEvent>, inbox: &Inbox) {
-    while let Some(event) = event.recv().await {
+/// Forwards the reports about a farm's connections to the agent.
+async fn forward_filter_events(mut events: mpsc::UnboundedReceiver<FilterEvent>, inbox: &Inbox) {
+    while let Some(event) = events.recv().await {
         inbox.filter_event(MODULE, event);
     }
 }
 
-async fn arbiter(port: Rc<DaemonPort>) -> anyhow::Result<()> {
+async fn witness_daemon(port: Rc<DaemonPort>) -> anyhow::Result<()> {
     let ends = port.take_ends();
     let identity = MemberIdentity::of_witness(CLUSTER, witness_key(&cluster_key()));
     let sealer = Sealer::new(identity, u64::from(port.run));
@@ -151,7 +152,7 @@ async fn arbiter(port: Rc<DaemonPort>) -> anyhow::Result<()> {
     }
 }
 
-/// What the witness finds on its disk.
+/// Returns the records that the witness finds on its disk.
 pub(super) fn witness_records(port: &DaemonPort) -> BTreeMap<witness::WitnessKey, WitnessRecord> {
     port.birth.witness.iter().map(|record| ((CLUSTER, MODULE), record.clone())).collect()
 }

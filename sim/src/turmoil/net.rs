@@ -1,8 +1,9 @@
-//! Datagrams of the production agent over turmoil's UDP.
+//! Carries the production agent's datagrams over turmoil's UDP.
 //!
-//! A datagram crosses turmoil's network at once, with a number in front. Its fate (lost, late,
-//! twice, dropped by a cut) is drawn when it leaves and carried out where it arrives, so that a
-//! sender that dies a moment later does not take back what it sent.
+//! Each datagram is prefixed with a sequence number and crosses turmoil's network without delay.
+//! The simulated network decides at send time whether the datagram is lost, delayed, duplicated or
+//! dropped by a cut. That decision is applied at the receiver, so that a datagram still arrives if
+//! its sender dies just after sending.
 
 use std::{
     cell::RefCell,
@@ -23,13 +24,13 @@ use crate::{
     port::{DaemonPort, DaemonRequest},
 };
 
-/// Bytes of the number before a datagram.
+/// The length of the sequence number that precedes each datagram.
 pub(super) const NUMBER_BYTES: usize = 8;
 
 /// One socket per network.
 pub(super) type Sockets = Rc<[UdpSocket; NETS_MAX]>;
 
-/// The network that carries a link. The witness and probes use the first one.
+/// Returns the network that carries a link. The witness and probes use the first network.
 pub(super) fn net_of(link: LinkId) -> u8 {
     if usize::from(link.0) < NETS_MAX { link.0 as u8 } else { 0 }
 }
@@ -43,7 +44,7 @@ pub(super) async fn bind() -> anyhow::Result<Sockets> {
     Ok(Rc::new([open(0).await?, open(1).await?]))
 }
 
-/// Passes on what comes in, for ever.
+/// Forwards incoming datagrams until an error occurs.
 pub(super) async fn listen(port: &DaemonPort, sockets: &Sockets) -> anyhow::Result<()> {
     tokio::try_join!(receive(port, &sockets[0], 0), receive(port, &sockets[1], 1)).map(|_| ())
 }
@@ -60,7 +61,7 @@ async fn receive(port: &DaemonPort, socket: &UdpSocket, net: u8) -> anyhow::Resu
             }
             let number = u64::from_le_bytes(*number);
             let from = host_of(from.ip());
-            port.wish(DaemonRequest::Came { net, from, number, bytes: bytes.to_vec() });
+            port.queue_request(DaemonRequest::Came { net, from, number, bytes: bytes.to_vec() });
         }
     }
 }
@@ -93,13 +94,13 @@ impl Net for HostNet {
         }
         let host = host_of(to.ip());
         let mut numbers = self.numbers.borrow_mut();
-        // Each run of a daemon has its own range of numbers.
+        // Each daemon process has its own range of sequence numbers.
         let number = numbers.entry((net, host)).or_insert(u64::from(self.port.run) << 32);
         *number += 1;
         let mut datagram = number.to_le_bytes().to_vec();
         datagram.extend_from_slice(bytes);
-        self.port.wish(DaemonRequest::Sent { net, to: host, number: *number });
-        // As on a real network, the sender is not told if no socket is open there.
+        self.port.queue_request(DaemonRequest::Sent { net, to: host, number: *number });
+        // As on a real network, the sender gets no error if the destination has no open socket.
         let _ = self.sockets[usize::from(net)].try_send_to(&datagram, to);
     }
 

@@ -1,4 +1,5 @@
-//! The operating system under the production agent: every order goes to the simulated machine.
+//! The operating system interface of the production agent in the turmoil engine. It forwards every
+//! request to the simulated machine.
 
 use std::{collections::BTreeMap, net::IpAddr, rc::Rc, time::Duration};
 
@@ -99,36 +100,38 @@ impl Os for HostOs {
     }
 
     fn watch(&self, _module: ModuleId, checker: CheckerId, _what: Probe) {
-        self.port.wish(DaemonRequest::Watch(checker));
+        self.port.queue_request(DaemonRequest::Watch(checker));
     }
 
     fn unwatch(&self, _module: ModuleId, checker: CheckerId) {
-        self.port.wish(DaemonRequest::Unwatch(checker));
+        self.port.queue_request(DaemonRequest::Unwatch(checker));
     }
 
     fn reboot(&self, _module: ModuleId) {
-        self.port.wish(DaemonRequest::Reboot);
+        self.port.queue_request(DaemonRequest::Reboot);
     }
 
     async fn volume(&self, _module: ModuleId, request: VolumeRequest) -> Outcome {
         let serves = matches!(request, VolumeRequest::Serve { .. });
-        self.port.wish(DaemonRequest::Commanded(request.clone()));
-        let (op, ended) = self.port.expect_end();
+        self.port.queue_request(DaemonRequest::Commanded(request.clone()));
+        let (op, ended) = self.port.register_request();
         self.port.volume_input(VolumeInput::Request { op, request });
         let outcome =
             ended.await.unwrap_or_else(|_| Outcome::Failed("the data path is gone".into()));
         if serves && outcome == Outcome::Done {
-            self.port.wish(DaemonRequest::Serves);
+            self.port.queue_request(DaemonRequest::Serves);
         }
         outcome
     }
 
     fn watchdog(&self, changes: &[(ModuleId, Option<Instant>)]) {
-        changes.iter().for_each(|(_, until)| self.port.wish(DaemonRequest::Watchdog(*until)));
+        changes
+            .iter()
+            .for_each(|(_, until)| self.port.queue_request(DaemonRequest::Watchdog(*until)));
     }
 
     fn notify(&self, event: &Event) {
-        self.port.wish(DaemonRequest::Event(event.clone()));
+        self.port.queue_request(DaemonRequest::Event(event.clone()));
     }
 }
 

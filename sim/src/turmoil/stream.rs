@@ -1,8 +1,10 @@
-//! Streams of the data paths over turmoil's TCP: framing, opening, time limits, the end.
+//! Carries the replication streams over turmoil's TCP. Handles connecting, framing, timeouts and
+//! closing.
 //!
-//! Segments cross turmoil's network at once and wait where they arrive until the simulated network
-//! lets them pass. While too many wait, nothing more is read, so that a blocked stream holds its
-//! sender back. The end of a stream waits its turn behind the segments before it.
+//! Segments cross turmoil's network without delay, and are queued at the receiver until the
+//! simulated network permits their delivery. While the queue is full, the receiver stops reading,
+//! so a blocked stream applies backpressure to its sender. The end of a stream is queued behind the
+//! earlier segments.
 
 use std::{
     collections::VecDeque,
@@ -30,40 +32,42 @@ use crate::{
     volume::VolumeFrame,
 };
 
-/// Port of the data paths.
+/// The TCP port on which the data paths listen.
 pub(super) const STREAM_PORT: u16 = 4_810;
-/// How long the kernel is given to open a stream once the way is free.
+/// The timeout for a TCP connect, counted after the simulated network has permitted the connection.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// How long one frame may wait for room.
+/// If there is no buffer space, a frame may wait this long to be sent.
 const WRITE_LIMIT: Duration = Duration::from_secs(20);
-/// Segments that may wait to pass; beyond it the sender is held back.
+/// The maximum number of queued segments. At this limit, the receiver stops reading.
 const WAITING_MAX: usize = 1_024;
-/// Bytes read at once.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
 
-/// News of a stream.
+/// An event on a stream.
 pub(super) enum StreamEvent {
-    /// It is established.
+    /// The connection is established.
     Open(TcpStream, mpsc::UnboundedReceiver<Permit>),
     /// A frame arrived.
     Frame(VolumeFrame),
-    /// It is gone, or could not be opened.
+    /// The stream was lost or could not be opened, for this reason.
     Gone(String),
 }
 
-/// Takes the events of all streams, each with the number of its stream.
+/// The channel for the events of all streams. Each event comes with the ID of its stream.
 pub(super) type Events = mpsc::UnboundedSender<(u64, StreamEvent)>;
 
-/// Which frames this end receives.
+/// The replication role of one end of a stream. The role decides which type of frames that end
+/// receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StreamEnd {
-    /// The end that listened: frames for a source.
+    /// The end that accepted the connection. It belongs to the replication source.
     Source,
-    /// The end that connected: frames for a target.
+    /// The end that opened the connection. It belongs to the replication target.
     Target,
 }
 
-/// One end of a stream. After it is dropped, what was sent still leaves, but nothing more comes in.
+/// One end of a stream. After it is dropped, queued frames are still sent, but nothing more is
+/// received.
 pub(super) struct TurmoilStream {
     pub(super) id: u64,
     port: Rc<DaemonPort>,
@@ -79,10 +83,11 @@ impl Drop for TurmoilStream {
 }
 
 impl TurmoilStream {
-    /// Asks first the simulated network and then the kernel for a stream.
+    /// Opens a stream. First waits for the simulated network's permission, and then connects over
+    /// TCP.
     pub(super) fn open(port: &Rc<DaemonPort>, to: HostId, events: Events) -> Self {
         let (id, mut permits) = port.stream();
-        port.wish(DaemonRequest::Knock { stream: id, to });
+        port.queue_request(DaemonRequest::Knock { stream: id, to });
         let task = tokio::task::spawn_local(async move {
             let event = match permits.recv().await {
                 Some(Permit::Pass) => {
@@ -100,7 +105,7 @@ impl TurmoilStream {
         Self { id, port: Rc::clone(port), outgoing: None, task }
     }
 
-    /// Takes a stream that the peer has opened.
+    /// Wraps a connection that the peer has opened.
     pub(super) fn accepted(
         port: &Rc<DaemonPort>,
         tcp: TcpStream,
@@ -109,12 +114,12 @@ impl TurmoilStream {
     ) -> Self {
         let (id, permits) = port.stream();
         let mut stream = Self { id, port: Rc::clone(port), outgoing: None, task: spawn_nothing() };
-        stream.stands(tcp, permits, host_of(from), StreamEnd::Source, events);
+        stream.start_io(tcp, permits, host_of(from), StreamEnd::Source, events);
         stream
     }
 
-    /// The connection is established: begins to send and to receive frames.
-    pub(super) fn stands(
+    /// Starts sending and receiving frames on an established connection.
+    pub(super) fn start_io(
         &mut self,
         tcp: TcpStream,
         permits: mpsc::UnboundedReceiver<Permit>,
@@ -140,7 +145,8 @@ impl TurmoilStream {
     /// Sends a frame, if the connection is established.
     pub(super) fn send(&self, frame: &VolumeFrame) {
         if let Some(outgoing) = &self.outgoing {
-            // If the sending task has given up, it has reported that itself.
+            // Ignore the error. If the sending task has stopped, it has already reported the
+            // reason.
             let _ = outgoing.send(frame.encode());
         }
     }
@@ -161,7 +167,7 @@ async fn send(
         let reason = match timeout(WRITE_LIMIT, write.write_all(&frame)).await {
             Ok(Ok(())) => continue,
             Ok(Err(error)) => format!("cannot send: {error}"),
-            Err(_) => "cannot send: the peer takes nothing".into(),
+            Err(_) => "cannot send: the peer is not reading".into(),
         };
         let _ = events.send((id, StreamEvent::Gone(reason)));
         return;
@@ -209,13 +215,15 @@ impl Incoming {
                         Err(error) => Err(anyhow!("the connection broke: {error}")),
                     });
                     ended = matches!(waiting.back(), Some(Err(_)));
-                    self.port.wish(DaemonRequest::Segment { stream: self.id, from: self.peer });
+                    let segment = DaemonRequest::Segment { stream: self.id, from: self.peer };
+                    self.port.queue_request(segment);
                 }
             }
         }
     }
 
-    /// Takes a segment that may pass; an error ends the stream.
+    /// Handles a segment that the network has let through: decodes its frames and delivers them. An
+    /// error ends the stream.
     fn pass(&mut self, segment: anyhow::Result<Vec<u8>>) -> anyhow::Result<()> {
         self.buffer.extend_from_slice(&segment?);
         loop {

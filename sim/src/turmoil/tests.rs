@@ -1,4 +1,4 @@
-//! The turmoil engine repeats itself and agrees with the direct one.
+//! Tests that the turmoil engine is deterministic.
 
 use super::*;
 use crate::{faults, report};

@@ -1,4 +1,4 @@
-//! Hosts the simulated data path: one loop, one inbox, its streams over TCP.
+//! Runs the simulated data path on a turmoil host, as one event loop that replicates over TCP.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -29,7 +29,7 @@ struct HostedVolume {
     peer: HostId,
 }
 
-/// What woke the loop.
+/// The event that woke the loop.
 enum VolumeWakeup {
     Input(VolumeInput),
     Stream(u64, StreamEvent),
@@ -37,7 +37,7 @@ enum VolumeWakeup {
     Time,
 }
 
-/// Runs the data path for as long as the daemon lives.
+/// Runs the data path until the daemon dies.
 pub(super) async fn run(
     port: Rc<DaemonPort>,
     config: VolumeConfig,
@@ -84,7 +84,7 @@ impl HostedVolume {
             VolumeWakeup::Stream(stream, event) => self.stream_event(stream, event),
             VolumeWakeup::Accepted(tcp, from) => {
                 let events = self.events.clone();
-                // This drops the earlier stream, which the peer has given up.
+                // This drops any earlier stream, which the peer has abandoned.
                 self.stream = Some(TurmoilStream::accepted(&self.port, tcp, from.ip(), events));
                 self.input(VolumeInput::Connected);
             }
@@ -101,7 +101,7 @@ impl HostedVolume {
         let Some(stream) = self.stream.as_mut().filter(|stream| stream.id == id) else { return };
         match event {
             StreamEvent::Open(tcp, permits) => {
-                stream.stands(tcp, permits, self.peer, StreamEnd::Target, self.events.clone());
+                stream.start_io(tcp, permits, self.peer, StreamEnd::Target, self.events.clone());
                 self.input(VolumeInput::Connected);
             }
             StreamEvent::Frame(frame) => self.input(VolumeInput::Frame(frame)),
@@ -122,7 +122,9 @@ impl HostedVolume {
         let actions: Vec<VolumeAction> = self.out.drain().collect();
         for action in actions {
             match action {
-                VolumeAction::Disk { id, op } => self.port.wish(DaemonRequest::Disk { id, op }),
+                VolumeAction::Disk { id, op } => {
+                    self.port.queue_request(DaemonRequest::Disk { id, op })
+                }
                 VolumeAction::Connect { peer: NodeId(peer) } => {
                     self.stream = None;
                     let to = HostId(peer as u8);
@@ -135,11 +137,11 @@ impl HostedVolume {
                 }
                 VolumeAction::Disconnect => self.stream = None,
                 VolumeAction::Answer { id, answer } => {
-                    self.port.wish(DaemonRequest::Called { id, answer });
+                    self.port.queue_request(DaemonRequest::Called { id, answer });
                 }
                 VolumeAction::Completed { op, outcome } => self.port.completed(op, outcome),
                 VolumeAction::Event(event) => {
-                    self.port.wish(DaemonRequest::Told(event.clone()));
+                    self.port.queue_request(DaemonRequest::Told(event.clone()));
                     self.inbox.volume_event(MODULE, event);
                 }
             }

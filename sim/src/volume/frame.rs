@@ -1,14 +1,14 @@
-//! What two simulated volumes send each other, and its bytes.
+//! The frames that two simulated volumes send to each other, and their encoding.
 
 use havre_core::replication::stream::{
     StreamError, StreamMessage, ToSource, ToTarget, split_frame,
 };
 
-/// One frame of the data stream.
+/// One frame of the replication stream.
 #[derive(Debug, Clone, PartialEq)]
 pub enum VolumeFrame {
     ToSource(ToSource),
-    /// With the payload that follows the header.
+    /// A message for the target, and the payload that follows its header.
     ToTarget(ToTarget, Vec<u8>),
 }
 
@@ -25,13 +25,15 @@ impl VolumeFrame {
         bytes
     }
 
-    /// The first whole frame that a source receives, and its length.
+    /// Decodes the first frame that a source has received, and returns it with its length. Returns
+    /// `None` if the frame is incomplete.
     pub fn decode_to_source(bytes: &[u8]) -> Result<Option<(Self, usize)>, StreamError> {
         let frame = split_frame::<ToSource>(bytes)?;
         Ok(frame.map(|(message, _, used)| (Self::ToSource(message), used)))
     }
 
-    /// The first whole frame that a target receives, and its length.
+    /// Decodes the first frame that a target has received, and returns it with its length. Returns
+    /// `None` if the frame is incomplete.
     pub fn decode_to_target(bytes: &[u8]) -> Result<Option<(Self, usize)>, StreamError> {
         let frame = split_frame::<ToTarget>(bytes)?;
         Ok(frame.map(|(message, payload, used)| (Self::ToTarget(message, payload.to_vec()), used)))

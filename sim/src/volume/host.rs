@@ -1,4 +1,5 @@
-//! Stands for the sockets of a role: the stream to the peer, and the application's iSCSI session.
+//! Simulates the connections of a replication source or target: the stream to the peer, and the
+//! application's iSCSI session.
 
 use std::collections::VecDeque;
 
@@ -29,15 +30,16 @@ use crate::disk::Block;
 pub struct SimulatedHost {
     pub(super) disk: OpenDisk,
     pub(super) actions: Vec<VolumeAction>,
-    /// What waits for a free tag on a source, or for a free buffer on a target.
+    /// The queued inputs. On a source they wait for a free request tag. On a target they wait for a
+    /// free buffer.
     pub(super) arrived: VecDeque<VolumeInput>,
     pub(super) has_caught_up: bool,
-    /// The source of a target.
+    /// For a target, the node that is its source.
     peer: NodeId,
     is_connected: bool,
-    /// Elements that a resumed stream may need again.
+    /// The frames that are kept for retransmission after a reconnection.
     kept: VecDeque<(Seq, VolumeFrame)>,
-    /// By their tags.
+    /// The pending application calls, indexed by their request tags.
     calls: [Option<CallId>; REQUESTS_MAX],
 }
 
@@ -58,7 +60,7 @@ impl SimulatedHost {
         }
     }
 
-    /// Closes the stream and the session, and returns its last actions.
+    /// Closes the stream and the session, and returns the remaining actions.
     pub(super) fn end(mut self) -> Vec<VolumeAction> {
         let waiting = self.arrived.into_iter().filter_map(|input| match input {
             VolumeInput::Call { id, .. } => Some(id),
@@ -77,7 +79,8 @@ impl SimulatedHost {
         }
     }
 
-    /// The next call of the application, if a tag is free.
+    /// Converts the next queued application call into a request. Returns `None` if no call is
+    /// queued or no tag is free.
     fn next_request(&mut self) -> Option<BlockRequest> {
         self.arrived.front()?;
         let tag = self.calls.iter().position(Option::is_none)?;
@@ -111,7 +114,7 @@ pub(super) fn to_source(source: &mut BlockSource<SimulatedHost>, input: VolumeIn
             source.run();
         }
         VolumeInput::Call { .. } => source.host.arrived.push_back(input),
-        // A source waits for the target's `Hello`.
+        // Ignore `Connected`, because a source waits for the target's `Hello`.
         _ => {}
     }
 }

@@ -1,8 +1,9 @@
-//! Does the jobs of a block volume on the simulated disk.
+//! Performs the disk jobs of a block volume on the simulated disk.
 //!
-//! The data begin at block 0, and the label lies behind them. The write-intent log begins at
-//! [`INTENT_LOG`], with one block for each region and one for the whole disk; anything but zeros,
-//! torn or rotten included, means dirty. The note of the label lies behind that.
+//! The data start at block 0 and are followed by the label, which identifies the copy. The
+//! write-intent log starts at [`INTENT_LOG`]. It has one block for each region, and one block that
+//! stands for the whole disk. Any non-zero content means dirty, even if the block is torn or
+//! corrupt. After the log, the node records which label it expects to find.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -25,10 +26,10 @@ use super::{
 };
 use crate::disk::{Block, DiskArea, DiskDone, DiskError, DiskOp};
 
-/// First block of the write-intent log.
+/// The first block of the write-intent log.
 pub const INTENT_LOG: u64 = 1 << 32;
 
-/// What a role knows of the disk without waiting for it.
+/// The information about the disk that a source or target can read without I/O.
 #[derive(Debug, Clone)]
 pub(super) struct OpenDisk {
     geometry: BlockGeometry,
@@ -37,7 +38,7 @@ pub(super) struct OpenDisk {
 }
 
 impl OpenDisk {
-    /// A job begins.
+    /// Updates the set of dirty regions for a job that is starting.
     pub(super) fn note(&mut self, work: &DiskWork) {
         match work {
             DiskWork::Mark(dirty_regions) | DiskWork::LogIntentFirst(dirty_regions) => {
@@ -73,28 +74,29 @@ impl BlockDisks for OpenDisk {
 pub(super) enum ImageTask {
     Job(DiskJob),
     Probe(OpId, DiskArea),
-    /// The present stage of opening the disk for a role.
+    /// The current stage of opening the disk for a role.
     Opening,
 }
 
 pub(super) enum ImageReport {
     Job(DiskJob, Result<(), DiskFailure>),
     Probed(OpId, Outcome),
-    /// The command has ended, and no role begins.
+    /// The data path has left its role and takes no new one. The value is the outcome of that
+    /// change.
     Left(Outcome),
     Opened(VolumeRequest, OpenDisk),
 }
 
 #[derive(Clone)]
 pub(super) struct SimulatedImage {
-    /// Without dirty regions.
+    /// The disk's size and geometry. Its set of dirty regions is always empty.
     pub(super) disk: OpenDisk,
-    /// A flush failed since the machine started: what is cached may not be on the disk, and no
-    /// later flush says so.
+    /// Whether a flush has failed since boot. Cached data may then be missing from the disk, and no
+    /// later flush reports that.
     pub(super) distrusts_cache: bool,
     pub(super) scripts: DiskScripts<ImageTask>,
     pub(super) running_jobs: usize,
-    /// Jobs of a role that has ended, which are still to be done.
+    /// The jobs of the previous role that must still be performed.
     pub(super) left: Vec<DiskJob>,
     pub(super) opening: Option<Opening>,
     pub(super) labels: SimulatedLabels,
@@ -181,7 +183,7 @@ impl SimulatedImage {
 
     pub(super) fn next_report(&mut self) -> Option<ImageReport> {
         loop {
-            if let Some(report) = self.go_on_leaving() {
+            if let Some(report) = self.continue_leaving() {
                 return Some(report);
             }
             let report = match self.scripts.ended.pop_front()? {
@@ -196,7 +198,7 @@ impl SimulatedImage {
                     };
                     Some(ImageReport::Probed(op, outcome))
                 }
-                (ImageTask::Opening, read) => self.go_on_opening(read),
+                (ImageTask::Opening, read) => self.continue_opening(read),
             };
             if report.is_some() {
                 return report;
@@ -219,7 +221,9 @@ impl SimulatedImage {
         match job.work {
             DiskWork::Read(_) => job.buffer[..bytes.len()].copy_from_slice(&bytes),
             DiskWork::Digest { shape, .. } => {
-                // A target whose reads may return what is only cached asks for everything again.
+                // After a failed flush, a target's reads may return data that are only in the
+                // cache. The target then reports digests that never match, so that the source sends
+                // everything again.
                 let doubts = self.distrusts_cache && shape.is_some();
                 let digests = &mut job.buffer[..geometry.digests_bytes()];
                 digests.fill(u8::from(doubts));

@@ -1,5 +1,6 @@
-//! Ends one role's use of the simulated disk, and opens it for the next: reads the write-intent log
-//! and the label, which the core's rules for real disks judge.
+//! Switches the simulated disk from one replication role to the next. Finishes the old role's jobs,
+//! and then reads the write-intent log and the label. The label identifies the copy, and is checked
+//! with the same rules as on real disks.
 
 use havre_core::{
     effect::{Outcome, VolumeRequest},
@@ -21,11 +22,12 @@ use crate::disk::{Block, DiskError, DiskOp};
 
 const EDITION_BITS: u32 = 32;
 
-/// The label of the copy and this node's note of it. One sector holds name and edition, so neither
-/// is ever torn; 0 means none.
+/// The label of the copy, and this node's note of the label that it expects. Each holds the copy's
+/// ID and an edition (version) number. Each fits into one sector, so it is never torn. The value 0
+/// means that the label or note does not exist.
 #[derive(Clone)]
 pub(super) struct SimulatedLabels {
-    /// Of label and note, if copies have labels in this run.
+    /// The block numbers of the label and the note, or `None` if this run uses no labels.
     places: Option<[u64; 2]>,
     label: u64,
     note: u64,
@@ -38,7 +40,7 @@ impl SimulatedLabels {
         Self { places, label: 0, note: 0, rng }
     }
 
-    /// Writes the next edition, and then its note.
+    /// Returns the operations that write the label's next edition and then the note.
     pub(super) fn renewal(&mut self) -> DiskScript {
         self.label = self.label.max(self.note) + 1;
         self.note = self.label;
@@ -49,10 +51,11 @@ impl SimulatedLabels {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OpeningStage {
-    /// The jobs of the last role come to their end.
+    /// The jobs of the previous role are finishing.
     Leaving,
     Reading,
-    /// What was read may be only cached, so it is made durable.
+    /// The dirty regions are being made durable, because the log that was read may be only in the
+    /// cache.
     Marking,
     Labelling,
 }
@@ -83,7 +86,7 @@ impl SimulatedImage {
         self.opening = Some(Opening { request, stage: OpeningStage::Leaving, disk });
     }
 
-    pub(super) fn go_on_leaving(&mut self) -> Option<ImageReport> {
+    pub(super) fn continue_leaving(&mut self) -> Option<ImageReport> {
         let is_quiet = self.running_jobs == 0;
         let opening =
             self.opening.as_mut().filter(|it| it.stage == OpeningStage::Leaving && is_quiet)?;
@@ -102,18 +105,20 @@ impl SimulatedImage {
         None
     }
 
-    pub(super) fn go_on_opening(
+    pub(super) fn continue_opening(
         &mut self,
         read: Result<Vec<Block>, DiskError>,
     ) -> Option<ImageReport> {
         let mut opening = self.opening.take().expect("its script was running");
         let script = match (opening.stage, read) {
-            // An older label or note does no harm.
+            // Ignore errors in this stage, because an older label or note is harmless.
             (OpeningStage::Labelling, _) => {
                 return Some(ImageReport::Opened(opening.request, opening.disk));
             }
             (_, Err(error)) => {
-                return Some(ImageReport::Left(Outcome::Failed(format!("the mark log: {error}"))));
+                return Some(ImageReport::Left(Outcome::Failed(format!(
+                    "the write-intent log: {error}"
+                ))));
             }
             (OpeningStage::Reading, Ok(blocks)) => match self.take_log(&mut opening, &blocks) {
                 Ok(script) => script,
@@ -136,7 +141,8 @@ impl SimulatedImage {
         None
     }
 
-    /// Returns what makes the dirty regions durable, or how the command ends.
+    /// Processes the log and the labels that were read. Returns the operations that make the dirty
+    /// regions durable. If the request must fail, returns its outcome as the error.
     fn take_log(&mut self, opening: &mut Opening, blocks: &[Block]) -> Result<DiskScript, Outcome> {
         let (log, labels) = blocks.split_at(self.disk.regions(0) as usize + 1);
         let dirty_regions =
@@ -159,7 +165,8 @@ impl SimulatedImage {
             VolumeRequest::Follow { full, .. } => full || is_foreign,
             _ => is_foreign,
         };
-        // After a failed flush, the system may hold a page clean without having written it.
+        // After a failed flush, the kernel may consider a page clean although it was never written,
+        // so write the dirty regions again.
         let mut written =
             if self.distrusts_cache { opening.disk.dirty_regions() } else { Vec::new() };
         written.extend(is_unknown.then_some(DirtyRegionId::EVERYTHING));

@@ -1,4 +1,4 @@
-//! Runs tasks that take several operations of the simulated disk.
+//! Runs tasks that consist of several operations on the simulated disk.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,8 @@ use crate::{
     pending::NumberedOperations,
 };
 
-/// Stages, one after the other; the operations of a stage run at once. The first error ends it.
+/// The disk operations of a task, in stages. The stages run one after the other, and the operations
+/// within a stage run concurrently. After an error, no further stage starts.
 pub(super) type DiskScript = Vec<Vec<DiskOp>>;
 
 #[derive(Clone)]
@@ -24,19 +25,19 @@ struct RunningScript<T> {
 
 #[derive(Clone, Copy)]
 enum OperationKind {
-    /// With its position among the blocks that its script reads.
+    /// A read, with the index of its block among all blocks that the script reads.
     Read(usize),
     Flush,
     Other,
 }
 
-/// A task, and the blocks that it has read in the order of its script.
+/// A finished task, and the blocks that it read, in the order of its script.
 pub(super) type EndedScript<T> = (T, Result<Vec<Block>, DiskError>);
 
 #[derive(Clone)]
 pub(super) struct DiskScripts<T> {
     running: NumberedOperations<RunningScript<T>>,
-    /// Each with the number of its script.
+    /// The pending operations, each with the number of its script.
     operations: NumberedOperations<(u64, OperationKind)>,
     last_number: u64,
     unsent: Vec<(u64, DiskOp)>,
@@ -53,10 +54,16 @@ impl<T> Default for DiskScripts<T> {
 impl<T> DiskScripts<T> {
     pub(super) fn begin(&mut self, task: T, script: DiskScript) {
         let stages = script.into_iter();
-        self.go_on(RunningScript { task, stages, open: 0, read: Vec::new(), error: None });
+        self.start_next_stage(RunningScript {
+            task,
+            stages,
+            open: 0,
+            read: Vec::new(),
+            error: None,
+        });
     }
 
-    fn go_on(&mut self, mut script: RunningScript<T>) {
+    fn start_next_stage(&mut self, mut script: RunningScript<T>) {
         let stage = script.stages.find(|stage| !stage.is_empty());
         let Some(stage) = stage.filter(|_| script.error.is_none()) else {
             return self.ended.push_back((script.task, script.error.map_or(Ok(script.read), Err)));
@@ -77,7 +84,7 @@ impl<T> DiskScripts<T> {
         self.running.insert(number, script);
     }
 
-    /// Returns whether it was a flush that has failed.
+    /// Handles a completed disk operation. Returns `true` if the operation was a flush and failed.
     pub(super) fn disk_done(&mut self, id: u64, done: &DiskDone) -> bool {
         let Some((number, kind)) = self.operations.remove(id) else { return false };
         let script = self.running.get_mut(number).expect("a script outlives its operations");
@@ -89,7 +96,7 @@ impl<T> DiskScripts<T> {
         script.open -= 1;
         if script.open == 0 {
             let script = self.running.remove(number).expect("it is there");
-            self.go_on(script);
+            self.start_next_stage(script);
         }
         matches!((done, kind), (DiskDone::Failed(_), OperationKind::Flush))
     }

@@ -1,4 +1,5 @@
-//! The pair of volumes against a model, with a fault possible at every step.
+//! Tests a pair of volumes against a model of the acknowledged writes. A fault may occur at any
+//! step.
 
 use havre_core::{
     config::module::BarrierAcknowledgement,
@@ -16,8 +17,8 @@ use world::{Profile, REGIONS, VolumePair};
 
 mod world;
 
-/// Lets a pair live through random calls and faults.
-fn live(seed: u64, contract: BarrierAcknowledgement) -> VolumePair {
+/// Runs a pair through random calls and faults.
+fn run_randomly(seed: u64, contract: BarrierAcknowledgement) -> VolumePair {
     let mut rng = Rng::new(seed ^ 0x5eed);
     let mut world = VolumePair::new(seed, Profile::draw(&mut rng, contract));
     if rng.chance(800_000) {
@@ -29,7 +30,7 @@ fn live(seed: u64, contract: BarrierAcknowledgement) -> VolumePair {
             0..55 => world.write(rng.below(64), rng.chance(200_000)),
             55..70 => world.barrier(),
             70..73 => world.read(rng.below(64)),
-            73..81 => strike(&mut world, &mut rng),
+            73..81 => inject_fault(&mut world, &mut rng),
             81..83 => world.run_for(11_000_000),
             83..90 => world.run_for(rng.below(300_000)),
             _ => world.fail_over(),
@@ -43,8 +44,8 @@ fn live(seed: u64, contract: BarrierAcknowledgement) -> VolumePair {
     world
 }
 
-/// One fault.
-fn strike(world: &mut VolumePair, rng: &mut Rng) {
+/// Injects one random fault.
+fn inject_fault(world: &mut VolumePair, rng: &mut Rng) {
     let power = rng.chance(600_000);
     let node = rng.below(2) as usize;
     match rng.below(5) {
@@ -64,7 +65,8 @@ fn strike(world: &mut VolumePair, rng: &mut Rng) {
     }
 }
 
-/// Faults have ended: the pair becomes whole again, equal, and forgets its marks.
+/// Ends the faults, and checks that the pair gets in sync, has equal copies and clears its dirty
+/// regions.
 fn calm(world: &mut VolumePair) {
     for _ in 0..10 {
         world.run_for(1_000_000);
@@ -73,14 +75,14 @@ fn calm(world: &mut VolumePair) {
     world.run_for(45_000_000);
     if world.violations.is_empty() && !world.is_whole() {
         let roles = (world.primary(), world.role(0), world.role(1));
-        world.violations.push(format!("the pair does not become whole: {roles:?}"));
+        world.violations.push(format!("the pair does not get in sync: {roles:?}"));
     }
     if world.violations.is_empty() {
         world.check_equal();
     }
     if world.violations.is_empty() && world.dirty_regions() > 0 {
         let dirty_regions = world.dirty_regions();
-        world.violations.push(format!("{dirty_regions} marks are left in an idle pair"));
+        world.violations.push(format!("{dirty_regions} dirty regions are left in an idle pair"));
     }
 }
 
@@ -88,7 +90,7 @@ fn calm(world: &mut VolumePair) {
 fn assert_clean(seeds: std::ops::Range<u64>, contract: BarrierAcknowledgement) {
     let (mut caught_up, mut failovers, mut answered) = (0, 0, 0);
     for seed in seeds {
-        let world = live(seed, contract);
+        let world = run_randomly(seed, contract);
         assert!(world.violations.is_empty(), "seed {seed} {contract:?}: {:#?}", world.violations);
         caught_up += world.caught_up;
         failovers += world.failovers;
@@ -98,17 +100,17 @@ fn assert_clean(seeds: std::ops::Range<u64>, contract: BarrierAcknowledgement) {
 }
 
 #[test]
-fn a_pair_loses_nothing_that_a_barrier_promised_when_it_must_be_durable_on_both() {
+fn no_acknowledged_write_is_lost_when_barriers_wait_for_both_disks() {
     assert_clean(0..250, BarrierAcknowledgement::Durable);
 }
 
 #[test]
-fn a_pair_loses_nothing_that_a_barrier_promised_when_the_peer_must_have_received() {
+fn no_acknowledged_write_is_lost_when_barriers_wait_for_receipt() {
     assert_clean(1_000..1_250, BarrierAcknowledgement::Received);
 }
 
 #[test]
-fn a_resynchronisation_after_a_power_cut_copies_marked_regions_only() {
+fn a_resync_after_a_power_cut_copies_only_dirty_regions() {
     let mut world = VolumePair::new(7, Profile::plain(BarrierAcknowledgement::Durable));
     world.run_for(2_000_000);
     for block in 0..REGIONS * 4 {
@@ -118,7 +120,7 @@ fn a_resynchronisation_after_a_power_cut_copies_marked_regions_only() {
     world.run_for(45_000_000);
     assert!(
         world.is_whole() && world.dirty_regions() == 0,
-        "marks are cleared when the pair is idle"
+        "dirty regions are cleared when the pair is idle"
     );
     world.write(0, true);
     world.run_for(1_000_000);
@@ -147,8 +149,8 @@ fn a_stream_that_was_cut_is_resumed_without_copying() {
 }
 
 #[test]
-fn a_resynchronisation_comes_to_its_end_whatever_the_application_writes() {
-    // Each item takes a round trip of up to 80 ms, and every region changes all the time.
+fn a_resync_finishes_under_constant_writes() {
+    // Each item needs a round trip of up to 80 ms, and every region changes constantly.
     let profile =
         Profile { network_us: 40_000, ..Profile::plain(BarrierAcknowledgement::Received) };
     let mut world = VolumePair::new(11, profile);
@@ -168,7 +170,7 @@ fn a_resynchronisation_comes_to_its_end_whatever_the_application_writes() {
 }
 
 #[test]
-fn a_volume_does_not_start_when_one_of_its_marks_could_not_be_written_again() {
+fn a_volume_does_not_start_if_a_dirty_region_cannot_be_logged_again() {
     let profile = Profile::plain(BarrierAcknowledgement::Durable);
     let mut volume = SimVolume::new(profile.volume(), Rng::new(1));
     volume.distrust_cache();
@@ -192,17 +194,17 @@ fn a_volume_does_not_start_when_one_of_its_marks_could_not_be_written_again() {
             volume.handle(Instant::ZERO, VolumeInput::Disk { id, done }, &mut out);
         }
     }
-    panic!("the request is answered");
+    panic!("the request never completed");
 }
 
-/// Seeds within which each planted bug must be found.
+/// The number of seeds within which each planted bug must be found.
 const SEEDS_MAX: u64 = 150;
 
 #[track_caller]
 fn assert_found(bug: Mutant, contract: BarrierAcknowledgement) {
     mutant::select(Some(bug));
     let found = (0..SEEDS_MAX).find(|seed| {
-        let run = std::panic::catch_unwind(|| live(*seed, contract).violations.is_empty());
+        let run = std::panic::catch_unwind(|| run_randomly(*seed, contract).violations.is_empty());
         !run.unwrap_or(false)
     });
     mutant::select(None);
@@ -211,7 +213,7 @@ fn assert_found(bug: Mutant, contract: BarrierAcknowledgement) {
 }
 
 #[test]
-fn a_change_applied_before_its_mark_is_durable_is_found() {
+fn a_change_applied_before_its_write_intent_is_durable_is_found() {
     assert_found(Mutant::IntentNotAwaited, BarrierAcknowledgement::Received);
 }
 
@@ -226,12 +228,12 @@ fn a_barrier_completed_before_receipt_is_found() {
 }
 
 #[test]
-fn a_target_enlisted_before_the_final_pass_is_found() {
+fn a_target_in_sync_before_the_final_pass_is_found() {
     assert_found(Mutant::InSyncBeforeFinalPass, BarrierAcknowledgement::Received);
 }
 
 #[test]
-fn a_barrier_completed_while_orphaned_is_found() {
+fn a_barrier_completed_while_the_peer_is_lost_is_found() {
     assert_found(Mutant::CompleteBarrierWhilePeerLost, BarrierAcknowledgement::Received);
 }
 
@@ -241,11 +243,12 @@ fn a_target_that_acknowledges_before_its_sync_is_found() {
 }
 
 #[test]
-fn a_target_that_says_too_early_that_it_caught_up_is_found() {
+fn a_target_that_reports_the_end_of_its_resync_too_early_is_found() {
     assert_found(Mutant::CaughtUpTooEarly, BarrierAcknowledgement::Received);
 }
 
-/// A target with a slow disk is promoted while much of what it received waits for that disk.
+/// Promotes a target while many received writes are still waiting for its slow disk. Returns the
+/// violations.
 fn promote_with_a_backlog() -> Vec<String> {
     let profile =
         Profile { slowdown: [1, 200], ..Profile::plain(BarrierAcknowledgement::Received) };
@@ -266,7 +269,7 @@ fn promote_with_a_backlog() -> Vec<String> {
 }
 
 #[test]
-fn a_promoted_target_first_carries_out_what_it_has_received() {
+fn a_promoted_target_first_applies_the_writes_that_it_has_received() {
     assert_eq!(promote_with_a_backlog(), Vec::<String>::new());
 }
 
@@ -278,7 +281,7 @@ fn a_promotion_without_drain_is_found() {
     assert!(!violations.is_empty());
 }
 
-/// Calls that a fenced source answers with success.
+/// Returns the number of calls that a fenced source completes successfully.
 fn answered_after_fence() -> u32 {
     let mut world = VolumePair::new(10, Profile::plain(BarrierAcknowledgement::Received));
     world.run_for(2_000_000);
@@ -306,6 +309,6 @@ fn a_fence_that_is_ignored_is_found() {
 }
 
 #[test]
-fn ignoring_the_marks_of_the_target_is_found() {
+fn ignoring_the_dirty_regions_of_the_target_is_found() {
     assert_found(Mutant::TargetDirtyRegionsIgnored, BarrierAcknowledgement::Received);
 }

@@ -15,40 +15,40 @@ use crate::disk::{Block, DiskDone, DiskOp};
 #[derive(Debug, Clone, PartialEq)]
 pub struct VolumeConfig {
     pub module: ModuleId,
-    /// Digest of the module's configuration.
+    /// The digest of the module's configuration.
     pub signature: u64,
-    /// `<rfs>`.
+    /// The replication settings from `<rfs>`.
     pub rfs: RfsConfig,
     pub regions: u64,
     pub region_blocks: u64,
-    /// How often a source clears marks.
+    /// The interval at which a source clears dirty regions.
     pub checkpoint_period: Duration,
-    /// Whether copies have labels, by which one is told from another.
+    /// Whether each copy has a label, which distinguishes it from other copies.
     pub labels: bool,
 }
 
 impl VolumeConfig {
-    /// Blocks of the store.
+    /// Returns the size of the volume in blocks.
     pub const fn blocks(&self) -> u64 {
         self.regions * self.region_blocks
     }
 }
 
-/// Names a call of the application until it is answered.
+/// Identifies an application call until the call completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
 /// A call of the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApplicationCall {
-    /// Writes one block; `sync`: as on a file opened with O_SYNC.
+    /// Writes one block.
     Write {
         block: u64,
         content: Block,
-        /// Returns only when the write is safe.
+        /// If set, the call returns only when the write is safe, as with `O_SYNC`.
         sync: bool,
     },
-    /// Returns when every write that has returned is safe (fsync).
+    /// Returns when all completed writes are safe, like `fsync`.
     Barrier,
     /// Reads one block.
     Read { block: u64 },
@@ -58,37 +58,39 @@ pub enum ApplicationCall {
 pub enum CallAnswer {
     /// A write or barrier succeeded.
     Done,
-    /// What was read.
+    /// The block that was read.
     Content(Block),
-    /// EIO or ENOSPC.
+    /// The call failed with EIO or ENOSPC.
     Failed,
-    /// EROFS: this node does not serve.
+    /// The call failed with EROFS, because this node is not serving.
     Refused,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum VolumeInput {
-    /// An order of the control loop.
+    /// A request from the control loop.
     Request {
-        /// Comes back in [`VolumeAction::Completed`].
+        /// The ID that [`VolumeAction::Completed`] returns.
         op: OpId,
         request: VolumeRequest,
     },
-    /// The application calls.
+    /// A call from the application.
     Call {
-        /// Comes back in [`VolumeAction::Answer`].
+        /// The ID that [`VolumeAction::Answer`] returns.
         id: CallId,
         call: ApplicationCall,
     },
-    /// The stream of [`VolumeAction::Connect`] is established, or the peer's volume has connected.
+    /// The stream requested by [`VolumeAction::Connect`] is established, or the peer's volume has
+    /// connected.
     Connected,
     /// A frame arrived.
     Frame(VolumeFrame),
-    /// The stream ended, or could not be opened. Not told for [`VolumeAction::Disconnect`].
+    /// The stream was lost or could not be opened. This input is not sent if the volume itself
+    /// closed the stream with [`VolumeAction::Disconnect`].
     Disconnected { reason: String },
-    /// A disk operation ended.
+    /// A disk operation has completed.
     Disk {
-        /// The number from [`VolumeAction::Disk`].
+        /// The ID from [`VolumeAction::Disk`].
         id: u64,
         done: DiskDone,
     },
@@ -96,37 +98,37 @@ pub enum VolumeInput {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum VolumeAction {
-    /// Carry out on the node's disk.
+    /// Perform an operation on the node's disk.
     Disk {
-        /// Comes back in [`VolumeInput::Disk`].
+        /// The ID that [`VolumeInput::Disk`] returns.
         id: u64,
         op: DiskOp,
     },
     /// Open a stream to the peer's volume.
     Connect { peer: NodeId },
-    /// Send on the stream.
+    /// Send a frame on the stream.
     Send(VolumeFrame),
-    /// Close the stream, after what was sent on it.
+    /// Close the stream after the frames that were already sent.
     Disconnect,
-    /// Answer the application.
+    /// Reply to a call from the application.
     Answer { id: CallId, answer: CallAnswer },
-    /// An order ended.
+    /// A request from the control loop has completed.
     Completed {
-        /// The number from [`VolumeInput::Request`].
+        /// The ID from [`VolumeInput::Request`].
         op: OpId,
         outcome: Outcome,
     },
-    /// Tell the control loop.
+    /// Report an event to the control loop.
     Event(VolumeEvent),
 }
 
-/// The role that a volume has now.
+/// The current replication role of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum VolumeRole {
-    /// Idle, or reading its marks.
+    /// The volume has no role, or is still reading its write-intent log.
     Idle,
-    /// The application writes here.
+    /// The application writes to this copy.
     Source(SourceMode),
-    /// This copy follows the peer's.
+    /// This copy receives the peer's changes.
     Target(TargetState),
 }

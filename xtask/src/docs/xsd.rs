@@ -1,7 +1,9 @@
-//! XML schemas of the two configuration files, for editors, generated from the parser's table.
+//! Generates XML schemas of the two configuration files from the parser's schema table, for use in
+//! editors.
 //!
-//! Looser than the parser where XSD 1.0 cannot say it: elements come in any order, so that their
-//! number is not checked, and any value may use a macro. Source: W3C XML Schema 1.0, parts 1 and 2.
+//! Where XSD 1.0 cannot express a rule, the schemas accept more than the parser does. Elements may
+//! come in any order, so the schemas often cannot check how many times an element occurs. Also, any
+//! value may use a macro. Source: W3C XML Schema 1.0, parts 1 and 2.
 
 use std::fmt::Write as _;
 
@@ -9,7 +11,7 @@ use havre_core::config::schema::{
     AttributePresence, AttributeSpec, ElementOccurrence, ElementSpec, SettingSupport, ValueKind,
 };
 
-/// The schema of a file whose root is `top`.
+/// Returns the schema of a file whose root element is `top`.
 pub(super) fn schema(top: &'static ElementSpec) -> String {
     let mut text = String::from(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
@@ -47,7 +49,7 @@ fn children(spec: &ElementSpec, depth: usize, text: &mut String) {
         return;
     }
     let pad = "  ".repeat(depth);
-    // Each at most once: then their number can be checked in any order.
+    // If each child may occur at most once, `xs:all` can enforce that while allowing any order.
     let single = known
         .iter()
         .all(|c| matches!(c.occurs, ElementOccurrence::Once | ElementOccurrence::Optional));
@@ -85,7 +87,8 @@ fn attribute(spec: &AttributeSpec, depth: usize, text: &mut String) {
     let _ = writeln!(text, "{pad}</xs:attribute>");
 }
 
-/// One type; two for "this word, or that kind".
+/// Appends the simple type for a kind of value. For `WordOr`, appends one type for each
+/// alternative.
 fn simple_type(kind: &ValueKind, depth: usize, text: &mut String) {
     let word = |word: &&str| format!("<xs:enumeration value=\"{word}\"/>");
     let pattern = |pattern: &str| vec![format!("<xs:pattern value=\"{pattern}\"/>")];
@@ -164,7 +167,8 @@ mod tests {
         }
     }
 
-    /// Modules to start from are valid, and a misspelt one is not; libxml2 is the judge.
+    /// Checks with libxml2 that the shipped modules are valid, and that a misspelt element is
+    /// rejected.
     #[test]
     fn shipped_modules_are_valid_by_the_schema() {
         havre_harness::need::programs(&["xmllint"]);
@@ -187,8 +191,8 @@ mod tests {
             let filled = text.replace("_TO_BE_DEFINED", "");
             let copy = dir.path().join("userconfig.xml");
             fs::write(&copy, &filled).expect("the copy can be written");
-            let (good, said) = valid(&copy);
-            assert!(good, "{}: {said}", file.display());
+            let (good, errors) = valid(&copy);
+            assert!(good, "{}: {errors}", file.display());
             let wrong = filled.replacen("</service>", "<hart/></service>", 1);
             fs::write(&copy, wrong).expect("it can be written");
             assert!(!valid(&copy).0, "{}: a wrong element passes", file.display());

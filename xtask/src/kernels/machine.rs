@@ -1,4 +1,5 @@
-//! The virtual machine: a disk with the test programs, and a start that runs them.
+//! The virtual machine for `cargo xtask kernels`: a disk with the test programs, and an initramfs
+//! that runs them.
 
 use std::{
     fs,
@@ -11,16 +12,16 @@ use anyhow::{Context as _, Result, bail};
 
 use super::{KernelTestResult, LIBRARY, Test, ask, packages::DebianKernel};
 
-/// Modules that the tests need, unless they are built into the kernel.
+/// The kernel modules that the tests need, unless they are built into the kernel.
 const MODULES: [&str; 5] = ["virtio_pci", "virtio_blk", "ext4", "fuse", "loop"];
-/// Room for what the tests write, besides the programs.
+/// The size of the disk, which holds the programs and the files that the tests write.
 const DISK_BYTES: u64 = 3 << 30;
-/// Time after which a machine is taken to hang.
+/// If a virtual machine runs longer than this, it is assumed to hang.
 const MACHINE_SECONDS: u32 = 3600;
-/// Begins the line that tells how a test ended.
+/// The prefix of the line that reports a test's result.
 const RESULT: &str = "RESULT";
 
-/// A disk that every kernel can start from.
+/// A disk with the test programs. The same disk is used for every kernel.
 pub(crate) struct VirtualMachine {
     place: PathBuf,
     disk: PathBuf,
@@ -31,7 +32,7 @@ impl VirtualMachine {
     pub(crate) fn make(root: &Path, place: &Path, tests: &[Test]) -> Result<Self> {
         let tree = place.join("disk");
         let _ = fs::remove_dir_all(&tree);
-        // The tests make their files in cargo's directory for temporary ones, `target/tmp`.
+        // The tests create their files in cargo's temporary directory, `target/tmp`.
         let temporary = root.join("target/tmp");
         let temporary =
             temporary.strip_prefix("/").context("the workspace has no absolute path")?;
@@ -44,7 +45,7 @@ impl VirtualMachine {
             ask(Command::new("strip").arg("-o").arg(&copy).arg(&program))?;
             for library in libraries(&program)? {
                 let to = tree.join(library.strip_prefix("/").unwrap_or(&library));
-                fs::create_dir_all(to.parent().context("a library lies in a directory")?)?;
+                fs::create_dir_all(to.parent().context("the library's path has no directory")?)?;
                 fs::copy(&library, to)?;
             }
         }
@@ -55,7 +56,7 @@ impl VirtualMachine {
         Ok(Self { place: place.to_owned(), disk })
     }
 
-    /// Starts a kernel and has it run the tests for which `asked` holds.
+    /// Boots a kernel and runs the tests for which `asked` returns true.
     pub(crate) fn run(
         &self,
         kernel: &DebianKernel,
@@ -66,7 +67,8 @@ impl VirtualMachine {
         let output = Command::new("timeout")
             .args(["-k", "10", &MACHINE_SECONDS.to_string(), "qemu-system-x86_64"])
             .args(["-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", "2048"])
-            // Its clock counts executed instructions, so that a slow host causes no time-out.
+            // Derive the guest's clock from executed instructions, so that a slow host causes no
+            // timeouts.
             .args(["-icount", "shift=2"])
             .args(["-display", "none", "-monitor", "none", "-serial", "stdio", "-nic", "none"])
             .args(["-no-reboot", "-append", "console=ttyS0 quiet panic=-1", "-kernel"])
@@ -74,13 +76,14 @@ impl VirtualMachine {
             .arg("-initrd")
             .arg(&start)
             .arg("-drive")
-            // All kernels start from the same disk: what one writes is dropped at its end.
+            // All kernels use the same disk, so discard the writes of each virtual machine when it
+            // exits.
             .arg(format!("file={},format=raw,if=virtio,snapshot=on", self.disk.display()))
             .stdin(std::process::Stdio::null())
             .output()
             .context("cannot run qemu-system-x86_64")?;
-        let said = String::from_utf8_lossy(&output.stdout).replace('\r', "");
-        fs::write(self.place.join(format!("linux-{}.log", kernel.version)), &said)?;
+        let printed = String::from_utf8_lossy(&output.stdout).replace('\r', "");
+        fs::write(self.place.join(format!("linux-{}.log", kernel.version)), &printed)?;
         if !output.status.success() {
             eprintln!("{}", String::from_utf8_lossy(&output.stderr));
         }
@@ -89,7 +92,7 @@ impl VirtualMachine {
             .enumerate()
             .map(
                 |(number, test)| {
-                    if asked(test) { ended(&said, number) } else { KernelTestResult::TooOld }
+                    if asked(test) { ended(&printed, number) } else { KernelTestResult::TooOld }
                 },
             )
             .collect();
@@ -97,12 +100,12 @@ impl VirtualMachine {
             .iter()
             .any(|ended| matches!(ended, KernelTestResult::Failed | KernelTestResult::Missing))
         {
-            println!("{said}");
+            println!("{printed}");
         }
         Ok(ended)
     }
 
-    /// Makes the initial file system of a kernel, which loads the modules and runs the tests.
+    /// Builds the initramfs for a kernel. It loads the kernel modules and runs the tests.
     fn start(
         &self,
         kernel: &DebianKernel,
@@ -129,7 +132,7 @@ impl VirtualMachine {
     }
 }
 
-/// What the machine does from its start to its end.
+/// Returns the init script, which runs the tests and powers the machine off.
 fn script(tests: &[Test], asked: &impl Fn(&Test) -> bool) -> String {
     let mut text = include_str!("start.sh").to_owned();
     for (number, test) in tests.iter().enumerate().filter(|(_, test)| asked(test)) {
@@ -138,16 +141,16 @@ fn script(tests: &[Test], asked: &impl Fn(&Test) -> bool) -> String {
     text + "poweroff -f\n"
 }
 
-fn ended(said: &str, number: usize) -> KernelTestResult {
+fn ended(printed: &str, number: usize) -> KernelTestResult {
     let line = format!("{RESULT} {number} ");
-    match said.lines().find_map(|said| said.split_once(&line)) {
+    match printed.lines().find_map(|printed| printed.split_once(&line)) {
         Some((_, "ok")) => KernelTestResult::Passed,
         Some(_) => KernelTestResult::Failed,
         None => KernelTestResult::Missing,
     }
 }
 
-/// Builds the test programs; gives each with its name.
+/// Builds the test programs, and returns the name and the path of each.
 fn build(root: &Path, tests: &[Test]) -> Result<Vec<(String, PathBuf)>> {
     let mut names: Vec<&str> = tests.iter().map(|test| test.program).collect();
     names.sort_unstable();
@@ -161,27 +164,27 @@ fn build(root: &Path, tests: &[Test]) -> Result<Vec<(String, PathBuf)>> {
         };
     }
     let output = command.output().context("cannot run cargo")?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let printed = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
-        bail!("the tests do not build:\n{said}");
+        bail!("the tests do not build:\n{printed}");
     }
-    let made = said.lines().filter_map(|line| line.trim().strip_prefix("Executable "));
+    let made = printed.lines().filter_map(|line| line.trim().strip_prefix("Executable "));
     let made: Vec<&str> = made.collect();
     let find = |name: &&str| {
         let source = if *name == LIBRARY { "havre_linux" } else { name };
         let line = made.iter().find(|line| line.contains(&format!("/deps/{source}-")));
         let path = line.and_then(|line| line.rsplit_once('(')?.1.strip_suffix(')'));
         let path =
-            path.with_context(|| format!("cargo has not said where {source} is:\n{said}"))?;
+            path.with_context(|| format!("cargo did not print the path of {source}:\n{printed}"))?;
         Ok(((*name).to_owned(), root.join(path)))
     };
     names.iter().map(find).collect()
 }
 
-/// The libraries that a program needs, and the loader that loads them.
+/// Returns the shared libraries that a program needs, including the dynamic loader.
 fn libraries(program: &Path) -> Result<Vec<PathBuf>> {
-    let said = ask(Command::new("ldd").arg(program))?;
-    let paths = said.split_whitespace().filter(|word| word.starts_with('/'));
+    let printed = ask(Command::new("ldd").arg(program))?;
+    let paths = printed.split_whitespace().filter(|word| word.starts_with('/'));
     Ok(paths.map(PathBuf::from).collect())
 }
 
@@ -190,11 +193,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_is_read_although_the_kernel_speaks_on_the_same_line() {
-        let said = "[ 5.1] hello RESULT 1 ok\nRESULT 11 failed\n";
-        assert_eq!(ended(said, 1), KernelTestResult::Passed);
-        assert_eq!(ended(said, 11), KernelTestResult::Failed);
-        assert_eq!(ended(said, 2), KernelTestResult::Missing);
+    fn a_result_is_read_even_after_a_kernel_message_on_the_same_line() {
+        let printed = "[ 5.1] hello RESULT 1 ok\nRESULT 11 failed\n";
+        assert_eq!(ended(printed, 1), KernelTestResult::Passed);
+        assert_eq!(ended(printed, 11), KernelTestResult::Failed);
+        assert_eq!(ended(printed, 2), KernelTestResult::Missing);
     }
 
     #[test]

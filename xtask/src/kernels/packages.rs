@@ -1,7 +1,8 @@
-//! Finds, fetches and unpacks Debian's kernels.
+//! Finds, downloads and unpacks Debian's kernels.
 //!
-//! The package lists are kept apart from those of this machine, which stay as they are. They are
-//! fetched from the machine's own mirror, for the releases that together have old and new kernels.
+//! The package lists are downloaded from the mirror that this machine uses. They cover several
+//! Debian releases, so that both old and new kernels are available. The lists are kept in a
+//! separate directory, so this machine's own lists are not changed.
 
 use std::{
     fmt, fs,
@@ -13,12 +14,12 @@ use anyhow::{Context as _, Result, bail};
 
 use super::ask;
 
-/// Releases in which kernels are searched.
+/// The Debian releases that are searched for kernels.
 const SUITES: [&str; 4] = ["bookworm", "bookworm-backports", "trixie", "trixie-backports"];
-/// The smallest build of each kernel, with all that is tested.
+/// The kernel flavour. It is the smallest one with all the features that the tests need.
 const FLAVOUR: &str = "-cloud-amd64";
 
-/// A kernel's version, as its packages are named.
+/// A kernel's version, as it appears in package names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Version {
     numbers: Vec<u32>,
@@ -26,7 +27,7 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// Reads `6.12.95+deb12-cloud-amd64`.
+    /// Parses a name such as `6.12.95+deb12-cloud-amd64`.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let own = name.strip_suffix(FLAVOUR)?;
         let numbers =
@@ -35,7 +36,7 @@ impl Version {
         (numbers.len() >= 3).then(|| Self { numbers, name: name.to_owned() })
     }
 
-    /// Whether it is of this series, such as `6.9`, or of a later one.
+    /// Returns whether the kernel belongs to this series, such as `6.9`, or to a later series.
     pub(crate) fn is_since(&self, series: &str) -> bool {
         series_numbers(series).is_some_and(|series| self.numbers >= series)
     }
@@ -45,7 +46,7 @@ impl Version {
             || series_numbers(series).is_some_and(|series| self.numbers.starts_with(&series))
     }
 
-    /// The upstream version, or Debian's own numbers if the name has no other.
+    /// Returns the upstream version. If the name does not contain it, returns Debian's own numbers.
     pub(crate) fn short(&self) -> &str {
         let end = self.name.find('+').unwrap_or(self.name.len() - FLAVOUR.len());
         &self.name[..end]
@@ -65,7 +66,7 @@ fn series_numbers(series: &str) -> Option<Vec<u32>> {
 /// An unpacked kernel.
 pub(crate) struct DebianKernel {
     pub(crate) version: Version,
-    /// Where its packages were unpacked.
+    /// The directory into which the kernel's packages were unpacked.
     pub(crate) tree: PathBuf,
 }
 
@@ -76,7 +77,7 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    /// Fetches the lists of packages.
+    /// Downloads the package lists.
     pub(crate) fn open(place: &Path) -> Result<Self> {
         let format = "$(REPO_URI) $(CODENAME)";
         let filter = ["Created-By: Packages", "Origin: Debian"];
@@ -103,7 +104,8 @@ impl Archive {
             "APT::Sandbox::User=root".to_owned(),
         ];
         let archive = Self { place: place.to_owned(), options: options.to_vec() };
-        ask(archive.apt("apt-get").arg("update")).context("the lists of kernels cannot be had")?;
+        ask(archive.apt("apt-get").arg("update"))
+            .context("cannot download the lists of kernels")?;
         Ok(archive)
     }
 
@@ -113,18 +115,22 @@ impl Archive {
         command
     }
 
-    /// The newest kernel of a series: `6.12`, or `newest`.
+    /// Returns the newest kernel of a series. `series` is a number such as `6.12`, or the word
+    /// `newest`.
     pub(crate) fn newest(&self, series: &str) -> Result<Version> {
         let wanted = format!("^linux-image-[0-9].*{FLAVOUR}$");
         let found = ask(self.apt("apt-cache").args(["search", "--names-only", &wanted]))?;
         let names = found.lines().filter_map(|line| line.split(' ').next());
         let versions = names.filter_map(|name| Version::parse(name.strip_prefix("linux-image-")?));
         let newest = versions.filter(|version| version.is_of(series)).max();
-        newest
-            .with_context(|| format!("Debian has no kernel {series}: name one as 6.12, or newest"))
+        newest.with_context(|| {
+            format!(
+                "Debian has no kernel {series}: give a series such as 6.12, or the word `newest`"
+            )
+        })
     }
 
-    /// Fetches a kernel and unpacks it, unless that has been done.
+    /// Downloads and unpacks a kernel, unless that has already been done.
     pub(crate) fn fetch(&self, version: &Version) -> Result<DebianKernel> {
         let tree = self.place.join(format!("linux-{version}"));
         let kernel = DebianKernel { version: version.clone(), tree: tree.clone() };
@@ -132,7 +138,7 @@ impl Archive {
             return Ok(kernel);
         }
         let image = format!("linux-image-{version}");
-        // Kernels from 7.2 on come in parts.
+        // Kernels from 7.2 onwards are split into several packages.
         let needed = ask(self.apt("apt-cache").args(["depends", &image]))?;
         let parts = needed.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
         let is_part =
@@ -155,7 +161,7 @@ impl Archive {
 }
 
 impl DebianKernel {
-    /// The kernel itself.
+    /// Returns the path of the kernel image.
     pub(crate) fn image(&self) -> Result<PathBuf> {
         let is_image = |path: &PathBuf| {
             path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("vmlinuz"))
@@ -164,8 +170,8 @@ impl DebianKernel {
         found.with_context(|| format!("no kernel in {}", self.tree.display()))
     }
 
-    /// The modules of these names and what they need, in the order in which they can be loaded.
-    /// What is built in is left out.
+    /// Returns the contents of these kernel modules and of their dependencies. Each dependency
+    /// comes before the module that needs it. Built-in modules are left out.
     pub(crate) fn modules(&self, names: &[&str]) -> Result<Vec<Vec<u8>>> {
         let files = files(&self.tree)?;
         let mut loaded = Vec::new();
@@ -206,18 +212,18 @@ fn add_module(
     Ok(())
 }
 
-/// What a module says of itself: `depends=a,b`.
+/// Returns a module's dependencies, from its `depends=a,b` entry.
 fn needed_modules(module: &[u8]) -> Result<Vec<String>> {
     const KEY: &[u8] = b"\0depends=";
     let Some(at) = module.windows(KEY.len()).position(|part| part == KEY) else {
-        bail!("this is no kernel module");
+        bail!("the file is not a kernel module");
     };
     let names = module[at + KEY.len()..].split(|byte| *byte == 0).next().unwrap_or_default();
     let names = String::from_utf8_lossy(names);
     Ok(names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect())
 }
 
-/// Every file below a directory.
+/// Returns every file under a directory.
 fn files(top: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut open = vec![top.to_owned()];

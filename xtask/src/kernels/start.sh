@@ -1,6 +1,7 @@
 #!/bin/busybox sh
 # shellcheck shell=dash
-# The first program of the virtual machine. What follows its last line are the tests to run, and the end.
+# The init script of the virtual machine. machine.rs appends one `ask` line for each test, and a
+# final line that powers the machine off.
 /bin/busybox --install -s /bin
 export PATH=/bin
 mount -t proc proc /proc
@@ -18,7 +19,7 @@ done
 cp /bin/busybox /disk/bin
 chroot /disk /bin/busybox --install -s /bin
 
-# ask NUMBER PROGRAM TEST: a process for each test, so that one that hangs costs its own result only.
+# ask NUMBER PROGRAM TEST: runs one test in its own process, so that a hang affects no other test.
 ask() {
     timeout -k 5 900 chroot /disk "/bin/$2" --exact "$3" --test-threads=1 >/said 2>&1
     if grep -q '^test result: ok. 1 passed' /said; then

@@ -1,4 +1,5 @@
-//! Dependency arrows: between crates, and between the modules of core. One way only.
+//! Checks that dependencies (*arrows*) point only downwards: between crates, between the modules of
+//! core, and between the modules of the console.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use anyhow::{Context, Result};
 
 use super::SourceFile;
 
-/// Each crate, and the crates of this workspace it may use.
+/// Each crate, with the workspace crates that it may use.
 const CRATES: [(&str, &str); 12] = [
     ("core", ""),
     ("replication", "core"),
@@ -23,7 +24,8 @@ const CRATES: [(&str, &str); 12] = [
     ("xtask", "core console cli"),
 ];
 
-/// The modules of the console in layers, lowest first. A module uses only those of lower layers.
+/// The modules of the console in layers, lowest first. A module may use only modules of lower
+/// layers.
 const CONSOLE_LAYERS: [&str; 11] = [
     "words shared machine",
     "cluster_status",
@@ -38,12 +40,13 @@ const CONSOLE_LAYERS: [&str; 11] = [
     "service lib",
 ];
 
-/// Parts of core: they use types, and never each other.
+/// The *parts* of core. A part may use the *vocabulary* modules, which are all modules that are
+/// neither parts nor [`ROOTS`]. A part may never use another part.
 const PARTS: [&str; 6] = ["membership", "quorum", "replication", "farm", "checks", "verdict"];
-/// What stands above the parts, lowest first.
+/// The modules of core above the parts, lowest first.
 const ROOTS: [&str; 3] = ["module", "node", "driver"];
 
-/// Crates that use what they must not use.
+/// Finds crates that have a forbidden dependency on another workspace crate.
 pub(super) fn between_crates(files: &[SourceFile]) -> Result<Vec<String>> {
     let mut findings = Vec::new();
     let manifests = files.iter().filter(|f| f.path.ends_with("/Cargo.toml"));
@@ -77,7 +80,8 @@ pub(super) fn between_crates(files: &[SourceFile]) -> Result<Vec<String>> {
     Ok(findings)
 }
 
-/// Height of a module of core: types 0, parts 1, then the roots.
+/// Returns the level of a module of core: 0 for vocabulary, 1 for parts, and 2 upwards for
+/// [`ROOTS`].
 fn height(module: &str) -> usize {
     match ROOTS.iter().position(|root| *root == module) {
         Some(place) => place + 2,
@@ -85,12 +89,12 @@ fn height(module: &str) -> usize {
     }
 }
 
-/// Uses inside core that go up, or from one part to another.
+/// Finds modules of core that use a higher level, and parts that use another part.
 pub(super) fn inside_core(file: &SourceFile) -> Vec<String> {
     let Some(inner) = file.path.strip_prefix("core/src/") else { return Vec::new() };
     let inner = inner.trim_end_matches(".rs");
     let module = inner.split('/').next().unwrap_or(inner);
-    // The crate's map names every module; tests and laws drive whatever they need.
+    // `lib.rs` names every module in its map, and tests and the testkit may use any module.
     if module == "lib" || module == "testkit" || inner.contains("tests") {
         return Vec::new();
     }
@@ -102,14 +106,18 @@ pub(super) fn inside_core(file: &SourceFile) -> Vec<String> {
         let (own, other) = (height(module), height(used));
         let sibling = own == 1 && other == 1;
         if other > own || sibling {
-            let why = if sibling { "parts do not use each other" } else { "arrows go down" };
+            let why = if sibling {
+                "parts do not use each other"
+            } else {
+                "a module may not use a higher layer"
+            };
             findings.push(format!("{}: uses crate::{used} ({why})", file.path));
         }
     }
     findings
 }
 
-/// Uses inside the console that do not go to a lower layer.
+/// Finds modules of the console that use a module of the same or a higher layer.
 pub(super) fn inside_console(file: &SourceFile) -> Vec<String> {
     let inner = file.path.strip_prefix("console/src/").filter(|inner| !inner.contains("tests"));
     let Some(module) = inner.and_then(|inner| inner.split(['/', '.']).next()) else {
@@ -124,10 +132,14 @@ pub(super) fn inside_console(file: &SourceFile) -> Vec<String> {
     let code = code.join("\n");
     let upwards =
         uses(&code).into_iter().filter(|used| *used != module && layer(used) >= Some(own));
-    upwards.map(|used| format!("{}: uses crate::{used} (arrows go down)", file.path)).collect()
+    upwards
+        .map(|used| {
+            format!("{}: uses crate::{used} (a module may use only lower layers)", file.path)
+        })
+        .collect()
 }
 
-/// Modules behind `crate::` in the text before its inline tests.
+/// Returns the module names that follow `crate::` in a file. The file's inline tests are left out.
 fn uses(text: &str) -> BTreeSet<&str> {
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text);
     let mut found = BTreeSet::new();
@@ -141,7 +153,8 @@ fn uses(text: &str) -> BTreeSet<&str> {
     found
 }
 
-/// The entries of a group `{a::{b, c}, d}` whose opening brace has been read.
+/// Returns the top-level entries of a group such as `{a::{b, c}, d}`. `group` starts after the
+/// opening brace.
 fn top_entries(group: &str) -> Vec<&str> {
     let (mut depth, mut begin) = (0usize, 0);
     let mut entries = Vec::new();
@@ -180,7 +193,7 @@ mod tests {
     #[test]
     fn parts_use_types_and_never_each_other_or_what_stands_above() {
         assert!(core("quorum.rs", "use crate::{ids::{NodeId, Epoch}, time::Instant};").is_empty());
-        let nested = "use crate::{filter::{FilterNews, explain::{A, B},}, time::T};";
+        let nested = "use crate::{filter::{FilterEvent, explain::{A, B},}, time::T};";
         assert!(core("effect.rs", nested).is_empty());
         assert_eq!(core("effect.rs", "use crate::{farm::{election, buckets::B}};").len(), 1);
         assert!(core("module.rs", "use crate::{quorum::Quorum, membership::view};").is_empty());

@@ -1,4 +1,5 @@
-//! Every dependency is explained, and core's bans stay complete.
+//! Checks that every dependency is explained in the documentation, and that core's list of banned
+//! items is complete.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use anyhow::{Context, Result};
 use super::{SourceFile, text_of};
 
 const EXPLAINED: &str = "docs/dependencies.md";
-/// What core must never touch; `core/clippy.toml` bans each.
+/// The items that core must never use. `core/clippy.toml` must ban each of them.
 const BANNED: [&str; 12] = [
     "std::time::Instant",
     "std::time::SystemTime",
@@ -23,7 +24,8 @@ const BANNED: [&str; 12] = [
     "std::env::var",
 ];
 
-/// Dependencies of the workspace without a line in the list, and lines without a dependency.
+/// Finds workspace dependencies that have no line in [`EXPLAINED`], and lines there that match no
+/// dependency.
 pub(super) fn dependencies_explained(files: &[SourceFile]) -> Result<Vec<String>> {
     let manifest = text_of(files, "Cargo.toml").context("no Cargo.toml")?;
     let manifest: toml::Table = manifest.parse().context("cannot read Cargo.toml")?;
@@ -42,7 +44,9 @@ pub(super) fn dependencies_explained(files: &[SourceFile]) -> Result<Vec<String>
 
     let mut findings = Vec::new();
     for name in used.iter().filter(|name| !explained.contains(**name)) {
-        findings.push(format!("Cargo.toml: {name} has no line in {EXPLAINED} (say what for)"));
+        findings.push(format!(
+            "Cargo.toml: {name} has no line in {EXPLAINED} (explain why it is needed)"
+        ));
     }
     for name in explained.iter().filter(|name| !used.contains(name.as_str())) {
         findings.push(format!("{EXPLAINED}: {name} is not used (remove its line)"));
@@ -50,7 +54,18 @@ pub(super) fn dependencies_explained(files: &[SourceFile]) -> Result<Vec<String>
     Ok(findings)
 }
 
-/// Bans that core's rules lack.
+/// Returns the pages under `docs` that the book's table of contents does not list.
+pub(super) fn unlisted_pages(files: &[SourceFile]) -> Vec<String> {
+    let contents = text_of(files, "docs/SUMMARY.md").unwrap_or_default();
+    let pages = files.iter().filter_map(|file| file.path.strip_prefix("docs/"));
+    let pages = pages.filter(|page| page.ends_with(".md") && *page != "SUMMARY.md");
+    let unlisted = pages.filter(|page| !contents.contains(&format!("]({page})")));
+    unlisted
+        .map(|page| format!("docs/{page}: not in the book (add it to docs/SUMMARY.md)"))
+        .collect()
+}
+
+/// Finds items of [`BANNED`] that `core/clippy.toml` does not ban.
 pub(super) fn core_bans(files: &[SourceFile]) -> Vec<String> {
     let rules = text_of(files, "core/clippy.toml").unwrap_or_default();
     let missing = BANNED.iter().filter(|path| !rules.contains(&format!("path = \"{path}\"")));

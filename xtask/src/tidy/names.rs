@@ -1,13 +1,14 @@
-//! Names: public types have one of their own, and the map of core names what exists.
+//! Checks that every public type has a unique name. Also checks that every function in the map of
+//! core (the table in `core/src/lib.rs`) exists.
 
 use std::collections::BTreeMap;
 
 use super::{SourceFile, text_of};
 
-/// Where newcomers begin to read.
+/// The file with the map of core, where newcomers begin to read.
 const MAP: &str = "core/src/lib.rs";
 
-/// Public types of several files that have the same name.
+/// Finds public types in different files that have the same name.
 pub(super) fn types(files: &[SourceFile]) -> Vec<String> {
     let mut homes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let is_product = |file: &&SourceFile| {
@@ -20,13 +21,13 @@ pub(super) fn types(files: &[SourceFile]) -> Vec<String> {
         }
     }
     homes.retain(|_, files| files.len() > 1);
-    let told = |(name, files): (&str, Vec<&str>)| {
+    let describe = |(name, files): (&str, Vec<&str>)| {
         format!("{}: another type is called {name} (see {})", files[1], files[0])
     };
-    homes.into_iter().map(told).collect()
+    homes.into_iter().map(describe).collect()
 }
 
-/// The name of the type that this line defines, if more than its own file can see it.
+/// Returns the name of the type that this line defines, if the type is visible outside its file.
 fn public_type(line: &str) -> Option<&str> {
     let rest = line.strip_prefix("pub")?;
     let rest = if rest.starts_with('(') { rest.split_once(')')?.1 } else { rest };
@@ -35,7 +36,7 @@ fn public_type(line: &str) -> Option<&str> {
     ["struct", "enum", "trait", "type", "union"].contains(&kind).then_some(&rest[..end])
 }
 
-/// Rows of the table "where is it decided" that name no function.
+/// Checks the table "Where is it decided?", and reports each row that names a missing function.
 pub(super) fn map(files: &[SourceFile]) -> Vec<String> {
     let rows =
         text_of(files, MAP).unwrap_or_default().lines().filter(|line| line.contains("` | `"));

@@ -1,4 +1,4 @@
-//! Tests that could pass although they did not run.
+//! Finds tests that could be reported as passed although they did not run.
 
 use super::SourceFile;
 
@@ -21,13 +21,14 @@ pub(super) fn silent_skips(file: &SourceFile) -> Vec<String> {
         if code == "#[test]" || code.starts_with("#[tokio::test") {
             test_indent = Some(indent);
         } else if code.starts_with("#[ignore = \"not a test")
-            // A property returns from one random case, not from the whole test.
+            // In a property test, `return` ends one random case and not the whole test.
             || code.starts_with("prop_assert")
             || code == "}" && test_indent == Some(indent)
         {
             test_indent = None;
         }
-        // Deeper ones belong to loops and closures, where they have other uses.
+        // Ignore more deeply indented returns. They are in loops and closures, where they have
+        // other uses.
         let returns = |test: usize| match indent.saturating_sub(test) {
             4 => code.ends_with("else { return };"),
             8 => matches!(code, "return;" | "return Ok(());"),
@@ -57,12 +58,16 @@ mod tests {
 
     #[test]
     fn each_way_to_skip_silently_is_found() {
-        let watchdog = "fn a() {\n    if !root() {\n        return;\n    }\n}\n";
-        assert_eq!(count(&format!("#[test]\n{watchdog}")), 1);
+        let early_return = "fn a() {\n    if !root() {\n        return;\n    }\n}\n";
+        assert_eq!(count(&format!("#[test]\n{early_return}")), 1);
         assert_eq!(count("#[test]\nfn a() {\n    let Some(b) = c() else { return };\n}\n"), 1);
         assert_eq!(count(&format!("fn a() {{\n    eprintln!({:?});\n}}\n", "skipped: no b")), 1);
         assert_eq!(count("#[test]\n#[ignore]\nfn a() {}\n"), 1);
-        assert_eq!(count(&format!("#[test]\nfn b() {{\n}}\n{watchdog}")), 0, "a helper may return");
-        assert_eq!(count(&format!("#[test]\n#[ignore = \"not a test\"]\n{watchdog}")), 0);
+        assert_eq!(
+            count(&format!("#[test]\nfn b() {{\n}}\n{early_return}")),
+            0,
+            "a helper may return"
+        );
+        assert_eq!(count(&format!("#[test]\n#[ignore = \"not a test\"]\n{early_return}")), 0);
     }
 }

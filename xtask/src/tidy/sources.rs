@@ -1,16 +1,17 @@
-//! Sizes, headers and traces of one machine in source files.
+//! Checks source files for their size, their header, untyped errors, and paths that exist only on
+//! one machine.
 
 use std::path::Path;
 
 use super::SourceFile;
 
-/// Longest source file, tests apart.
+/// The maximum number of lines in a source file, not counting tests.
 const LINES_MAX: usize = 600;
-/// Longest function, from its first line to its last.
+/// The maximum number of lines in a function, including its first and last line.
 const FUNCTION_LINES_MAX: usize = 70;
-/// Longest line.
+/// The maximum length of a line.
 const COLUMNS_MAX: usize = 100;
-/// Directories that exist on somebody's machine only.
+/// Top-level directories whose contents are specific to one developer's machine.
 const FOREIGN: [&str; 4] = ["home", "root", "work", "Users"];
 
 fn is_rust(file: &SourceFile) -> bool {
@@ -21,7 +22,7 @@ fn is_test(file: &SourceFile) -> bool {
     file.path.contains("/tests/") || file.path.ends_with("tests.rs")
 }
 
-/// Lines before the tests at the end of a file.
+/// Returns the number of lines before the tests at the end of a file.
 fn lines_without_tests(text: &str) -> usize {
     let lines: Vec<&str> = text.lines().collect();
     let inline = |pair: &[&str]| {
@@ -30,7 +31,7 @@ fn lines_without_tests(text: &str) -> usize {
     lines.windows(2).position(inline).unwrap_or(lines.len())
 }
 
-/// Files and lines that are too long.
+/// Finds files, lines and functions that are too long.
 pub(super) fn size(file: &SourceFile) -> Vec<String> {
     let mut findings = Vec::new();
     if !is_rust(file) {
@@ -40,7 +41,7 @@ pub(super) fn size(file: &SourceFile) -> Vec<String> {
     let lines = lines_without_tests(&file.text);
     if !is_test(file) && lines > LINES_MAX {
         findings.push(format!(
-            "{path}: {lines} lines without tests, at most {LINES_MAX} (split along a noun)"
+            "{path}: {lines} lines without tests, at most {LINES_MAX} (split the file by topic)"
         ));
     }
     for (number, line) in file.text.lines().enumerate() {
@@ -54,7 +55,8 @@ pub(super) fn size(file: &SourceFile) -> Vec<String> {
     findings
 }
 
-/// Functions that are too long. The formatter ends each in the column in which it began.
+/// Finds functions that are too long. This relies on rustfmt, which indents a function's closing
+/// brace like the function's first line.
 fn long_functions(file: &SourceFile) -> Vec<String> {
     let lines: Vec<&str> = file.text.lines().collect();
     let begins = |line: &str| {
@@ -68,7 +70,8 @@ fn long_functions(file: &SourceFile) -> Vec<String> {
         let indent = &line[..line.len() - line.trim_start().len()];
         let after =
             |line: &&str| line.strip_prefix(indent).is_some_and(|rest| !rest.starts_with(' '));
-        // The next line in that column that is not the end of its parameters.
+        // The function ends at the next line with the same indentation. The line that closes the
+        // parameter list does not count.
         let end =
             lines[at + 1..].iter().position(|line| after(line) && !line.trim().starts_with(')'));
         let count = end.map_or(1, |end| end + 2);
@@ -82,7 +85,8 @@ fn long_functions(file: &SourceFile) -> Vec<String> {
     findings
 }
 
-/// Results whose error is a plain `String`. Only the laboratory and tests may have them.
+/// Finds `Result` types whose error is a plain `String`. Only the laboratory and tests may use such
+/// types.
 pub(super) fn string_errors(file: &SourceFile) -> Vec<String> {
     if !is_rust(file) || is_test(file) || file.path.starts_with("lab/") {
         return Vec::new();
@@ -97,19 +101,20 @@ pub(super) fn string_errors(file: &SourceFile) -> Vec<String> {
         });
         end.is_some_and(|end| result[..end].ends_with(", String"))
     };
-    let finding =
-        |(index, _)| format!("{}:{}: an error as text (give it a type)", file.path, index + 1);
+    let finding = |(index, _)| {
+        format!("{}:{}: the error is a plain String (give it a type)", file.path, index + 1)
+    };
     code.filter(|(_, line)| is_untyped(line)).map(finding).collect()
 }
 
-/// Source files without a `//!` header.
+/// Returns a finding if a source file has no `//!` header.
 pub(super) fn header(file: &SourceFile) -> Option<String> {
     let first = file.text.lines().find(|line| !line.trim().is_empty());
     let missing = is_rust(file) && first.is_some_and(|line| !line.starts_with("//!"));
-    missing.then(|| format!("{}:1: no //! header (say what the file decides)", file.path))
+    missing.then(|| format!("{}:1: no //! header (say what the file is for)", file.path))
 }
 
-/// Paths that exist on somebody's machine only.
+/// Finds paths that exist only on one developer's machine.
 pub(super) fn machine_paths(file: &SourceFile, root: &Path) -> Vec<String> {
     let checkout = root.to_string_lossy();
     let mut findings = Vec::new();
@@ -117,14 +122,14 @@ pub(super) fn machine_paths(file: &SourceFile, root: &Path) -> Vec<String> {
         let foreign = FOREIGN.iter().any(|name| names_directory(line, name));
         if foreign || line.contains(checkout.as_ref()) {
             let number = number + 1;
-            let message = "a path of one machine (make it relative, or pass it in)";
+            let message = "a machine-specific path (make it relative, or pass it in)";
             findings.push(format!("{}:{number}: {message}", file.path));
         }
     }
     findings
 }
 
-/// Whether `line` contains `/NAME/` as the beginning of an absolute path.
+/// Returns whether `line` contains an absolute path that begins with `/NAME/`.
 fn names_directory(line: &str, name: &str) -> bool {
     line.match_indices(&format!("/{name}/")).any(|(at, _)| {
         let before = line[..at].chars().next_back();

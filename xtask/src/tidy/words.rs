@@ -43,7 +43,7 @@ const RETIRED: [(&str, &str); 33] = [
     ("processors", "CPUs"),
 ];
 
-const STORED: &str = "// Stored name.";
+const STORED: &str = " Stored name.";
 const EXTENSIONS: [&str; 8] = ["rs", "md", "toml", "ops", "js", "sh", "ps1", "service"];
 /// Files that must quote the retired words.
 const EXEMPT: [&str; 2] = ["xtask/src/tidy/words.rs", "core/src/status/older_daemons.rs"];
@@ -71,7 +71,8 @@ pub(super) fn retired(file: &SourceFile) -> Vec<String> {
     findings
 }
 
-/// The words of a line in lower case, each between two blanks. `MarkLog` and `mark_log` are two words.
+/// Returns the words of a line in lower case, each between two blanks. Names such as `MarkLog` and
+/// `mark_log` are split into their words.
 fn words_of(line: &str) -> String {
     let mut words = " ".to_owned();
     let mut previous = ' ';
@@ -98,12 +99,8 @@ mod tests {
         {
             assert_eq!(count(bad), 1, "{bad}");
         }
-        for good in [
-            "// the field `orders`",
-            "#[serde(rename = \"Solo\")]",
-            "f(\"solo\") // Stored name.",
-            "newsletter, in the order of",
-        ] {
+        let renamed = "#[serde(rename = \"Solo\")]";
+        for good in ["// the field `orders`", renamed, "solo // Stored name.", "newsletter"] {
             assert_eq!(count(good), 0, "{good}");
         }
     }

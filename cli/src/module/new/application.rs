@@ -1,4 +1,5 @@
-//! What a user says about an application: by options, or in answer to questions.
+//! The user's description of an application for `havre module new`. It comes from options or from
+//! answers to questions.
 
 use std::{
     net::IpAddr,
@@ -15,38 +16,43 @@ use crate::dialogue::Dialogue;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct OwnApplication {
-    /// All nodes run it and share the clients. Left out: a mirror, in which one node runs it.
+    /// Create a farm, in which all nodes run the application and share the clients. The default is
+    /// a mirror, in which one node runs it.
     #[arg(long, conflicts_with_all = ["directories", "write", "read"])]
     pub(super) farm: bool,
-    /// A service of systemd or of Windows; may be repeated, in the order of their start.
+    /// A systemd or Windows service of the application. May be repeated. The services start in the
+    /// order given.
     #[arg(long = "service", value_name = "NAME", value_delimiter = ',', value_parser = service)]
     #[arg(conflicts_with_all = ["start", "stop"])]
     pub(super) services: Vec<String>,
-    /// Instead of services: what starts it, in the foreground or as a daemon.
+    /// The command that starts the application, in the foreground or as a daemon. Use it instead of
+    /// --service.
     #[arg(long, value_name = "COMMAND", value_parser = command)]
     pub(super) start: Option<String>,
-    /// What stops it. Left out: its processes get SIGTERM.
+    /// The command that stops the application. By default its processes get SIGTERM.
     #[arg(long, value_name = "COMMAND", value_parser = command, requires = "start")]
     pub(super) stop: Option<String>,
-    /// A directory to replicate; may be repeated.
+    /// A directory to replicate. May be repeated.
     #[arg(long = "directory", value_name = "DIR", value_parser = directory)]
     pub(super) directories: Vec<String>,
-    /// The virtual address. Left out: it is given at the installation.
+    /// The virtual IP address. If it is omitted, it must be set when the module is installed.
     #[arg(long, value_name = "IP", value_parser = address)]
     pub(super) address: Option<IpAddr>,
-    /// A TCP port that is watched, and in a farm shared; may be repeated.
+    /// A TCP port to monitor. In a farm, connections to this port are also load-balanced. May be
+    /// repeated.
     #[arg(long = "port", value_name = "PORT", value_delimiter = ',', value_parser = port)]
     pub(super) ports: Vec<NonZeroU16>,
-    /// A process that must run, as `ps -e` names it; may be repeated.
+    /// A process that must be running, named as in `ps -e`. May be repeated.
     #[arg(long = "process", value_name = "NAME", value_parser = process)]
     pub(super) processes: Vec<String>,
-    /// What succeeds while the application answers; it reveals one that hangs.
+    /// A command that succeeds as long as the application responds. Havre runs it to detect a hang.
     #[arg(long, value_name = "COMMAND", value_parser = command)]
     pub(super) check: Option<String>,
-    /// For `lab try`: what stores the number $N, and succeeds only when it is durable.
+    /// A command that stores the number $N in the application, for `havre lab try`. It must succeed
+    /// only after the number is durable.
     #[arg(long, value_name = "COMMAND", value_parser = command, requires = "read")]
     pub(super) write: Option<String>,
-    /// For `lab try`: what prints all stored numbers, one a line.
+    /// A command that prints all stored numbers, one on each line, for `havre lab try`.
     #[arg(long, value_name = "COMMAND", value_parser = command, requires = "write")]
     pub(super) read: Option<String>,
 }
@@ -59,7 +65,8 @@ impl OwnApplication {
         if self.farm { ServiceMode::Farm } else { ServiceMode::Mirror }
     }
 
-    /// The address of a farm on Windows belongs to a load balancer.
+    /// Returns whether the module has a virtual IP address. A farm on Windows has none, because a
+    /// load balancer holds its address.
     pub(super) const fn has_address(&self) -> bool {
         !self.farm || cfg!(unix)
     }
@@ -68,13 +75,17 @@ impl OwnApplication {
         !self.services.is_empty() || self.start.is_some()
     }
 
-    /// Asks for what the options left open, and refuses what no module can be made of.
+    /// Asks for the values that the options did not supply. Fails if the values are not enough to
+    /// create a module.
     pub(super) fn complete(&mut self, dialogue: Dialogue) -> Result<()> {
         if dialogue == Dialogue::Asking {
             self.ask_how_it_runs()?;
             self.ask_how_it_is_checked()?;
         }
-        ensure!(self.can_start(), "say what runs the application, with --service or --start");
+        ensure!(
+            self.can_start(),
+            "specify how to start the application, with --service or --start"
+        );
         if self.farm {
             ensure!(!self.ports.is_empty(), "name the ports that the farm shares, with --port");
         } else {
@@ -94,12 +105,16 @@ impl OwnApplication {
             self.farm = Dialogue::Asking.until("Mirror or farm", "--farm", "mirror", is_farm)?;
         }
         while cfg!(windows) && self.services.is_empty() {
-            several(&mut self.services, "Service of Windows", service)?;
+            several(&mut self.services, "Windows service", service)?;
         }
-        several(&mut self.services, "Service of systemd (Enter: a command instead)", service)?;
+        several(&mut self.services, "systemd service (Enter: use a command instead)", service)?;
         if self.services.is_empty() {
-            self.start = Some(needed("Command that starts it", command)?);
-            optional(&mut self.stop, "Command that stops it (Enter: SIGTERM)", command)?;
+            self.start = Some(needed("Command that starts the application", command)?);
+            optional(
+                &mut self.stop,
+                "Command that stops the application (Enter: SIGTERM)",
+                command,
+            )?;
         }
         while !self.farm && self.directories.is_empty() {
             several(&mut self.directories, "Directory to replicate", directory)?;
@@ -110,17 +125,21 @@ impl OwnApplication {
         if !self.has_address() {
             return Ok(());
         }
-        optional(&mut self.address, "Virtual address (Enter: given at the installation)", address)
+        optional(&mut self.address, "Virtual IP address (Enter: set it at installation)", address)
     }
 
     fn ask_how_it_is_checked(&mut self) -> Result<()> {
         several(&mut self.ports, "TCP port to watch (Enter: none)", port)?;
         several(&mut self.processes, "Process to watch (Enter: none)", process)?;
-        optional(&mut self.check, "Command that succeeds while it answers (Enter: none)", command)?;
+        optional(
+            &mut self.check,
+            "Command that succeeds while the application responds (Enter: none)",
+            command,
+        )?;
         if self.farm || self.write.is_some() || cfg!(windows) {
             return Ok(());
         }
-        say("`havre lab try` looks for lost data with a client that talks to $VIRTUAL_IP.")?;
+        say("`havre lab try` checks for lost data with a client that connects to $VIRTUAL_IP.")?;
         optional(&mut self.write, "Command that stores the number $N (Enter: later)", command)?;
         if self.write.is_some() {
             self.read = Some(needed("Command that prints all stored numbers", command)?);
@@ -160,8 +179,8 @@ fn service(text: &str) -> Answer<String> {
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
     let fits = plain && !name.is_empty() && !name.starts_with('-');
     fits.then(|| name.to_owned()).ok_or(either(
-        "name one service, as `systemctl list-unit-files` does",
-        "name one service, as `Get-Service` does under Name",
+        "give the name of one service, as shown by `systemctl list-unit-files`",
+        "give the name of one service, as shown by `Get-Service` under Name",
     ))
 }
 
@@ -188,11 +207,11 @@ fn port(text: &str) -> Answer<NonZeroU16> {
 }
 
 fn process(text: &str) -> Answer<String> {
-    // Linux keeps 15 bytes of a name (proc_pid_comm(5)).
+    // Linux stores only the first 15 bytes of a process name (proc_pid_comm(5)).
     let fits = (1..=either(15, 63)).contains(&text.len())
         && !text.contains(|c: char| is_separator(c) || c.is_control());
     fits.then(|| text.to_owned()).ok_or(either(
-        "name it as `ps -e` does: no path, the first 15 letters",
-        "name it as `tasklist` does: no path",
+        "give the name as `ps -e` shows it: without a path, and only the first 15 characters",
+        "give the name as `tasklist` shows it: without a path",
     ))
 }

@@ -1,11 +1,11 @@
 # shellcheck shell=sh
-# Runs start_command and stop_command in the place of a service; services.sh reads this.
+# Runs start_command and stop_command instead of a service. services.sh sources this file.
 
-# The <var> of userconfig.xml that start_command and stop_command get.
+# The <var> variables of userconfig.xml that are passed to start_command and stop_command.
 VARIABLES="@VARIABLES@"
 
-# start_command runs as a transient service, which lasts while any of its processes does. So it may
-# stay in the foreground or leave a daemon behind, and no process outlives a stop.
+# start_command runs as a transient service, which stays active while any of its processes runs.
+# The command may therefore stay in the foreground or start a daemon, and a stop ends all processes.
 service_start() {
     unit=$1
     set --
@@ -14,11 +14,11 @@ service_start() {
     done
     ! [ -e "$SAFEUSERBIN/stop_command" ] ||
         set -- "$@" --property=ExecStop="-\"$SAFEUSERBIN/stop_command\""
-    # Before=: when the machine shuts down, Havre is the one that stops it.
+    # Before= ensures that Havre, and not systemd, stops the application at shutdown.
     systemd-run --quiet --collect --unit="$unit" --service-type=exec --property=ExitType=cgroup \
         --property=Before=havre.service --property=TimeoutStopSec="$STOP_LIMIT_S" \
         "$@" "$SAFEUSERBIN/start_command" || return
-    # Without a check, only a moment's wait shows a command that fails at once.
+    # If there is no check, wait briefly to detect a command that fails immediately.
     [ -e "$SAFEUSERBIN/check_command" ] || sleep 1
     wait_until "$START_LIMIT_S" answers_or_is_gone "$unit" && service_is_active "$unit"
 }

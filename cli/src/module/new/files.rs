@@ -1,6 +1,7 @@
-//! Makes the module of one application out of a generic module.
+//! Creates the module for one application by adapting a generic module.
 //!
-//! Each command of the user is a script of its own, so that its text needs no quoting.
+//! Each command that the user supplies becomes a separate script, so that its text needs no
+//! quoting.
 
 use anyhow::Result;
 use havre_runtime::packages::{
@@ -10,7 +11,7 @@ use havre_runtime::packages::{
 
 use super::{OwnApplication, configuration, trial};
 
-/// The transient service in which a start command runs.
+/// The user's start command runs as a transient systemd service with this name.
 const COMMAND_SERVICE: &str = "havre-app-%SAFEMODULE%";
 
 pub(super) fn adapted(mut package: Package, name: &str, own: &OwnApplication) -> Result<Package> {
@@ -33,23 +34,27 @@ pub(super) fn adapted(mut package: Package, name: &str, own: &OwnApplication) ->
     Ok(package)
 }
 
-/// File, purpose and text of each command that was given.
+/// Returns the script path, the purpose and the text of each command that the user supplied.
 fn commands(own: &OwnApplication) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
     let all = [
         ("bin/start_command", "starts the application, as root", &own.start),
-        ("bin/stop_command", "stops it; processes that are left get SIGTERM", &own.stop),
-        ("bin/check_command", "succeeds while the application answers", &own.check),
+        (
+            "bin/stop_command",
+            "stops the application; any remaining processes get SIGTERM",
+            &own.stop,
+        ),
+        ("bin/check_command", "succeeds while the application responds", &own.check),
     ];
     all.into_iter().filter_map(|(path, purpose, command)| Some((path, purpose, command.as_ref()?)))
 }
 
-/// Macros for a list of values: `PORT`, `PORT2`, `PORT3`.
+/// Returns a numbered macro for each value, such as `PORT`, `PORT2` and `PORT3`.
 fn numbered(name: &str, values: &[impl ToString]) -> Vec<(String, String)> {
     let names = [name.to_owned()].into_iter().chain((2..).map(|number| format!("{name}{number}")));
     names.zip(values.iter().map(ToString::to_string)).collect()
 }
 
-/// The macros that the user's commands get as variables.
+/// Returns the macros that the user's commands get as environment variables.
 fn macros(own: &OwnApplication) -> Vec<(String, String)> {
     let address = own.address.map_or("VIRTUAL_IP_TO_BE_DEFINED".to_owned(), |ip| ip.to_string());
     let address = Vec::from_iter(own.has_address().then(|| ("VIRTUAL_IP".to_owned(), address)));
@@ -88,7 +93,8 @@ pub(super) fn userconfig(generic: &str, own: &OwnApplication) -> Result<String> 
 }
 
 fn add_checkers(text: &mut String, own: &OwnApplication) {
-    // A farm's address does not name one node.
+    // In a farm, check the loopback address. A connection to the virtual IP address could reach any
+    // node.
     let (role, address) = if own.farm { ("both", "127.0.0.1") } else { ("prim", "%VIRTUAL_IP%") };
     for (port, _) in numbered("PORT", &own.ports) {
         let ident = port.to_lowercase();
@@ -108,7 +114,7 @@ fn add_checkers(text: &mut String, own: &OwnApplication) {
     }
 }
 
-/// Puts lines before the last line with that tag.
+/// Inserts `lines` before the last line that contains `tag`.
 fn insert(text: &mut String, tag: &str, lines: &str) {
     let at = text.rfind(tag).and_then(|at| text[..at].rfind('\n'));
     text.insert_str(at.expect("the generic modules have this tag"), &format!("\n{lines}"));
@@ -119,8 +125,8 @@ fn readme(name: &str, own: &OwnApplication) -> String {
         true => ("A farm: every node runs the application", "havre -H \"*\" start -m @NAME@"),
         false => (
             "A mirror: one node runs the application, and its files are replicated to the other",
-            "havre prim -m @NAME@      # on the node whose files are right\n\
-             havre second -m @NAME@    # on the other: its files are replaced",
+            "havre prim -m @NAME@      # on the node that has the correct data\nhavre second -m \
+             @NAME@    # on the other node, whose files are replaced",
         ),
     };
     let rows = commands(own).map(|(path, purpose, _)| format!("| `{path}` | {purpose} |\n"));

@@ -1,4 +1,4 @@
-//! The folder `try` of a new module, which `havre lab try` reads.
+//! Generates the `try` folder of a new module, which `havre lab try` reads.
 
 use serde_json::json;
 
@@ -8,19 +8,20 @@ pub(super) const CASES: &str = "try/try.toml";
 
 const PREPARE: &str = r#"#!/bin/sh
 # Runs as root on each node of the laboratory before the module is installed, with the argument
-# "first" or "second". The nodes have the programs of this machine. Add here what else the
-# application needs: its user, its first data, an account for the client.
+# "first" or "second". The nodes have the same programs as this machine. Add anything else that the
+# application needs here, such as its user, its initial data or an account for the client.
 set -e
 "#;
 const CLIENT_HEAD: &str = r#"#!/bin/sh
-# The client of `havre lab try`. It runs on a third machine, with each macro as a variable.
-#   write N   stores the number, and succeeds only when the application says that it is durable
-#   read      prints all stored numbers, one a line
-#   ask       instead of those, in a farm or with client = "ask" in try.toml: succeeds if served
+# The client of `havre lab try`. It runs on a third machine, and gets each macro as a variable.
+#   write N   stores the number, and succeeds only when the application confirms that it is durable
+#   read      prints all stored numbers, one on each line
+#   ask       succeeds if the application responds; replaces write and read in a farm, or if
+#             try.toml has client = "ask"
 export N="${2:-}"
 case $1 in
 "#;
-const NO_CHECK: &str = "no command checks that the application answers (--check)";
+const NO_CHECK: &str = "no command checks that the application responds (--check)";
 const CONNECT: &str = r#"exec bash -c ': <"/dev/tcp/$VIRTUAL_IP/$PORT"'"#;
 const UNWRITTEN: &str = r#"echo "fill in the command for \"$1\" in try/client" >&2; exit 1"#;
 
@@ -28,16 +29,20 @@ pub(super) fn files(name: &str, own: &OwnApplication) -> Vec<(&'static str, Stri
     vec![(CASES, cases(name, own)), ("try/prepare", PREPARE.into()), ("try/client", client(own))]
 }
 
-/// What `lab try` cannot show with these files, and what to fill in.
+/// Returns notes for the user. They say what `havre lab try` cannot test with the generated files,
+/// and what the user must fill in.
 pub(super) fn gaps(own: &OwnApplication) -> Vec<String> {
     let mut gaps = Vec::new();
     if own.check.is_none() {
-        gaps.push(format!("a hang is neither found nor tried: {NO_CHECK}"));
+        gaps.push(format!("a hang is neither detected nor tested: {NO_CHECK}"));
     }
     if !own.farm && own.write.is_none() {
         gaps.push(String::from(match only_asks(own) {
-            true => "lost data are not looked for: try/client only connects; see its comment",
-            false => "before you try it, fill in `write` and `read` in try/client",
+            true => {
+                "data loss is not tested, because try/client only connects; see the comment \
+                in that file"
+            }
+            false => "before you try the module, fill in `write` and `read` in try/client",
         }));
     }
     gaps
@@ -50,7 +55,7 @@ const fn only_asks(own: &OwnApplication) -> bool {
 fn cases(name: &str, own: &OwnApplication) -> String {
     let mut text = format!("[[case]]\nname = \"{name}\"\napplication = \"{name}\"\n");
     if !own.processes.is_empty() {
-        // A list of strings is the same in JSON and in TOML.
+        // A list of strings has the same syntax in JSON and in TOML.
         text += &format!("processes = {}\n", json!(own.processes));
     }
     if only_asks(own) && !own.farm {

@@ -1,4 +1,4 @@
-//! Makes the module of one application out of a generic module for Windows.
+//! Creates the module for one application by adapting a generic module for Windows.
 
 use anyhow::{Result, ensure};
 use havre_runtime::{
@@ -17,14 +17,15 @@ pub(super) fn adapted(mut package: Package, name: &str, own: &OwnApplication) ->
     ensure!(own.write.is_none(), "--write and --read are for `havre lab try`, which needs Linux");
     ensure!(
         own.has_address() || own.address.is_none(),
-        "a farm on Windows has no virtual address: leave out --address, and use a load balancer"
+        "a farm on Windows has no virtual IP address: leave out --address, and use a load balancer"
     );
     let mut texts = vec![
         (CONFIGURATION, userconfig(&configuration(&package), own)?),
         ("README.md", readme(name, own)),
     ];
     if let Some(command) = &own.check {
-        // cmd.exe reads a script in the code page that is set at that moment.
+        // Switch to UTF-8 for a non-ASCII command, because cmd.exe reads a script in the current
+        // code page.
         let page = if command.is_ascii() { "" } else { "chcp 65001 >nul\n" };
         let text = format!("@echo off\n{page}{command}\nexit /b %errorlevel%\n");
         texts.push(("bin/check_command.cmd", text.replace('\n', "\r\n")));
@@ -45,8 +46,9 @@ fn readme(name: &str, own: &OwnApplication) -> String {
         false => format!("{adopt}havre prim -m {name}\nhavre -H OTHER second -m {name}"),
     };
     format!(
-        "# {name}\n\nInstall the application on every node, stop it, and set the start of its \
-         services to Manual.\nThen, on a node whose data are right:\n\n```powershell\n\
-         havre module install {name}{values}\nhavre module config -m {name}\n{start}\n```\n"
+        "# {name}\n\nInstall the application on every node, stop it, and set the startup type of \
+         its services to Manual.\nThen, on a node that has the correct \
+         data:\n\n```powershell\nhavre module install {name}{values}\nhavre module config -m \
+         {name}\n{start}\n```\n"
     )
 }

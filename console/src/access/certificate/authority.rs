@@ -1,8 +1,9 @@
-//! The authority that people tell their browsers to trust. Its name constraints (RFC 5280,
-//! 4.2.1.10) allow the cluster's own names and addresses only, so it cannot vouch for other sites.
+//! The console's CA (certificate authority), which users add to their browsers. Its name
+//! constraints (RFC 5280, 4.2.1.10) allow only the cluster's own names and addresses, so it cannot
+//! be used to impersonate other sites.
 //!
-//! A node that finds no authority makes one, since it must serve while it is alone. When nodes
-//! meet, the oldest wins: that is the one which browsers may already trust.
+//! A node that finds no CA creates one, because it must serve browsers even when it is alone. When
+//! nodes exchange their settings, the oldest CA wins, because browsers may already trust it.
 
 use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, time::Duration};
 
@@ -20,19 +21,22 @@ use crate::{
 };
 
 const PREFIX: &str = "authority/";
-/// Sealed, because a lost machine may read and write the settings until a change of keys is over.
+/// The CA is sealed (encrypted and authenticated) with a key that is derived from the cluster key
+/// and this string. Sealing is needed because a lost machine can read and write the shared settings
+/// until a key change is complete.
 const PURPOSE: &str = "havre console authority 1";
 const AUTHORITY_YEARS: i32 = 20;
-/// Apple's systems refuse more than 825 (support.apple.com/103769).
+/// Apple's systems refuse certificates that are valid for more than 825 days
+/// (support.apple.com/103769).
 const CERTIFICATE_DAYS: u64 = 800;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ConsoleCa {
-    /// Grows when people ask for a new authority; counts before the age.
+    /// Increases when an administrator renews the CA. A higher generation wins regardless of age.
     pub(super) generation: u32,
     pub(super) made_ms: u64,
     pub(crate) name: String,
-    /// What its constraints allow.
+    /// The hosts that the name constraints allow.
     pub(crate) hosts: BTreeSet<String>,
     pub(crate) files: CertificateFiles,
 }
@@ -42,7 +46,8 @@ impl ConsoleCa {
         Self::with_key(&KeyPair::generate()?, hosts, now_ms)
     }
 
-    /// The same authority for further hosts. Only for one that no browser knows yet.
+    /// Returns the same CA with further hosts allowed. Use this only for a CA that no browser has
+    /// imported yet.
     pub(super) fn widened(self, hosts: &BTreeSet<String>) -> Result<Self, AccessError> {
         Self::with_key(&KeyPair::from_pem(&self.files.key)?, &self.hosts | hosts, self.made_ms)
     }
@@ -66,8 +71,9 @@ impl ConsoleCa {
         params
     }
 
-    /// Hosts outside the constraints are left out: browsers let people pass a wrong name, but not
-    /// a certificate that breaks its constraints.
+    /// Issues a server certificate. Hosts outside the name constraints are omitted. A browser then
+    /// reports a name mismatch for such a host, which the user can bypass. A violated constraint
+    /// could not be bypassed.
     pub(super) fn issue(
         &self,
         hosts: &BTreeSet<String>,
@@ -75,7 +81,7 @@ impl ConsoleCa {
     ) -> Result<CertificateFiles, AccessError> {
         let mut params = CertificateParams::new(Vec::from_iter(hosts & &self.hosts))?;
         params.distinguished_name.push(DnType::CommonName, "Havre server");
-        // Two days back, for browsers whose clock is behind.
+        // Backdate by two days, for browsers whose clock is behind.
         let begin = Duration::from_millis(now_ms.saturating_sub(2 * DAY_MS));
         params.not_before = date_time_ymd(1970, 1, 1) + begin;
         params.not_after = params.not_before + Duration::from_millis(CERTIFICATE_DAYS * DAY_MS);
@@ -100,7 +106,8 @@ impl ConsoleCa {
         own: &ClusterMembership,
         shared: &SharedSettings,
     ) -> Result<(), AccessError> {
-        // A clock that shows a time before the bundle was made is wrong, and must not win by it.
+        // If the CA seems older than the cluster's own keys, the clock was wrong when the CA was
+        // created. Such a CA must not win as the oldest.
         let made_ms = if self.made_ms < own.run_floor() { u64::MAX } else { self.made_ms };
         let sealed = ClusterSeal::new(own, PURPOSE).close(&Self { made_ms, ..self.clone() });
         Ok(shared.set(&format!("{PREFIX}{}", self.name), &sealed).await?)
@@ -115,7 +122,8 @@ fn constraints(hosts: &BTreeSet<String>) -> NameConstraints {
         }
         Err(_) => GeneralSubtree::DnsName(host.clone()),
     };
-    // A name allows all below it, and a server may be called like a top-level domain: `app`.
+    // A permitted name also permits its subdomains. If a server's name could be a top-level domain,
+    // such as `app`, exclude those subdomains.
     let is_word = |host: &&String| host.chars().all(|c| c.is_ascii_alphabetic());
     let below = hosts.iter().filter(is_word).map(|host| format!(".{host}"));
     let unused = below.filter(|end| !hosts.iter().any(|host| host.ends_with(end)));

@@ -1,4 +1,4 @@
-//! Which authority is in force, what it can vouch for, and when certificates are replaced.
+//! Tests which CA is in force, which hosts it can certify, and when certificates are replaced.
 
 use anyhow::Result;
 use havre_runtime::network::cluster;
@@ -27,7 +27,7 @@ fn is_trusted(authority: &ConsoleCa, shown: &ShownCertificate) -> Result<bool> {
 }
 
 #[test]
-fn the_authority_neither_does_nor_can_vouch_for_other_sites() -> Result<()> {
+fn the_ca_cannot_certify_other_sites() -> Result<()> {
     let authority = ConsoleCa::create(set(&["app", "192.0.2.1"]), now_ms())?;
     for other in ["bank.example", "bank.app", "192.0.2.3", "2001:db8::1"] {
         let hosts = set(&["app", other]);
@@ -40,7 +40,7 @@ fn the_authority_neither_does_nor_can_vouch_for_other_sites() -> Result<()> {
 }
 
 #[test]
-fn a_certificate_is_replaced_before_its_end_and_after_a_wrong_clock() -> Result<()> {
+fn a_certificate_is_replaced_before_it_expires_and_after_a_wrong_clock() -> Result<()> {
     let (hosts, now) = (set(&["app"]), now_ms());
     let authority = ConsoleCa::create(hosts.clone(), now)?;
     for (made, will_do) in [(-700, true), (-750, false), (30, false)] {
@@ -51,7 +51,7 @@ fn a_certificate_is_replaced_before_its_end_and_after_a_wrong_clock() -> Result<
 }
 
 #[tokio::test]
-async fn a_replaced_node_leaves_the_authority_in_force_and_new_keys_retire_it() -> Result<()> {
+async fn the_ca_survives_a_node_replacement_but_not_a_key_change() -> Result<()> {
     let (dir, own) = (tempfile::tempdir()?, member()?);
     let shared = SharedSettings::open(dir.path(), &own)?;
     let in_force = |own| ConsoleCa::in_force(own, &shared).map(|one| one.name);

@@ -1,5 +1,5 @@
-//! One question to the directory: find the person's entry, prove the password with that entry, and
-//! follow the groups upwards.
+//! Looks up a user's role in the LDAP directory: finds the user's entry, verifies the password by
+//! binding as that entry, and follows nested group memberships.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -13,11 +13,12 @@ use crate::{access::AccessError, visit::AccountRole};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const NAME_BYTES_MAX: usize = 128;
-/// About as many as Active Directory allows a person.
+/// The maximum number of groups that a lookup follows. Active Directory has about the same limit
+/// for the groups of one user.
 const GROUPS_MAX: usize = 1_024;
 /// RFC 4511, appendix A.
 const INVALID_CREDENTIALS: u32 = 49;
-/// Asks for no attribute (RFC 4511, 4.5.1.8).
+/// The attribute list that requests no attributes (RFC 4511, 4.5.1.8).
 const NAMES_ONLY: [&str; 1] = ["1.1"];
 
 impl From<LdapError> for AccessError {
@@ -32,10 +33,12 @@ pub(super) async fn role_of(
     password: &str,
 ) -> Result<AccountRole, AccessError> {
     let tls = settings.checked().await?;
-    // In the command log, bars part the columns and a comma parts name and address.
+    // Refuse `|` and `,`, because the command log uses `|` between columns and `,` between name and
+    // address.
     let is_odd =
         name.len() > NAME_BYTES_MAX || name.contains(|c: char| c.is_control() || "|,".contains(c));
-    // Servers take an empty password for a visit without a name, and agree (RFC 4513, 5.1.2).
+    // Refuse an empty password, because servers treat it as an unauthenticated bind and report
+    // success (RFC 4513, 5.1.2).
     if password.is_empty() || password.contains('\0') || name.is_empty() || is_odd {
         return Err(AccessError::WrongPassword);
     }
@@ -79,7 +82,8 @@ async fn ask(
     let [person] = &search(ldap, base, &person_filter(name, domain)).await?[..] else {
         return Err(DirectoryError::NotFound.into());
     };
-    // Also after the bind above: that may have been a namesake in another domain.
+    // Bind as this entry even if the bind above succeeded. That bind may have matched a user who
+    // has the same name but belongs to another domain.
     bind(ldap, person, password, AccessError::WrongPassword).await?;
     bind_reader(ldap, settings).await?;
     let groups = groups_of(ldap, base, person).await?;
@@ -113,7 +117,9 @@ async fn search(ldap: &mut Ldap, base: &str, filter: &str) -> Result<Vec<String>
     Ok(entries.into_iter().map(|entry| SearchEntry::construct(entry).dn).collect())
 }
 
-/// For `anna`, `anna@example.org` and `EXAMPLE\anna`. Servers ignore attributes that they lack.
+/// Returns a search filter that accepts the name forms `anna`, `anna@example.org` and
+/// `EXAMPLE\anna`. If the filter names an attribute that a server does not have, the server ignores
+/// it.
 fn person_filter(name: &str, domain: &str) -> String {
     let short = match (name.split_once('\\'), name.rsplit_once('@')) {
         (Some((_, short)), _) => short,
@@ -124,7 +130,8 @@ fn person_filter(name: &str, domain: &str) -> String {
     format!("(|(uid={short})(sAMAccountName={short})(userPrincipalName={name}))")
 }
 
-/// The groups that an entry names or that name it, and theirs in turn; they may form a circle.
+/// Returns all groups of an entry, including nested groups. It follows both `memberOf` and
+/// `member`, and tolerates cycles.
 async fn groups_of(
     ldap: &mut Ldap,
     base: &str,
@@ -134,7 +141,7 @@ async fn groups_of(
     while let Some(member) = open.pop().filter(|_| groups.len() < GROUPS_MAX) {
         let filter = format!("(|(member={0})(uniqueMember={0}))", ldap_escape(&member));
         let mut above = search(ldap, base, &filter).await?;
-        // A group of another domain cannot be read here, which is no failure.
+        // A group in another domain cannot be read from this server, which is not an error.
         for entry in ldap.search(&member, Scope::Base, "(objectClass=*)", ["memberOf"]).await?.0 {
             above.extend(SearchEntry::construct(entry).attrs.into_values().flatten());
         }
@@ -143,7 +150,8 @@ async fn groups_of(
     Ok(groups)
 }
 
-/// People type `CN=Admins, DC=example` for `cn=admins,dc=example`.
+/// Normalises a DN for comparison, because users type `CN=Admins, DC=example` for
+/// `cn=admins,dc=example`.
 fn comparable(name: &str) -> String {
     let mut whole = String::new();
     for part in name.trim().split_inclusive(',') {

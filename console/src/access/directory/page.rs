@@ -1,4 +1,4 @@
-//! The form for company accounts, with its test.
+//! The form that configures and tests company accounts (LDAP).
 
 use axum::{Form, routing::get};
 use maud::{Markup, html};
@@ -102,7 +102,9 @@ async fn show(visit: Visit) -> Markup {
 async fn take(visit: Visit, Form(form): Form<DirectoryForm>) -> FormResult {
     let (l, DirectoryForm { button, seen, mut settings, trial }) = (visit.language, form);
     let old: DirectorySettings = visit.console.shared.get(KEY).unwrap_or_default();
-    // The stored password is never shown, and never sent to another server.
+    // The stored password is never displayed, so an empty field means "keep it". Keep the password
+    // only if the servers and the account are unchanged, so that it is never sent to another
+    // server.
     let is_same = (&old.servers, &old.reader) == (&settings.servers, &settings.reader);
     if is_same && settings.reader_password.is_empty() {
         settings.reader_password = old.reader_password;

@@ -1,124 +1,138 @@
-//! The words about company accounts.
+//! The texts about company accounts (LDAP).
 
 crate::words::words! {
     title()
         "Company accounts (LDAP, Active Directory)" "Comptes d’entreprise (LDAP, Active Directory)"
         "Firmenkonten (LDAP, Active Directory)" "Cuentas de empresa (LDAP, Active Directory)";
     introduction()
-        "Members of the groups below sign in with their company password. Havre’s own accounts \
-         go on working, also when the directory is down. Saving signs all company accounts out."
-        "Les membres des groupes ci-dessous se connectent avec leur mot de passe d’entreprise. \
-         Les comptes de Havre restent valables, même si l’annuaire est en panne. Enregistrer \
-         déconnecte tous les comptes d’entreprise."
-        "Mitglieder der Gruppen unten melden sich mit ihrem Firmenpasswort an. Havres eigene \
-         Konten gelten weiter, auch wenn das Verzeichnis ausfällt. Speichern meldet alle \
-         Firmenkonten ab."
-        "Los miembros de los grupos de abajo entran con su contraseña de empresa. Las cuentas de \
-         Havre siguen valiendo, aunque falle el directorio. Guardar cierra la sesión de todas las \
-         cuentas de empresa.";
+        "Members of the groups below can sign in with their company password. Local Havre \
+         accounts keep working, even if the directory is down. Saving signs out all company \
+         accounts."
+        "Les membres des groupes ci-dessous peuvent se connecter avec leur mot de passe \
+         d’entreprise. Les comptes locaux de Havre restent utilisables, même si l’annuaire est en \
+         panne. L’enregistrement déconnecte tous les comptes d’entreprise."
+        "Mitglieder der folgenden Gruppen können sich mit ihrem Firmenpasswort anmelden. Lokale \
+         Havre-Konten funktionieren weiterhin, auch wenn das Verzeichnis ausfällt. Beim Speichern \
+         werden alle Firmenkonten abgemeldet."
+        "Los miembros de los grupos siguientes pueden iniciar sesión con su contraseña de \
+         empresa. Las cuentas locales de Havre siguen funcionando aunque falle el directorio. Al \
+         guardar se cierran las sesiones de todas las cuentas de empresa.";
     servers()
         "Directory servers" "Serveurs d’annuaire" "Verzeichnisserver" "Servidores de directorio";
     servers_help()
-        "ldaps://dc1.example.org, or ldap://… for StartTLS. Separate several by spaces."
-        "ldaps://dc1.example.org, ou ldap://… pour StartTLS. Séparez-les par des espaces."
-        "ldaps://dc1.example.org, oder ldap://… für StartTLS. Mehrere durch Leerzeichen trennen."
-        "ldaps://dc1.example.org, o ldap://… para StartTLS. Sepárelos con espacios.";
+        "ldaps://dc1.example.org, or ldap://… for StartTLS. Separate servers with spaces."
+        "ldaps://dc1.example.org, ou ldap://… pour StartTLS. Séparez les serveurs par des espaces."
+        "ldaps://dc1.example.org oder ldap://… für StartTLS. Trennen Sie mehrere Server durch \
+         Leerzeichen."
+        "ldaps://dc1.example.org, o ldap://… para StartTLS. Separe los servidores con espacios.";
     authority()
-        "Their certificate authority (PEM)" "Leur autorité de certification (PEM)"
-        "Deren Zertifizierungsstelle (PEM)" "Su autoridad de certificación (PEM)";
+        "CA certificate of the directory (PEM)" "Certificat de l’AC de l’annuaire (PEM)"
+        "CA-Zertifikat des Verzeichnisses (PEM)" "Certificado de CA del directorio (PEM)";
     authority_help()
-        "Leave it empty if your servers already trust it."
-        "Laissez vide si vos serveurs lui font déjà confiance."
-        "Leer lassen, wenn Ihre Server ihr schon vertrauen."
-        "Déjelo vacío si sus servidores ya confían en ella.";
+        "Leave empty if your servers already trust this CA."
+        "Laissez vide si vos serveurs font déjà confiance à cette AC."
+        "Leer lassen, wenn Ihre Server dieser CA bereits vertrauen."
+        "Déjelo vacío si sus servidores ya confían en esta CA.";
     base() "Search base" "Base de recherche" "Suchbasis" "Base de búsqueda";
     domain()
-        "Domain (Active Directory only)" "Domaine (Active Directory seulement)"
-        "Domäne (nur Active Directory)" "Dominio (solo Active Directory)";
+        "Domain (Active Directory only)" "Domaine (Active Directory uniquement)"
+        "Domäne (nur Active Directory)" "Dominio (únicamente Active Directory)";
     example(value)
         "For example {value}" "Par exemple {value}" "Zum Beispiel {value}" "Por ejemplo {value}";
     reader() "Search account" "Compte de recherche" "Suchkonto" "Cuenta de búsqueda";
     reader_help()
-        "Not needed with a domain, or if anybody may search."
-        "Inutile avec un domaine, ou si la recherche est ouverte à tous."
-        "Nicht nötig mit einer Domäne, oder wenn jeder suchen darf."
-        "No hace falta con un dominio, o si cualquiera puede buscar.";
+        "Not needed if a domain is set, or if anonymous search is allowed."
+        "Inutile si un domaine est indiqué ou si la recherche anonyme est autorisée."
+        "Nicht nötig, wenn eine Domäne angegeben oder die anonyme Suche erlaubt ist."
+        "No es necesaria si se indica un dominio o se permite la búsqueda anónima.";
     reader_password()
         "Password of the search account" "Mot de passe du compte de recherche"
         "Passwort des Suchkontos" "Contraseña de la cuenta de búsqueda";
     password_kept()
-        "Empty keeps the stored one, unless servers or search account change."
-        "Vide, l’ancien est conservé, sauf si les serveurs ou le compte changent."
-        "Leer behält das gespeicherte, außer wenn Server oder Suchkonto sich ändern."
-        "Vacía conserva la guardada, salvo que cambien los servidores o la cuenta.";
+        "Leave empty to keep the stored password. Enter it again if you change the servers or the \
+         search account."
+        "Laissez vide pour conserver le mot de passe enregistré. Ressaisissez-le si vous changez \
+         de serveurs ou de compte de recherche."
+        "Leer lassen, um das gespeicherte Passwort zu behalten. Geben Sie es erneut ein, wenn Sie \
+         Server oder Suchkonto ändern."
+        "Déjela vacía para conservar la contraseña guardada. Vuelva a escribirla si cambia los \
+         servidores o la cuenta de búsqueda.";
     group(role)
         "Group for the role “{role}”" "Groupe du rôle « {role} »"
         "Gruppe für die Rolle „{role}“" "Grupo del rol «{role}»";
     try_with()
-        "Try it with a company account" "Essayez avec un compte d’entreprise"
-        "Mit einem Firmenkonto ausprobieren" "Pruébelo con una cuenta de empresa";
+        "Test with a company account" "Tester avec un compte d’entreprise"
+        "Mit einem Firmenkonto testen" "Probar con una cuenta de empresa";
     test() "Test" "Tester" "Testen" "Probar";
     save() "Save" "Enregistrer" "Speichern" "Guardar";
     remove()
         "Stop using the directory" "Ne plus utiliser l’annuaire"
         "Verzeichnis nicht mehr verwenden" "Dejar de usar el directorio";
     works(name, role)
-        "It works: {name} gets the role “{role}”."
-        "Cela fonctionne : {name} obtient le rôle « {role} »."
-        "Es funktioniert: {name} erhält die Rolle „{role}“."
-        "Funciona: {name} obtiene el rol «{role}».";
+        "Test successful: {name} gets the role “{role}”."
+        "Test réussi : {name} obtient le rôle « {role} »."
+        "Test erfolgreich: {name} erhält die Rolle „{role}“."
+        "Prueba correcta: {name} obtiene el rol «{role}».";
     bad_servers(most)
-        "Set 1 to {most} directory servers, each as ldaps://NAME or ldap://NAME."
+        "Enter 1 to {most} directory servers, each as ldaps://NAME or ldap://NAME."
         "Indiquez de 1 à {most} serveurs d’annuaire, sous la forme ldaps://NOM ou ldap://NOM."
-        "Nennen Sie 1 bis {most} Verzeichnisserver, jeweils als ldaps://NAME oder ldap://NAME."
+        "Geben Sie 1 bis {most} Verzeichnisserver an, jeweils als ldaps://NAME oder ldap://NAME."
         "Indique de 1 a {most} servidores de directorio, como ldaps://NOMBRE o ldap://NOMBRE.";
     incomplete()
-        "Give the search base and at least one group in full, as cn=staff,dc=example,dc=org."
-        "Indiquez en entier la base et au moins un groupe, comme cn=staff,dc=example,dc=org."
-        "Nennen Sie Suchbasis und mindestens eine Gruppe vollständig, wie \
+        "Enter the search base and at least one group as full DNs, such as \
          cn=staff,dc=example,dc=org."
-        "Indique completos la base y al menos un grupo, como cn=staff,dc=example,dc=org.";
+        "Indiquez le DN complet de la base de recherche et d’au moins un groupe, par exemple \
+         cn=staff,dc=example,dc=org."
+        "Geben Sie die Suchbasis und mindestens eine Gruppe als vollständigen DN an, z. B. \
+         cn=staff,dc=example,dc=org."
+        "Indique el DN completo de la base de búsqueda y de al menos un grupo, por ejemplo \
+         cn=staff,dc=example,dc=org.";
     reader_refused()
-        "Name or password of the search account is wrong or missing."
-        "Le nom ou le mot de passe du compte de recherche est incorrect ou manque."
+        "The name or password of the search account is incorrect or missing."
+        "Le nom ou le mot de passe du compte de recherche est incorrect ou manquant."
         "Name oder Passwort des Suchkontos ist falsch oder fehlt."
         "El nombre o la contraseña de la cuenta de búsqueda son incorrectos o faltan.";
     failed(error)
-        "The directory could not be asked. Check its address, its certificate authority and the \
-         search base. ({error})"
-        "L’annuaire n’a pas pu être interrogé. Vérifiez son adresse, son autorité de \
-         certification et la base de recherche. ({error})"
-        "Das Verzeichnis ließ sich nicht abfragen. Prüfen Sie Adresse, Zertifizierungsstelle und \
+        "The directory query failed. Check the server address, the CA certificate and the search \
+         base. ({error})"
+        "L’interrogation de l’annuaire a échoué. Vérifiez l’adresse du serveur, le certificat de \
+         l’AC et la base de recherche. ({error})"
+        "Die Verzeichnisabfrage ist fehlgeschlagen. Prüfen Sie Serveradresse, CA-Zertifikat und \
          Suchbasis. ({error})"
-        "No se pudo consultar el directorio. Compruebe su dirección, su autoridad de \
-         certificación y la base de búsqueda. ({error})";
+        "Ha fallado la consulta al directorio. Compruebe la dirección del servidor, el \
+         certificado de CA y la base de búsqueda. ({error})";
     not_found()
-        "The directory shows nobody of this name, or several. Check search base and search account."
-        "L’annuaire ne montre personne de ce nom, ou plusieurs. Vérifiez la base et le compte de \
-         recherche."
-        "Das Verzeichnis zeigt niemanden dieses Namens, oder mehrere. Prüfen Sie Suchbasis und \
-         Suchkonto."
-        "El directorio no muestra a nadie con ese nombre, o a varios. Compruebe la base y la \
-         cuenta de búsqueda.";
+        "The directory has no user with this name, or more than one. Check the search base and \
+         the search account."
+        "L’annuaire ne contient aucun utilisateur de ce nom, ou en contient plusieurs. Vérifiez \
+         la base et le compte de recherche."
+        "Das Verzeichnis enthält keinen oder mehrere Benutzer mit diesem Namen. Prüfen Sie \
+         Suchbasis und Suchkonto."
+        "El directorio no contiene ningún usuario con ese nombre, o contiene varios. Compruebe la \
+         base y la cuenta de búsqueda.";
     no_role()
-        "The password is right, but the account is in no group that may use this console."
-        "Le mot de passe est correct, mais le compte n’est dans aucun groupe admis à cette console."
-        "Das Passwort stimmt, aber das Konto ist in keiner Gruppe, die diese Konsole nutzen darf."
-        "La contraseña es correcta, pero la cuenta no está en ningún grupo admitido en esta \
+        "The password is correct, but the account is not in any group that has access to this \
+         console."
+        "Le mot de passe est correct, mais le compte n’appartient à aucun groupe ayant accès à \
+         cette console."
+        "Das Passwort ist richtig, aber das Konto gehört zu keiner Gruppe mit Zugriff auf diese \
+         Konsole."
+        "La contraseña es correcta, pero la cuenta no pertenece a ningún grupo con acceso a esta \
          consola.";
     unavailable()
-        "Company accounts cannot be checked at the moment. Use one of Havre’s own accounts."
-        "Les comptes d’entreprise ne peuvent pas être vérifiés actuellement. Utilisez un compte \
+        "Company accounts cannot be verified at the moment. Use a local Havre account."
+        "Impossible de vérifier les comptes d’entreprise pour le moment. Utilisez un compte local \
          de Havre."
-        "Firmenkonten lassen sich gerade nicht prüfen. Verwenden Sie eines von Havres eigenen \
-         Konten."
-        "Ahora no se pueden comprobar las cuentas de empresa. Use una cuenta propia de Havre.";
+        "Firmenkonten können derzeit nicht geprüft werden. Verwenden Sie ein lokales Havre-Konto."
+        "En este momento no se pueden verificar las cuentas de empresa. Use una cuenta local de \
+         Havre.";
     changed_meanwhile()
-        "Nothing was saved: somebody else has changed these settings. Reload the page to see them."
-        "Rien n’a été enregistré : quelqu’un a modifié ces réglages. Rechargez la page pour les \
-         voir."
-        "Nichts wurde gespeichert: jemand hat diese Einstellungen geändert. Laden Sie die Seite \
-         neu."
-        "No se ha guardado nada: alguien ha cambiado estos ajustes. Recargue la página para \
-         verlos.";
+        "Nothing was saved, because another user has changed these settings. Reload the page to \
+         see them."
+        "Rien n’a été enregistré, car un autre utilisateur a modifié ces réglages. Rechargez la \
+         page pour les voir."
+        "Es wurde nichts gespeichert, weil ein anderer Benutzer diese Einstellungen geändert hat. \
+         Laden Sie die Seite neu."
+        "No se ha guardado nada porque otro usuario ha cambiado estos ajustes. Vuelva a cargar la \
+         página para verlos.";
 }

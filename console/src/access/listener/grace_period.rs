@@ -1,4 +1,4 @@
-//! Time-outs for clients that stop in the middle of sending a body, or of reading an answer.
+//! Timeouts for clients that stall while sending a request body or reading a response.
 
 use std::{
     io,
@@ -15,9 +15,9 @@ use tokio::{
     time::{Instant, Sleep, sleep, timeout_at},
 };
 
-/// Time without any progress.
+/// How long a client may make no progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 20 });
-/// For a whole body, which may be a package on a slow line.
+/// The timeout for a whole body, which may be a package that is uploaded over a slow link.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) fn timed(body: Body) -> Body {
@@ -30,19 +30,19 @@ pub(super) fn timed(body: Body) -> Body {
     }))
 }
 
-/// A connection whose writes fail when the other side takes nothing.
-pub(super) struct ImpatientStream {
+/// A connection whose writes time out if the client stops reading.
+pub(super) struct WriteTimeoutStream {
     stream: TcpStream,
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl ImpatientStream {
+impl WriteTimeoutStream {
     pub(super) fn new(stream: TcpStream) -> Self {
         Self { stream, stalled: None }
     }
 }
 
-impl AsyncRead for ImpatientStream {
+impl AsyncRead for WriteTimeoutStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -52,7 +52,7 @@ impl AsyncRead for ImpatientStream {
     }
 }
 
-impl AsyncWrite for ImpatientStream {
+impl AsyncWrite for WriteTimeoutStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -83,17 +83,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_reads_nothing_is_given_up() -> io::Result<()> {
+    async fn a_client_that_reads_nothing_times_out() -> io::Result<()> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let _client = TcpStream::connect(listener.local_addr()?).await?;
-        let mut stream = ImpatientStream::new(listener.accept().await?.0);
+        let mut stream = WriteTimeoutStream::new(listener.accept().await?.0);
         let written = tokio::io::copy(&mut tokio::io::repeat(0), &mut stream).await;
         assert_eq!(written.map_err(|error| error.kind()), Err(io::ErrorKind::TimedOut));
         Ok(())
     }
 
     #[tokio::test]
-    async fn a_body_that_stops_is_given_up() {
+    async fn a_stalled_body_times_out() {
         let body = timed(Body::from_stream(stream::pending::<io::Result<Vec<u8>>>()));
         assert!(axum::body::to_bytes(body, 1).await.is_err());
     }

@@ -1,7 +1,8 @@
-//! How many connections there may be, and how often each may ask.
+//! Limits the number of connections, and the request rate of each connection.
 //!
-//! A new connection is never refused: the oldest of the address that has most is closed instead.
-//! Strangers take places only from each other, never from people who are signed in.
+//! A new connection is never refused. Instead, the listener finds the address that has the most
+//! connections, and closes its oldest connection. Unauthenticated clients displace only each other,
+//! never signed-in users.
 
 use std::{
     cmp::Reverse,
@@ -15,66 +16,70 @@ use havre_runtime::network::transport::visitors::network;
 
 use crate::access::held;
 
-const OUTSIDERS: Limits = Limits { in_all: 160, per_address: 112, pause_ms: 250 };
-/// An open page has two connections.
+const UNAUTHENTICATED: Limits = Limits { in_all: 160, per_address: 112, pause_ms: 250 };
+/// The limits for authenticated connections. An open page uses two connections.
 const KNOWN: Limits = Limits { in_all: 320, per_address: 256, pause_ms: 50 };
-/// Pauses that a connection may owe before it must wait.
+/// The burst allowance: how far a connection may run ahead of its rate limit before it must wait.
 const BURST: Duration = Duration::from_secs(5);
 
 struct Limits {
     in_all: usize,
     per_address: usize,
-    /// Between two requests of a connection, in the long run.
+    /// The average interval between two requests of a connection.
     pause_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectionStanding {
-    OutOfBandWriter,
-    /// A stranger whose password is being checked, which takes a while.
+    Unauthenticated,
+    /// Unauthenticated, but a password is being checked, which takes a while.
     SigningIn,
-    /// It has carried a session or a right password.
+    /// The connection has presented a session or a correct password.
     Known,
 }
 
-struct Conduct {
+struct ConnectionUsage {
     standing: ConnectionStanding,
-    /// When the pauses of all its requests so far will have passed.
-    rested: Instant,
+    /// Each request adds one pause to the connection's debt. At this time, the debt will be paid
+    /// off.
+    caught_up_at: Instant,
 }
 
-/// An extension of every request.
+/// A connection's slot in the listener. It is attached to every request as an extension.
 #[derive(Clone)]
 pub(crate) struct ConnectionPlace {
     pub(crate) address: IpAddr,
-    conduct: Arc<Mutex<Conduct>>,
+    usage: Arc<Mutex<ConnectionUsage>>,
 }
 
 impl ConnectionPlace {
     pub(super) fn new(address: IpAddr) -> Self {
-        let conduct =
-            Conduct { standing: ConnectionStanding::OutOfBandWriter, rested: Instant::now() };
-        Self { address: address.to_canonical(), conduct: Arc::new(Mutex::new(conduct)) }
+        let usage = ConnectionUsage {
+            standing: ConnectionStanding::Unauthenticated,
+            caught_up_at: Instant::now(),
+        };
+        Self { address: address.to_canonical(), usage: Arc::new(Mutex::new(usage)) }
     }
 
     pub(crate) fn raise(&self, standing: ConnectionStanding) {
-        let mut conduct = held(&self.conduct);
-        conduct.standing = conduct.standing.max(standing);
+        let mut usage = held(&self.usage);
+        usage.standing = usage.standing.max(standing);
     }
 
     pub(super) fn answered(&self) {
-        let mut conduct = held(&self.conduct);
-        if conduct.standing == ConnectionStanding::SigningIn {
-            conduct.standing = ConnectionStanding::OutOfBandWriter;
+        let mut usage = held(&self.usage);
+        if usage.standing == ConnectionStanding::SigningIn {
+            usage.standing = ConnectionStanding::Unauthenticated;
         }
     }
 
     pub(super) async fn await_turn(&self) {
-        let limits = if self.is_known() { KNOWN } else { OUTSIDERS };
+        let limits = if self.is_known() { KNOWN } else { UNAUTHENTICATED };
         let owed = {
-            let (mut conduct, now) = (held(&self.conduct), Instant::now());
-            conduct.rested = conduct.rested.max(now) + Duration::from_millis(limits.pause_ms);
-            conduct.rested - now
+            let (mut usage, now) = (held(&self.usage), Instant::now());
+            usage.caught_up_at =
+                usage.caught_up_at.max(now) + Duration::from_millis(limits.pause_ms);
+            usage.caught_up_at - now
         };
         if let Some(wait) = owed.checked_sub(BURST) {
             tokio::time::sleep(wait).await;
@@ -82,7 +87,7 @@ impl ConnectionPlace {
     }
 
     fn standing(&self) -> ConnectionStanding {
-        held(&self.conduct).standing
+        held(&self.usage).standing
     }
 
     fn is_known(&self) -> bool {
@@ -90,11 +95,14 @@ impl ConnectionPlace {
     }
 }
 
-/// Index of a connection that is one too many; `present` is in the order of arrival.
-pub(super) fn must_go<'a>(present: impl Iterator<Item = &'a ConnectionPlace>) -> Option<usize> {
-    let (known, outsiders): (Vec<_>, Vec<_>) =
+/// Returns the index of a connection that must be closed because a limit is exceeded. `present`
+/// must be in order of arrival.
+pub(super) fn connection_to_close<'a>(
+    present: impl Iterator<Item = &'a ConnectionPlace>,
+) -> Option<usize> {
+    let (known, unauthenticated): (Vec<_>, Vec<_>) =
         present.enumerate().partition(|(_, place)| place.is_known());
-    beyond(&outsiders, &OUTSIDERS).or_else(|| beyond(&known, &KNOWN))
+    beyond(&unauthenticated, &UNAUTHENTICATED).or_else(|| beyond(&known, &KNOWN))
 }
 
 fn beyond(places: &[(usize, &ConnectionPlace)], limits: &Limits) -> Option<usize> {
@@ -118,20 +126,20 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_displaces_neither_other_addresses_nor_people_at_its_own() {
-        let present = [places(1, 1), places(2, OUTSIDERS.per_address + 2)].concat();
+    fn a_flood_displaces_neither_other_addresses_nor_signed_in_users() {
+        let present = [places(1, 1), places(2, UNAUTHENTICATED.per_address + 2)].concat();
         present[1].raise(ConnectionStanding::Known);
         present[2].raise(ConnectionStanding::SigningIn);
-        assert_eq!(must_go(present.iter()), Some(3));
-        assert_eq!(must_go(present[..present.len() - 1].iter()), None);
+        assert_eq!(connection_to_close(present.iter()), Some(3));
+        assert_eq!(connection_to_close(present[..present.len() - 1].iter()), None);
         present[2].answered();
-        assert_eq!(must_go(present.iter()), Some(2), "the password was wrong");
+        assert_eq!(connection_to_close(present.iter()), Some(2), "the password was wrong");
     }
 
     #[test]
-    fn in_a_crowd_the_address_with_most_connections_gives_way() {
-        let half = OUTSIDERS.in_all / 2;
+    fn at_the_total_limit_the_address_with_most_connections_loses_one() {
+        let half = UNAUTHENTICATED.in_all / 2;
         let present = [places(1, 1), places(2, half - 1), places(3, half + 1)].concat();
-        assert_eq!(must_go(present.iter()), Some(half));
+        assert_eq!(connection_to_close(present.iter()), Some(half));
     }
 }

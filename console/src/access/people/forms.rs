@@ -1,4 +1,4 @@
-//! The forms for a new account, for somebody's account, and for one's own password.
+//! The forms for creating an account, editing an account, and changing the user's own password.
 
 use axum::{
     Extension, Form,
@@ -176,7 +176,8 @@ async fn remove(visit: Visit, Path(name): Path<String>) -> FormResult {
     carry_out(&visit, AccessChange::Remove { name }).await
 }
 
-/// This session alone outlasts the old password.
+/// Changes the user's own password. The current session stays valid, and all other sessions of the
+/// account end.
 async fn set_own(
     visit: Visit,
     Extension(place): Extension<ConnectionPlace>,

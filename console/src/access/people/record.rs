@@ -1,4 +1,5 @@
-//! Who did what: the command logs of all nodes as one list, on this node's clock.
+//! The audit log. It merges the command logs of all nodes into one list, and converts the times to
+//! the local clock.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -21,12 +22,13 @@ use crate::{
 
 const FILE_PATH: &str = "/people/record.txt";
 const SHOWN_MAX: usize = 50;
-/// Of each node.
+/// The downloaded file contains at most this many entries from each node.
 const SAVED_MAX: usize = 20_000;
-/// A page that takes five seconds counts as lost.
+/// How long to wait for a node. The time is short, because the console reports a lost connection if
+/// a page takes five seconds to load.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-struct Deed<'a> {
+struct AuditEntry<'a> {
     ms: u64,
     node: &'a str,
     /// `WHAT | WHO | OUTCOME`.
@@ -35,8 +37,8 @@ struct Deed<'a> {
 
 #[derive(Default)]
 struct Record<'a> {
-    /// Oldest first.
-    deeds: Vec<Deed<'a>>,
+    /// The entries, oldest first.
+    rows: Vec<AuditEntry<'a>>,
     silent: Vec<&'a str>,
 }
 
@@ -44,26 +46,30 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Monitor, FILE_PATH, get(file));
 }
 
-async fn of_node<'a>(console: &Console, node: &'a str, count: usize) -> Option<Vec<Deed<'a>>> {
+async fn of_node<'a>(
+    console: &Console,
+    node: &'a str,
+    count: usize,
+) -> Option<Vec<AuditEntry<'a>>> {
     let ahead_ms = console.cluster_status().node(node)?.current()?.clock_offset_ms.unwrap_or(0);
     let reply = timeout(ANSWER_TIMEOUT, console.client(node).commands(count)).await.ok()?.ok()?;
-    let deeds = reply.entries.iter().map(|entry| {
+    let rows = reply.entries.iter().map(|entry| {
         let ms = ms_of_stamp(&entry.time).unwrap_or(0).saturating_sub_signed(ahead_ms);
-        Deed { ms, node, text: terminal::line(&entry.text).to_string() }
+        AuditEntry { ms, node, text: terminal::line(&entry.text).to_string() }
     });
-    Some(deeds.collect())
+    Some(rows.collect())
 }
 
 async fn gather(console: &Console, count: usize) -> Record<'_> {
     let asked = join_all(console.nodes().iter().map(|node| of_node(console, node, count)));
     let mut record = Record::default();
-    for (deeds, node) in asked.await.into_iter().zip(console.nodes()) {
-        match deeds {
-            Some(deeds) => record.deeds.extend(deeds),
+    for (rows, node) in asked.await.into_iter().zip(console.nodes()) {
+        match rows {
+            Some(rows) => record.rows.extend(rows),
             None => record.silent.push(node),
         }
     }
-    record.deeds.sort_by_key(|deed| deed.ms);
+    record.rows.sort_by_key(|row| row.ms);
     record
 }
 
@@ -79,10 +85,10 @@ pub(super) async fn card(visit: &Visit) -> Markup {
                     tr { th { (words::when_and_where(l)) } @for name in &columns { th { (name) } } }
                 }
                 tbody {
-                    @for deed in record.deeds.iter().rev().take(SHOWN_MAX) {
+                    @for row in record.rows.iter().rev().take(SHOWN_MAX) {
                         tr {
-                            td { (moment(deed.ms)) " " span.tag { (deed.node) } }
-                            @for (name, text) in columns.iter().zip(deed.text.splitn(3, " | ")) {
+                            td { (moment(row.ms)) " " span.tag { (row.node) } }
+                            @for (name, text) in columns.iter().zip(row.text.splitn(3, " | ")) {
                                 td data-l=(name) { span lang="en" { (text) } }
                             }
                         }
@@ -93,11 +99,12 @@ pub(super) async fn card(visit: &Visit) -> Markup {
     }
 }
 
-/// Plain text: a spreadsheet would run what looks like a formula.
+/// Serves the audit log as plain text. It is not CSV, because a spreadsheet would execute any entry
+/// that looks like a formula.
 async fn file(visit: Visit) -> impl IntoResponse {
-    let Record { deeds, silent } = gather(&visit.console, SAVED_MAX).await;
+    let Record { rows, silent } = gather(&visit.console, SAVED_MAX).await;
     let missing = silent.iter().map(|node| words::part_missing(visit.language, node) + "\n");
-    let lines = deeds.iter().map(|Deed { ms, node, text }| {
+    let lines = rows.iter().map(|AuditEntry { ms, node, text }| {
         format!("{} UTC | {node} | {text}\n", stamp(UNIX_EPOCH + Duration::from_millis(*ms)))
     });
     let name = [(CONTENT_DISPOSITION, "attachment; filename=havre-record.txt")];

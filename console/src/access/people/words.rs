@@ -1,27 +1,26 @@
-//! The words of the screen "People".
+//! The texts of the Accounts page.
 
 use havre_runtime::system::host::ROOT;
 
 crate::words::words! {
-    who_may() "Who may do what" "Qui peut faire quoi" "Wer was darf" "Quién puede hacer qué";
+    who_may() "Accounts and roles" "Comptes et rôles" "Konten und Rollen" "Cuentas y roles";
     may() "Role" "Rôle" "Rolle" "Rol";
-    monitor_may()
-        "may only look" "peut seulement consulter" "darf nur zusehen" "solo puede consultar";
+    monitor_may() "read-only access" "accès en lecture seule" "nur Lesezugriff" "acceso de lectura";
     control_may()
-        "may look, start, stop and move"
+        "can view, start, stop and switch over"
         "peut consulter, démarrer, arrêter et basculer"
-        "darf zusehen, starten, stoppen und verschieben"
-        "puede consultar, iniciar, detener y mover";
+        "darf ansehen, starten, stoppen und umschalten"
+        "puede consultar, iniciar, detener y conmutar";
     admin_may()
-        "may do everything, as {ROOT} on the servers may"
-        "peut tout faire, comme {ROOT} sur les serveurs"
-        "darf alles, wie {ROOT} auf den Servern"
-        "puede hacerlo todo, como {ROOT} en los servidores";
-    change() "Change" "Modifier" "Ändern" "Cambiar";
-    add() "Add a person" "Ajouter une personne" "Person hinzufügen" "Añadir una persona";
+        "full access, equivalent to {ROOT} on the servers"
+        "accès complet, équivalent à {ROOT} sur les serveurs"
+        "Vollzugriff, wie {ROOT} auf den Servern"
+        "acceso total, equivalente a {ROOT} en los servidores";
+    change() "Edit" "Modifier" "Bearbeiten" "Editar";
+    add() "Add an account" "Ajouter un compte" "Konto hinzufügen" "Añadir una cuenta";
     saved()
-        "The change is saved." "La modification est enregistrée."
-        "Die Änderung ist gespeichert." "El cambio está guardado.";
+        "The change has been saved." "La modification a été enregistrée."
+        "Die Änderung wurde gespeichert." "Se ha guardado el cambio.";
     account_of(name) "Account of {name}" "Compte de {name}" "Konto von {name}" "Cuenta de {name}";
     own_password()
         "Change my password" "Changer mon mot de passe"
@@ -34,35 +33,34 @@ crate::words::words! {
         "Neues Passwort (mindestens {least} Zeichen)"
         "Nueva contraseña ({least} caracteres o más)";
     again()
-        "The same once more" "Le même, une seconde fois" "Dasselbe noch einmal" "La misma otra vez";
+        "Repeat the password" "Confirmez le mot de passe"
+        "Passwort wiederholen" "Repita la contraseña";
     differ()
-        "The two passwords differ. Type them again."
-        "Les deux mots de passe diffèrent. Saisissez-les à nouveau."
-        "Die beiden Passwörter sind verschieden. Geben Sie sie erneut ein."
-        "Las dos contraseñas no coinciden. Escríbalas de nuevo.";
+        "The passwords do not match. Type them again."
+        "Les mots de passe ne correspondent pas. Saisissez-les à nouveau."
+        "Die Passwörter stimmen nicht überein. Geben Sie sie erneut ein."
+        "Las contraseñas no coinciden. Escríbalas de nuevo.";
     set_role() "Change the role" "Changer le rôle" "Rolle ändern" "Cambiar el rol";
     set_password()
         "Change the password" "Changer le mot de passe" "Passwort ändern" "Cambiar la contraseña";
     remove(name) "Remove {name}" "Supprimer {name}" "{name} entfernen" "Eliminar a {name}";
     signs_out(name)
-        "This signs {name} out everywhere at once."
-        "Cela déconnecte {name} partout, immédiatement."
-        "Das meldet {name} sofort überall ab."
-        "Esto cierra al instante todas las sesiones de {name}.";
+        "This immediately ends all sessions of {name}."
+        "Toutes les sessions de {name} seront fermées immédiatement."
+        "Alle Sitzungen von {name} werden sofort beendet."
+        "Se cerrarán de inmediato todas las sesiones de {name}.";
     signs_out_others()
-        "This signs you out everywhere else." "Cela met fin à toutes vos autres sessions."
-        "Das meldet Sie überall sonst ab." "Esto cierra todas sus demás sesiones.";
-    who_did() "Who did what" "Qui a fait quoi" "Wer was getan hat" "Quién hizo qué";
-    when_and_where() "When and where" "Quand et où" "Wann und wo" "Cuándo y dónde";
-    who() "Who" "Qui" "Wer" "Quién";
-    what() "What" "Quoi" "Was" "Qué";
+        "This ends all your other sessions." "Toutes vos autres sessions seront fermées."
+        "Alle Ihre anderen Sitzungen werden beendet." "Se cerrarán todas sus demás sesiones.";
+    who_did() "Audit log" "Journal d’audit" "Audit-Protokoll" "Registro de auditoría";
+    when_and_where() "Time and server" "Date et serveur" "Zeit und Server" "Fecha y servidor";
+    who() "User" "Utilisateur" "Benutzer" "Usuario";
+    what() "Action" "Action" "Aktion" "Acción";
     outcome() "Result" "Résultat" "Ergebnis" "Resultado";
-    save_as_file()
-        "Save as a file" "Enregistrer dans un fichier"
-        "Als Datei speichern" "Guardar en un archivo";
+    save_as_file() "Download" "Télécharger" "Herunterladen" "Descargar";
     part_missing(node)
-        "{node} does not answer: what was done there is missing."
-        "{node} ne répond pas : ce qui y a été fait manque."
-        "{node} antwortet nicht: was dort getan wurde, fehlt."
-        "{node} no responde: falta lo que se hizo allí.";
+        "{node} is not responding, so its entries are missing."
+        "{node} est injoignable : ses entrées manquent."
+        "{node} antwortet nicht, daher fehlen seine Einträge."
+        "{node} no responde, por lo que faltan sus entradas.";
 }

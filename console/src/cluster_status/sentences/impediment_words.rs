@@ -1,4 +1,5 @@
-//! Cause and remedy when a node is alive, but a disk or replication does not work.
+//! The causes and remedies for a node that is alive but impaired: one of its disks does not work,
+//! or replication does not work.
 
 use havre_core::status::{Impediment, StorageTarget};
 
@@ -42,7 +43,7 @@ words! {
     data_disk_failed(node, error)
         "The data disk of {node} has failed ({error})."
         "Le disque de données de {node} est en panne ({error})."
-        "Der Datenträger mit den Daten von {node} ist ausgefallen ({error})."
+        "Der Datenträger für die Daten auf {node} ist ausgefallen ({error})."
         "El disco de datos de {node} ha fallado ({error}).";
     state_disk_failed(node, error)
         "The disk with Havre’s state directory on {node} has failed ({error})."
@@ -50,67 +51,75 @@ words! {
         "Der Datenträger mit Havres Zustandsverzeichnis auf {node} ist ausgefallen ({error})."
         "El disco del directorio de estado de Havre en {node} ha fallado ({error}).";
     repair_disk(node)
-        "Repair or replace that disk. {node} rejoins by itself once the disk works."
-        "Réparez ou remplacez ce disque. {node} revient de lui-même dès que le disque fonctionne."
-        "Reparieren oder ersetzen Sie ihn. {node} kehrt von selbst zurück, sobald er funktioniert."
-        "Repare o sustituya ese disco. {node} vuelve por sí solo cuando el disco funcione.";
+        "Repair or replace that disk. {node} rejoins automatically once the disk works."
+        "Réparez ou remplacez ce disque. {node} réintègre automatiquement le cluster dès que le \
+         disque fonctionne."
+        "Reparieren oder ersetzen Sie den Datenträger. Sobald er funktioniert, tritt {node} \
+         automatisch wieder bei."
+        "Repare o sustituya ese disco. {node} se reincorpora automáticamente en cuanto el disco \
+         funcione.";
     data_disk_stalled(node)
-        "The data disk of {node} does not respond."
+        "The data disk of {node} is not responding."
         "Le disque de données de {node} ne répond pas."
-        "Der Datenträger mit den Daten von {node} antwortet nicht."
+        "Der Datenträger für die Daten auf {node} antwortet nicht."
         "El disco de datos de {node} no responde.";
     state_disk_stalled(node)
-        "The disk with Havre’s state directory on {node} does not respond."
+        "The disk with Havre’s state directory on {node} is not responding."
         "Le disque du répertoire d’état de Havre sur {node} ne répond pas."
         "Der Datenträger mit Havres Zustandsverzeichnis auf {node} antwortet nicht."
         "El disco del directorio de estado de Havre en {node} no responde.";
     check_disk(node)
         "Check the disk of {node} and its controller, and whether a snapshot has frozen it."
         "Vérifiez le disque de {node} et son contrôleur, et si un instantané l’a gelé."
-        "Prüfen Sie Datenträger und Controller von {node}, und ob ein Snapshot ihn eingefroren hat."
+        "Prüfen Sie Datenträger und Controller von {node}, und ob ein Snapshot ihn eingefroren \
+         hat."
         "Compruebe el disco de {node} y su controladora, y si una instantánea lo ha congelado.";
     access_stalled(node)
-        "Requests for the replicated data on {node} are not being answered."
-        "Les accès aux données répliquées sur {node} restent sans réponse."
-        "Zugriffe auf die replizierten Daten auf {node} werden nicht beantwortet."
-        "Los accesos a los datos replicados en {node} no obtienen respuesta.";
+        "Access to the replicated data on {node} is hanging."
+        "Les accès aux données répliquées sont bloqués sur {node}."
+        "Zugriffe auf die replizierten Daten hängen auf {node}."
+        "Los accesos a los datos replicados están bloqueados en {node}.";
     check_scanner(node)
-        "Check whether the disk of {node} is overloaded, or a virus scanner holds its files."
-        "Vérifiez si le disque de {node} est surchargé, ou si un antivirus retient ses fichiers."
+        "Check whether the disk of {node} is overloaded, or a virus scanner is locking its files."
+        "Vérifiez si le disque de {node} est surchargé ou si un antivirus verrouille ses fichiers."
         "Prüfen Sie, ob der Datenträger von {node} überlastet ist oder ein Virenscanner Dateien \
-         festhält."
-        "Compruebe si el disco de {node} está sobrecargado o si un antivirus retiene sus archivos.";
+         sperrt."
+        "Compruebe si el disco de {node} está sobrecargado o si un antivirus bloquea sus archivos.";
     disk_full(node, place)
         "The data disk of {node} is full ({place}), so the application cannot add data there."
-        "Le disque de données de {node} est plein ({place}) ; l’application ne peut rien y ajouter."
+        "Le disque de données de {node} est plein ({place}) ; l’application ne peut rien y \
+         ajouter."
         "Der Datenträger mit den Daten von {node} ist voll ({place}); die Anwendung kann dort \
          nichts hinzufügen."
         "El disco de datos de {node} está lleno ({place}); la aplicación no puede añadir datos.";
     make_room(node)
-        "Delete files on that disk of {node}, or enlarge it."
-        "Supprimez des fichiers sur ce disque de {node}, ou agrandissez-le."
-        "Löschen Sie Dateien auf diesem Datenträger von {node}, oder vergrößern Sie ihn."
-        "Borre archivos en ese disco de {node}, o amplíelo.";
+        "Free up space on that disk of {node}, or enlarge the disk."
+        "Libérez de l’espace sur ce disque de {node}, ou agrandissez-le."
+        "Geben Sie auf diesem Datenträger von {node} Speicherplatz frei oder vergrößern Sie ihn."
+        "Libere espacio en ese disco de {node} o amplíelo.";
     commits_held(node)
-        "The application on {node} cannot save: its commits are waiting for the other server."
-        "L’application sur {node} ne peut pas enregistrer : ses écritures attendent l’autre \
-         serveur."
-        "Die Anwendung auf {node} kann nicht speichern: Sie wartet auf den anderen Server."
-        "La aplicación en {node} no puede guardar: sus escrituras esperan al otro servidor.";
+        "The application on {node} cannot save data: its commits are waiting for the other server."
+        "L’application ne peut plus enregistrer de données sur {node} : ses écritures attendent \
+         l’autre serveur."
+        "Die Anwendung auf {node} kann keine Daten speichern: Ihre Schreibvorgänge warten auf den \
+         anderen Server."
+        "La aplicación no puede guardar datos en {node}: sus escrituras están esperando al otro \
+         servidor.";
     cannot_record(node)
-        "The application cannot save: the other server has left, and the disk with Havre’s state \
-         directory on {node} does not work."
-        "L’application ne peut pas enregistrer : l’autre serveur est parti, et le disque du \
-         répertoire d’état de Havre sur {node} ne fonctionne pas."
-        "Die Anwendung kann nicht speichern: Der andere Server fehlt, und der Datenträger mit \
-         Havres Zustandsverzeichnis auf {node} funktioniert nicht."
-        "La aplicación no puede guardar: el otro servidor se ha ido, y el disco del directorio de \
-         estado de Havre en {node} no funciona.";
+        "The application cannot save data: the other server has dropped out, and the disk with \
+         Havre’s state directory on {node} is not working."
+        "L’application ne peut plus enregistrer de données : l’autre serveur a décroché et le \
+         disque du répertoire d’état de Havre sur {node} ne fonctionne pas."
+        "Die Anwendung kann keine Daten speichern: Der andere Server ist ausgefallen, und der \
+         Datenträger mit Havres Zustandsverzeichnis auf {node} funktioniert nicht."
+        "La aplicación no puede guardar datos: el otro servidor se ha desconectado y el disco del \
+         directorio de estado de Havre en {node} no funciona.";
     check_other()
-        "Check the other server and the witness. If that server is faulty, switch it off."
-        "Vérifiez l’autre serveur et le témoin. Si ce serveur est défaillant, éteignez-le."
-        "Prüfen Sie den anderen Server und den Zeugen. Ist der Server defekt, schalten Sie ihn aus."
-        "Compruebe el otro servidor y el testigo. Si ese servidor está averiado, apáguelo.";
+        "Check the other server and the witness. If the other server is faulty, power it off."
+        "Vérifiez l’autre serveur et le témoin. Si l’autre serveur est défaillant, éteignez-le."
+        "Prüfen Sie den anderen Server und den Witness. Ist der andere Server defekt, schalten \
+         Sie ihn aus."
+        "Compruebe el otro servidor y el testigo. Si el otro servidor está averiado, apáguelo.";
     network_down(network)
         "The replication network {network} is down, so the data cannot be replicated."
         "Le réseau de réplication {network} est coupé ; les données ne sont pas répliquées."
@@ -122,40 +131,45 @@ words! {
         "Prüfen Sie Kabel, Switches und Netzwerkschnittstellen von {network}."
         "Compruebe los cables, los conmutadores y las interfaces de {network}.";
     takeover_failed(node, error)
-        "{node} could not take over the last time ({error})."
-        "{node} n’a pas pu prendre le relais la dernière fois ({error})."
-        "{node} konnte beim letzten Mal nicht übernehmen ({error})."
-        "{node} no pudo tomar el relevo la última vez ({error}).";
+        "The last takeover by {node} failed ({error})."
+        "Le dernier basculement vers {node} a échoué ({error})."
+        "Die letzte Übernahme durch {node} ist fehlgeschlagen ({error})."
+        "La última conmutación a {node} falló ({error}).";
     try_again(node)
-        "Repair the cause on {node}, then test a switchover."
-        "Corrigez la cause sur {node}, puis testez un basculement."
-        "Beheben Sie die Ursache auf {node} und testen Sie dann eine Umschaltung."
-        "Corrija la causa en {node} y pruebe después una conmutación.";
+        "Fix the cause on {node}, then test a switchover."
+        "Corrigez la cause sur {node}, puis testez un basculement manuel."
+        "Beheben Sie die Ursache auf {node} und testen Sie dann einen Switchover."
+        "Corrija la causa en {node} y pruebe después una conmutación manual.";
     stop_failed(node)
-        "The script stop_prim has failed on {node}, so the application may still run there."
+        "The script stop_prim failed on {node}, so the application may still be running there."
         "Le script stop_prim a échoué sur {node} ; l’application y tourne peut-être encore."
         "Das Skript stop_prim ist auf {node} fehlgeschlagen; die Anwendung läuft dort womöglich \
          noch."
         "El script stop_prim falló en {node}; puede que la aplicación siga ejecutándose allí.";
     repeat_stop(node)
-        "Read the log of {node} and repair the cause, then stop and start the module there. The \
-         script must also succeed when the application does not run."
-        "Lisez le journal de {node} et corrigez la cause, puis arrêtez-y et redémarrez-y le \
-         module. Le script doit aussi réussir quand l’application ne tourne pas."
-        "Lesen Sie das Protokoll von {node}, beheben Sie die Ursache, und stoppen und starten Sie \
-         das Modul dort. Das Skript muss auch gelingen, wenn die Anwendung nicht läuft."
-        "Lea el registro de {node} y corrija la causa; luego detenga e inicie el módulo allí. El \
-         script debe terminar bien también cuando la aplicación no se ejecuta.";
+        "Check the log of {node} and fix the cause, then stop and start the application there. \
+         The script must also succeed when the application is not running."
+        "Consultez le journal de {node} et corrigez la cause, puis arrêtez et redémarrez \
+         l’application sur ce serveur. Le script doit aussi réussir quand l’application est déjà \
+         arrêtée."
+        "Prüfen Sie das Protokoll von {node} und beheben Sie die Ursache. Stoppen und starten Sie \
+         dann dort die Anwendung. Das Skript muss auch erfolgreich enden, wenn die Anwendung \
+         nicht läuft."
+        "Consulte el registro de {node} y corrija la causa; después, detenga e inicie allí la \
+         aplicación. El script también debe terminar correctamente si la aplicación ya está \
+         detenida.";
     awaits_witness(node)
-        "{node} cannot save data: its secondary has dropped out, and the witness does not answer."
-        "{node} ne peut rien enregistrer : son secondaire a décroché et le témoin ne répond pas."
-        "{node} kann nichts speichern: Der sekundäre Server ist ausgefallen, und der Zeuge \
+        "{node} cannot save data: its secondary has dropped out, and the witness is not \
+         responding."
+        "{node} ne peut plus enregistrer de données : son secondaire a décroché et le témoin ne \
+         répond pas."
+        "{node} kann keine Daten speichern: Der Sekundärserver ist ausgefallen, und der Witness \
          antwortet nicht."
         "{node} no puede guardar datos: su secundario ha fallado y el testigo no responde.";
     bring_witness_back()
-        "Bring the witness back, or repair the disk of the other server."
+        "Bring the witness back online, or repair the disk of the other server."
         "Rétablissez le témoin, ou réparez le disque de l’autre serveur."
-        "Nehmen Sie den Zeugen wieder in Betrieb, oder reparieren Sie den Datenträger des anderen \
+        "Nehmen Sie den Witness wieder in Betrieb oder reparieren Sie den Datenträger des anderen \
          Servers."
         "Restablezca el testigo o repare el disco del otro servidor.";
     copies_differ(count)
@@ -171,7 +185,7 @@ words! {
     resync_stalled(node)
         "The resync from {node} has made no progress for more than 30 seconds."
         "La resynchronisation depuis {node} n’avance plus depuis plus de 30 secondes."
-        "Der Abgleich von {node} kommt seit mehr als 30 Sekunden nicht voran."
+        "Die Resynchronisierung von {node} aus kommt seit mehr als 30 Sekunden nicht voran."
         "La resincronización desde {node} no avanza desde hace más de 30 segundos.";
     check_resync()
         "Check the replication network (firewall, MTU), and the disks and logs of both servers."

@@ -1,4 +1,4 @@
-//! What begins an incident: who failed, or who ordered.
+//! The cause of an incident: a failure, or a command together with the user who sent it.
 
 use havre_core::event::{Actor, EventKind, ModuleAction};
 use schemars::JsonSchema;
@@ -6,35 +6,38 @@ use serde::Serialize;
 
 use crate::history::story::{StoryEntry, StoryEvidence};
 
-/// An order waits while its module is busy, and is noted only after it was accepted.
+/// To find the command behind an action, the command log is searched from this long before the
+/// action until shortly after it. A command may wait while its module is busy, and it is logged
+/// only after it has been accepted.
 const NOTED_BEFORE_MS: u64 = 60_000;
 const NOTED_AFTER_MS: u64 = 2_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum IncidentCause {
-    /// It was not heard any more, and its log is not at hand: it may only be cut off.
+    /// The node's heartbeats stopped, and its log is not available. The node may have failed, or
+    /// may merely be cut off.
     Silent,
-    /// It was not heard any more, and its log breaks off.
+    /// The node's heartbeats stopped, and its log ends at the same time.
     Failed,
-    /// It lived, and another node did not hear it.
+    /// The node was alive, but another node did not receive its heartbeats.
     Unheard {
         by: String,
     },
-    /// Its daemon began anew before anybody had missed it.
+    /// The node's daemon restarted before any other node had detected a failure.
     Restarted,
-    /// `person` is absent if the command log names none, as for a boot or a shutdown.
+    /// A command. `person` is absent if the command log names no user, as for a boot or a shutdown.
     #[serde(rename = "ordered")]
     Commanded {
         action: ModuleAction,
         person: Option<String>,
     },
-    /// A checker or a rule acted.
+    /// A checker or a failover rule triggered an action.
     Found {
         action: ModuleAction,
         what: String,
     },
-    /// It ceased to run the application, and no log at hand says why.
+    /// The node stopped running the application, and no available log shows why.
     Ceased,
     #[serde(rename = "right_lost")]
     LeaseLost,
@@ -47,19 +50,20 @@ impl IncidentCause {
         !matches!(self, Self::Commanded { .. })
     }
 
-    /// Whether it often is only the first sign of another cause.
+    /// Returns whether this cause is often only the first symptom of another cause.
     pub(super) fn is_symptom(&self) -> bool {
         matches!(self, Self::Ceased | Self::LeaseLost | Self::ReplicationLost) || self.is_repair()
     }
 
-    /// Whether it brings a node back.
+    /// Returns whether this cause is a command that brings a node back into service.
     pub(super) fn is_repair(&self) -> bool {
         use ModuleAction::{Prim, Second, Start, Undrain, Wakeup};
         matches!(self, Self::Commanded { action: Start | Prim | Second | Wakeup | Undrain, .. })
     }
 }
 
-/// `None` for an event that only follows from others.
+/// Returns the cause that an event represents. Returns `None` if the event is only a consequence of
+/// other events.
 pub(in crate::history) fn of(
     evidence: &StoryEvidence,
     event: &StoryEntry,
@@ -93,7 +97,8 @@ pub(in crate::history) fn of(
     })
 }
 
-/// Who gave the order, from a line `swap -m db | anna, from 192.0.2.7 | accepted`.
+/// Returns the user who sent the command, from a line of the command log such as `swap -m db |
+/// anna, from 192.0.2.7 | accepted`.
 fn person(evidence: &StoryEvidence, event: &StoryEntry, action: ModuleAction) -> Option<String> {
     let word = format!("{action:?}").to_lowercase();
     let near = event.at_ms.saturating_sub(NOTED_BEFORE_MS)..event.at_ms + NOTED_AFTER_MS;
@@ -101,8 +106,8 @@ fn person(evidence: &StoryEvidence, event: &StoryEntry, action: ModuleAction) ->
     let notes = notes.filter(|note| note.node == event.node && near.contains(&note.at_ms));
     let callers = notes.filter_map(|note| {
         let (command, caller) = note.entry.text.strip_suffix(" | accepted")?.split_once(" | ")?;
-        let is_it = command.split(' ').take(3).eq([word.as_str(), "-m", &evidence.module]);
-        is_it.then_some((note.at_ms.abs_diff(event.at_ms), caller))
+        let is_match = command.split(' ').take(3).eq([word.as_str(), "-m", &evidence.module]);
+        is_match.then_some((note.at_ms.abs_diff(event.at_ms), caller))
     });
     let (_, caller) = callers.min()?;
     Some(caller.rsplit_once(", from ").map_or(caller, |(name, _)| name).to_owned())

@@ -1,4 +1,4 @@
-//! Logs as daemons write them, and what is told of them.
+//! Builds logs like those that daemons write, and checks the incidents that are derived from them.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ const B: usize = 1;
 struct Logs(StoryEvidence, [Shown; 2]);
 
 impl Logs {
-    /// Two nodes with a time-out of 3 s.
+    /// Creates the logs of two nodes with a heartbeat timeout of 3 s.
     fn new(shown: [Shown; 2]) -> Self {
         let member = |(name, id): (&str, u16)| StoryMember {
             name: name.to_owned(),
@@ -89,33 +89,35 @@ impl Logs {
     }
 
     #[track_caller]
-    fn tell(self, expected: &[&str]) -> Vec<Incident> {
+    fn assert_summaries(self, expected: &[&str]) -> Vec<Incident> {
         let incidents = cut(&self.0, &timeline::marks(&self.0));
-        let told: Vec<_> =
+        let summaries: Vec<_> =
             incidents.iter().map(|one| telling::summary(Language::En, one)).collect();
-        assert_eq!(told, expected);
+        assert_eq!(summaries, expected);
         incidents
     }
 }
 
 #[test]
-fn a_death_counts_from_the_last_heartbeat_and_ends_with_the_return() {
+fn a_failure_lasts_from_the_last_heartbeat_until_the_node_is_back() {
     let logs = Logs::pair().misses(103, B).state(104, B, ALONE).boots(900, A);
     let logs = logs.command(901, A, ModuleAction::Start).state(909, A, SECOND).state(910, B, PRIM);
-    let all = logs
-        .tell(&["a failed; b took over. Users waited about 4 s. No acknowledged change was lost."]);
+    let all = logs.assert_summaries(&[
+        "a failed; b took over. Users waited about 4 s. No acknowledged change was lost.",
+    ]);
     assert_eq!((all[0].began_ms, all[0].ended_ms), (100_000, Some(910_000)));
 }
 
 #[test]
-fn without_the_silent_nodes_log_only_the_witness_proves_that_nothing_was_lost() {
+fn without_the_failed_nodes_log_only_the_witness_proves_that_nothing_was_lost() {
     let taken = |epoch| {
         let logs = Logs::pair().without(A).misses(103, B);
         logs.log(103, B, EventKind::LeaseObtained { epoch }).state(104, B, ALONE)
     };
-    let head = "a fell silent; b took over. Users waited about 4 s.";
-    taken(Some(Epoch(2))).tell(&[&format!("{head} No acknowledged change was lost.")]);
-    taken(None).tell(&[&format!("{head} The logs do not show whether changes were lost.")]);
+    let head = "a stopped responding; b took over. Users waited about 4 s.";
+    taken(Some(Epoch(2))).assert_summaries(&[&format!("{head} No acknowledged change was lost.")]);
+    taken(None)
+        .assert_summaries(&[&format!("{head} The logs do not show whether changes were lost.")]);
 }
 
 #[test]
@@ -123,27 +125,28 @@ fn a_forced_start_on_an_old_copy_is_not_called_lossless() {
     let logs = Logs::pair().misses(53, A).state(53, A, ALONE).command(200, A, ModuleAction::Stop);
     let logs = logs.state(200, A, STOP).boots(220, B).command(229, B, ModuleAction::Prim);
     let logs = logs.log(229, B, EventKind::LeaseObtained { epoch: Some(Epoch(3)) });
-    logs.state(230, B, ALONE).tell(&[
+    logs.state(230, B, ALONE).assert_summaries(&[
         "b failed. The application kept running.",
-        "Stop on a, ordered by anna; b took over. Users waited 30 s. The logs do not show whether \
-         changes were lost.",
+        "Stop on a, requested by anna; b took over. Users waited 30 s. The logs do not show \
+         whether changes were lost.",
     ]);
 }
 
 #[test]
-fn a_swap_and_a_stop_of_both_are_one_incident_each_and_name_the_person() {
+fn a_switchover_and_a_stop_of_both_are_one_incident_each_and_name_the_user() {
     let logs =
         Logs::pair().command(50, A, ModuleAction::Swap).state(50, A, BUSY).state(52, B, ALONE);
     let logs = logs.state(53, A, SECOND).state(53, B, PRIM).command(54, A, ModuleAction::Stop);
     let logs = logs.state(54, A, STOP).state(54, B, ALONE).command(55, B, ModuleAction::Stop);
-    logs.state(55, B, STOP).tell(&[
-        "Move, ordered by anna; b took over. Users waited 2 s. No acknowledged change was lost.",
-        "Stop on a, b, ordered by anna. The logs show no start of the application since.",
+    logs.state(55, B, STOP).assert_summaries(&[
+        "Switchover, requested by anna; b took over. Users waited 2 s. No acknowledged change was \
+         lost.",
+        "Stop on a, b, requested by anna. According to the logs, the application is still down.",
     ]);
 }
 
 #[test]
-fn a_reboot_after_a_stop_is_no_failure_although_the_new_daemon_is_heard_first() {
+fn a_reboot_after_a_stop_is_no_failure_even_if_a_heartbeat_precedes_the_start_event() {
     let logs =
         Logs::pair().command(50, B, ModuleAction::Stop).state(50, B, STOP).state(50, A, ALONE);
     let logs = logs.misses(55, A);
@@ -151,17 +154,17 @@ fn a_reboot_after_a_stop_is_no_failure_although_the_new_daemon_is_heard_first() 
         EventKind::StateChanged { from: BUSY, to: STOP, reason: StateReason::DaemonStarted };
     let logs = logs.log(90, A, EventKind::RemoteChanged { to: Some(BUSY) }).log(90, B, started);
     let changes =
-        |mark: &TimelineMark| mark.kind == DirtyRegionKind::Becomes(NodeActivity::Changes);
+        |mark: &TimelineMark| mark.kind == TimelineMarkKind::Becomes(NodeActivity::Changes);
     assert!(!timeline::marks(&logs.0).iter().any(changes));
-    logs.tell(&["Stop on b, ordered by anna. The application kept running."]);
+    logs.assert_summaries(&["Stop on b, requested by anna. The application kept running."]);
 }
 
 #[test]
-fn a_cut_cable_is_no_death_and_its_split_brain_stays_open() {
+fn a_cut_cable_is_not_a_node_failure_and_its_split_brain_stays_open() {
     let logs = Logs::pair().misses(103, B).misses(103, A).state(103, A, ALONE).state(104, B, ALONE);
-    let all = logs.log(500, B, EventKind::SplitBrain { stays: false }).tell(&[
-        "Heartbeats between a and b were lost; b took over. Both servers changed their data \
-         separately.",
+    let all = logs.log(500, B, EventKind::SplitBrain { stays: false }).assert_summaries(&[
+        "Heartbeats between a and b were lost; b took over. Split brain: both servers changed \
+         their data independently.",
     ]);
     assert_eq!(all[0].ended_ms, None);
 }
@@ -169,36 +172,36 @@ fn a_cut_cable_is_no_death_and_its_split_brain_stays_open() {
 #[test]
 fn after_a_power_cut_of_all_the_wait_is_only_a_lower_bound() {
     let logs = Logs::pair().boots(900, B).boots(920, A).state(925, A, ALONE);
-    logs.tell(&[
-        "Havre started anew on b without having been stopped. Users waited while it was away, \
-         which no log tells, and 25 s more.",
+    logs.assert_summaries(&[
+        "The Havre service restarted unexpectedly on b. Interruption: at least 25 s.",
     ]);
 }
 
 #[test]
-fn a_member_of_a_farm_has_failed_when_no_network_carries_it() {
+fn a_farm_member_has_failed_when_its_heartbeats_stop_on_all_networks() {
     let link = |name: &str, up| EventKind::LinkChanged { peer: NodeId(0), link: name.into(), up };
     let one_cut = || {
         let logs = Logs::new([UP, UP]).log(1, B, link("x", true)).log(1, B, link("y", true));
         logs.log(50, B, link("x", false))
     };
-    one_cut().tell(&[]);
+    one_cut().assert_summaries(&[]);
     one_cut()
         .log(90, B, link("y", false))
-        .tell(&["a failed. The application kept running elsewhere."]);
+        .assert_summaries(&["a failed. The application kept running on another server."]);
 }
 
 #[test]
-fn a_swap_that_seems_to_follow_the_stop_of_the_primary_is_still_its_cause() {
+fn a_switchover_logged_just_after_the_stop_of_the_primary_is_still_its_cause() {
     let logs =
         Logs::pair().state(50, A, BUSY).command(51, B, ModuleAction::Swap).state(52, B, ALONE);
-    logs.tell(&[
-        "Move, ordered by anna; b took over. Users waited 2 s. No acknowledged change was lost.",
+    logs.assert_summaries(&[
+        "Switchover, requested by anna; b took over. Users waited 2 s. No acknowledged change was \
+         lost.",
     ]);
 }
 
 #[test]
-fn the_death_of_the_last_node_is_an_incident_although_nobody_saw_it() {
+fn the_failure_of_the_last_node_is_an_incident_although_no_peer_logged_it() {
     let logs = Logs::pair().misses(53, B).state(54, B, ALONE).boots(100, A);
     let logs = logs.command(130, A, ModuleAction::Prim).state(131, A, ALONE).boots(200, B);
     let all = cut(&logs.0, &timeline::marks(&logs.0));

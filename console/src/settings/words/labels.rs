@@ -1,8 +1,8 @@
-//! What the form calls settings and their values.
+//! The labels of the settings and their values in the form.
 
 use crate::words::Language;
 
-/// A value of a setting in words; as it is written if there are none.
+/// Returns the label of a setting's value, or the value itself if it has no label.
 pub(crate) fn of_choice(l: Language, attribute: &str, value: &str) -> String {
     match (attribute, value) {
         (_, "on") => yes(l),
@@ -21,57 +21,58 @@ pub(crate) fn of_choice(l: Language, attribute: &str, value: &str) -> String {
 crate::words::words! {
     address_and_data()
         "Address and data" "Adresse et données" "Adresse und Daten" "Dirección y datos";
-    failures() "When something fails" "En cas de panne" "Wenn etwas ausfällt" "Cuando algo falla";
+    failures()
+        "Failure handling" "Gestion des pannes" "Verhalten bei Ausfällen" "Gestión de fallos";
     start_and_stop() "Start and stop" "Démarrage et arrêt" "Start und Stopp" "Inicio y parada";
     values()
-        "Values of this application" "Valeurs de cette application"
-        "Werte dieser Anwendung" "Valores de esta aplicación";
+        "Application parameters" "Paramètres de l’application"
+        "Parameter der Anwendung" "Parámetros de la aplicación";
     address()
-        "Address for users" "Adresse pour les utilisateurs"
-        "Adresse für Benutzer" "Dirección para los usuarios";
+        "Virtual IP address" "Adresse IP virtuelle" "Virtuelle IP-Adresse" "Dirección IP virtual";
     shared_port()
-        "Port whose clients are shared" "Port dont les clients sont répartis"
-        "Port, dessen Clients verteilt werden" "Puerto cuyos clientes se reparten";
-    weight() "Weight of the server" "Poids du serveur" "Gewicht des Servers" "Peso del servidor";
+        "Load-balanced port" "Port à répartir" "Port für die Lastverteilung" "Puerto balanceado";
+    weight() "Server weight" "Poids du serveur" "Gewichtung des Servers" "Peso del servidor";
     folder() "Replicated folder" "Dossier répliqué" "Replizierter Ordner" "Carpeta replicada";
     files_stay()
         "Changing this does not move the files." "Le modifier ne déplace pas les fichiers."
         "Eine Änderung verschiebt die Dateien nicht." "Cambiarla no mueve los archivos.";
     write_waits()
-        "When data count as saved" "Quand les données sont tenues pour enregistrées"
-        "Wann Daten als gespeichert gelten" "Cuándo se dan los datos por guardados";
+        "A write is confirmed" "Une écriture est confirmée"
+        "Ein Schreibvorgang wird bestätigt" "Una escritura se confirma";
     received()
-        "When the other server has received them" "Quand l’autre serveur les a reçues"
-        "Wenn der andere Server sie empfangen hat" "Cuando el otro servidor los ha recibido";
+        "When the other server has received it" "Dès que l’autre serveur l’a reçue"
+        "Sobald der andere Server ihn empfangen hat" "Cuando el otro servidor la ha recibido";
     on_disk()
-        "When they are on the disks of both" "Quand elles sont sur les deux disques"
-        "Wenn sie auf beiden Platten sind" "Cuando están en los discos de ambos";
+        "When it is on the disks of both servers"
+        "Dès qu’elle est sur le disque des deux serveurs"
+        "Sobald er auf den Datenträgern beider Server steht"
+        "Cuando está en el disco de ambos servidores";
     copy_speed()
-        "Speed limit for catching up, KiB/s (empty: none)"
-        "Débit maximal du rattrapage, Kio/s (vide : illimité)"
-        "Tempolimit beim Abgleich, KiB/s (leer: keines)"
-        "Límite al resincronizar, KiB/s (vacío: ninguno)";
+        "Resync bandwidth limit in KiB/s (empty: unlimited)"
+        "Débit maximal de resynchronisation en Kio/s (vide : illimité)"
+        "Bandbreitenlimit der Resynchronisierung in KiB/s (leer: unbegrenzt)"
+        "Ancho de banda máximo de resincronización en KiB/s (vacío: sin límite)";
     timeout()
-        "Time without heartbeat before takeover" "Délai sans signal de vie avant la reprise"
-        "Zeit ohne Lebenszeichen bis zur Übernahme" "Tiempo sin latido antes del relevo";
+        "Heartbeat timeout before failover" "Délai sans heartbeat avant basculement"
+        "Heartbeat-Timeout bis zum Failover" "Tiempo sin latido antes de la conmutación por error";
     pulse()
-        "Time between heartbeats" "Intervalle entre les signaux de vie"
-        "Abstand der Lebenszeichen" "Tiempo entre latidos";
+        "Heartbeat interval" "Intervalle des heartbeats"
+        "Heartbeat-Intervall" "Intervalo entre latidos";
     failover()
-        "The other server takes over by itself" "L’autre serveur prend le relais de lui-même"
-        "Der andere Server übernimmt von selbst" "El otro servidor toma el relevo por sí solo";
+        "Automatic failover" "Basculement automatique"
+        "Automatisches Failover" "Conmutación por error automática";
     repairs()
-        "Restarts before a server gives up" "Redémarrages avant qu’un serveur abandonne"
-        "Neustarts, bevor ein Server aufgibt" "Reinicios antes de que un servidor desista";
+        "Maximum number of restarts" "Nombre maximal de redémarrages"
+        "Maximale Anzahl der Neustarts" "Número máximo de reinicios";
     repairs_within()
         "Period in which restarts are counted" "Période de comptage des redémarrages"
         "Zeitraum, in dem Neustarts gezählt werden" "Periodo en el que se cuentan los reinicios";
     boot()
-        "Start when the server starts" "Démarrer avec le serveur"
-        "Mit dem Server starten" "Iniciar con el servidor";
+        "Start at boot" "Lancer au démarrage du serveur"
+        "Beim Hochfahren starten" "Iniciar al arrancar el servidor";
     if_it_ran()
-        "If it ran before" "Si elle fonctionnait avant"
-        "Wenn sie vorher lief" "Si antes funcionaba";
+        "If it was running before" "Si elle était en service auparavant"
+        "Wenn sie zuvor lief" "Si estaba en ejecución";
     as_commanded()
         "As set on the command line" "Selon la ligne de commande"
         "Wie auf der Kommandozeile festgelegt" "Según la línea de comandos";
@@ -80,19 +81,19 @@ crate::words::words! {
         "Wenn das Startskript fehlschlägt" "Si falla el script de inicio";
     stop() "Stop" "Arrêter" "Stoppen" "Detener";
     hand_over()
-        "The other server takes over" "L’autre serveur prend le relais"
-        "Der andere Server übernimmt" "El otro servidor toma el relevo";
+        "Fail over to the other server" "Basculer vers l’autre serveur"
+        "Failover auf den anderen Server" "Conmutar al otro servidor";
     go_on()
-        "Log it and go on" "Le consigner et continuer"
-        "Protokollieren und fortfahren" "Registrarlo y seguir";
+        "Log the error and continue" "Journaliser l’erreur et continuer"
+        "Fehler protokollieren und fortfahren" "Registrar el error y continuar";
     stop_limit()
-        "Time limit of the stop script" "Durée maximale du script d’arrêt"
-        "Zeitlimit des Stoppskripts" "Tiempo máximo del script de parada";
+        "Stop script timeout" "Délai maximal du script d’arrêt"
+        "Timeout des Stoppskripts" "Tiempo máximo del script de parada";
     yes() "Yes" "Oui" "Ja" "Sí";
     no() "No" "Non" "Nein" "No";
     time_range(least, most, unit)
-        "From {least} to {most}. A number alone means {unit}."
-        "De {least} à {most}. Un nombre seul est en {unit}."
-        "Von {least} bis {most}. Eine Zahl allein gilt in {unit}."
-        "De {least} a {most}. Un número solo se entiende en {unit}.";
+        "From {least} to {most}. The default unit is {unit}."
+        "De {least} à {most}. Unité par défaut : {unit}."
+        "Von {least} bis {most}. Standardeinheit: {unit}."
+        "De {least} a {most}. Unidad por defecto: {unit}.";
 }

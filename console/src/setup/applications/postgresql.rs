@@ -1,4 +1,5 @@
-//! PostgreSQL as Debian packages it: the database cluster `main` of one version.
+//! The set-up of PostgreSQL as Debian packages it. It protects the database cluster `main` of one
+//! PostgreSQL version.
 
 use std::{fs, path::Path};
 
@@ -10,14 +11,15 @@ use crate::setup::{
 };
 
 const SETTINGS: &str = "/etc/postgresql";
-/// Admits clients of the server's own networks, with a password.
+/// The `pg_hba.conf` rule that admits clients from the server's own networks, with a password.
 const NEIGHBOURS: &str = "host all all samenet scram-sha-256";
 
 fn file(version: &str, name: &str) -> String {
     format!("{SETTINGS}/{version}/main/{name}")
 }
 
-/// The one with the lowest port: after an upgrade, the version that is not in use has a higher one.
+/// Finds the installation with the lowest port. After an upgrade, the unused version has a higher
+/// port.
 pub(super) fn find() -> Option<SetupValues> {
     let found = fs::read_dir(SETTINGS).ok()?.flatten().filter_map(|entry| {
         let version = entry.file_name().into_string().ok()?;
@@ -30,7 +32,7 @@ pub(super) fn find() -> Option<SetupValues> {
     Some(values.map(|(name, value)| (name.to_owned(), value)).into())
 }
 
-/// The last line of a setting counts.
+/// Returns the value of a setting. If it appears several times, the last line wins.
 fn setting(text: &str, name: &str) -> Option<String> {
     meaningful_lines(text).iter().rev().find_map(|line| {
         let (key, value) = line.split_once([' ', '='])?;
@@ -49,7 +51,8 @@ pub(super) fn needs(values: &SetupValues) -> ApplicationNeeds {
     }
 }
 
-/// Each is a folder with its number; those of a fresh installation are below `FirstNormalObjectId`.
+/// Counts the user-created databases. Each database is a folder that is named after its OID. The
+/// databases of a fresh installation have OIDs below `FirstNormalObjectId`.
 fn databases(data: &Path) -> Option<usize> {
     const FIRST_OWN: u32 = 16_384;
     let folders = fs::read_dir(data.join("base")).ok()?.flatten();
@@ -57,11 +60,12 @@ fn databases(data: &Path) -> Option<usize> {
     Some(numbers.filter(|number| *number >= FIRST_OWN).count())
 }
 
-/// The module makes the server listen on every address, but a fresh one admits nobody there.
+/// Warns if no remote client could connect. The module makes PostgreSQL listen on every address,
+/// but a fresh installation admits only local clients.
 pub(super) fn check(checks: &mut SetupChecks<'_>) {
     let (l, path) = (checks.language, file(&checks.module.values["VERSION"], "pg_hba.conf"));
     let texts = checks.texts_of(&path);
-    // If only some servers admit them, the files differ, which is told already.
+    // If only some servers admit remote clients, their files differ. Another check reports that.
     if texts.is_empty() || texts.iter().any(|(_, text)| admits_others(text)) {
         return;
     }
@@ -99,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_for_the_server_itself_admit_no_others() {
+    fn local_rules_admit_no_remote_clients() {
         let own = "local all all peer\nhost all all ::1/128 md5\nhost all all all reject\n";
         assert!(!admits_others(own));
         assert!(admits_others(NEIGHBOURS));

@@ -14,7 +14,8 @@ use crate::setup::{
     words,
 };
 
-/// Shared scripts are taken from `common`: a checkout on Windows may have no links.
+/// Lists the files of a template. Shared scripts are taken from `common`, because a checkout on
+/// Windows may have no symbolic links.
 macro_rules! template {
     ($module:literal as $role:literal, own [$($own:literal),*], shared [$($shared:literal),*]) => {
         &[
@@ -101,7 +102,8 @@ fn folder(variable: &str) -> Option<PathBuf> {
     env::var_os(variable).map(PathBuf::from)
 }
 
-/// The folder of an instance is named like `MSSQL16.SQLEXPRESS`.
+/// Finds the latest SQL Server instance. The folder of an instance has a name like
+/// `MSSQL16.SQLEXPRESS`.
 fn sql_server(programs: &Path) -> Option<SetupValues> {
     latest(&programs.join("Microsoft SQL Server"), &["MSSQL", "DATA"], |name| {
         let (version, instance) = name.strip_prefix("MSSQL")?.split_once('.')?;
@@ -116,7 +118,8 @@ fn postgresql(programs: &Path) -> Option<SetupValues> {
     })
 }
 
-/// The latest installation in `top` that has data. `read` tells version and service by its name.
+/// Finds the latest installation in `top` that has a data folder. `read` takes the name of an
+/// installation's folder, and returns the version and the service name.
 fn latest(
     top: &Path,
     data: &[&str],

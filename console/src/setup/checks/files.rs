@@ -1,4 +1,5 @@
-//! Checks of the replicated folders, their owners, and the files of settings beside them.
+//! Checks the replicated folders, their owners, and the configuration files that are not
+//! replicated.
 
 use super::{RepairOffer, SetupChecks, SetupFinding, words};
 use crate::{
@@ -10,11 +11,11 @@ use crate::{
     words::Language,
 };
 
-/// Differing lines that are quoted of each server.
+/// The maximum number of differing lines that are quoted from each server.
 const LINES_MAX: usize = 10;
 
 impl<'a> SetupChecks<'a> {
-    /// Each server that has the file, with its text.
+    /// Returns each server that has the file, with the file's text.
     pub(in crate::setup) fn texts_of(&self, path: &str) -> Vec<(&'a str, &'a str)> {
         let all = self.surveys.iter();
         all.filter_map(|(node, it)| Some((node.as_str(), it.files.get(path)?.as_str()))).collect()
@@ -24,24 +25,26 @@ impl<'a> SetupChecks<'a> {
         let (l, surveys) = (self.language, self.surveys);
         if let Some(nodes) = self.those(|survey| !survey.folders.contains_key(path)) {
             let repair = SetupRepair::MakeFolder(path.to_owned());
-            self.say(Tone::Bad, words::no_folder(l, path, nodes.join(", ")));
+            self.report(Tone::Bad, words::no_folder(l, path, nodes.join(", ")));
             return self.offer(RepairOffer::on_each(&nodes, words::make_folder(l), &repair));
         }
-        // Only a warning: the smaller data may be the ones that are kept.
+        // This is only a warning, because the user may choose to keep the smaller copy.
         match surveys.iter().find_map(|(_, it)| lacks_room(l, path, &it.folders[path], surveys)) {
             Some(sentence) => self.warn(sentence),
-            None => self.say(Tone::Ok, words::has_room(l, path)),
+            None => self.report(Tone::Ok, words::has_room(l, path)),
         }
         if let Some(sentence) = self.other_number(path, USERS, |[user, _]| user) {
-            self.say(Tone::Bad, sentence);
+            self.report(Tone::Bad, sentence);
         } else if let Some(sentence) = self.other_number(path, GROUPS, |[_, group]| group) {
             self.warn(sentence);
         } else if cfg!(unix) {
-            self.say(Tone::Ok, words::same_owner(l, path));
+            self.report(Tone::Ok, words::same_owner(l, path));
         }
     }
 
-    /// Owners are replicated as numbers, so a name of `list` must have the same on every server.
+    /// Checks that the owner of `path` has the same numeric ID on every server, because ownership
+    /// is replicated by ID. `list` is the file that defines the IDs (`/etc/passwd` or
+    /// `/etc/group`). Returns the problem, if any.
     fn other_number(&self, path: &str, list: &str, part: fn([u32; 2]) -> u32) -> Option<String> {
         self.surveys.iter().find_map(|(node, survey)| {
             let number = part(survey.folders[path].owner?);
@@ -57,13 +60,14 @@ impl<'a> SetupChecks<'a> {
             return;
         }
         let (l, texts) = (self.language, self.texts_of(path));
-        let meant: Vec<_> = texts.iter().map(|(_, text)| meaningful_lines(text)).collect();
-        if meant.windows(2).all(|pair| pair[0] == pair[1]) {
-            return self.say(Tone::Ok, words::file_equal(l, path));
+        let normalised: Vec<_> = texts.iter().map(|(_, text)| meaningful_lines(text)).collect();
+        if normalised.windows(2).all(|pair| pair[0] == pair[1]) {
+            return self.report(Tone::Ok, words::file_equal(l, path));
         }
         let (mut lines, mut offers) = (Vec::new(), Vec::new());
-        for (&(node, text), own) in texts.iter().zip(&meant) {
-            let only = own.iter().filter(|line| meant.iter().any(|other| !other.contains(line)));
+        for (&(node, text), own) in texts.iter().zip(&normalised) {
+            let only =
+                own.iter().filter(|line| normalised.iter().any(|other| !other.contains(line)));
             lines.extend(only.take(LINES_MAX).map(|line| format!("{node}: {line}")));
             let others: Vec<_> = texts.iter().map(|one| one.0).filter(|one| *one != node).collect();
             let repair = SetupRepair::ReplaceFile { path: path.to_owned(), text: text.to_owned() };
@@ -77,7 +81,7 @@ impl<'a> SetupChecks<'a> {
     }
 }
 
-/// Says which server could not take a copy of these data in place of its own, if one could not.
+/// Returns a message if a server lacks the free space to replace its own copy with `data`.
 pub(in crate::setup) fn lacks_room(
     l: Language,
     path: &str,
@@ -91,7 +95,7 @@ pub(in crate::setup) fn lacks_room(
     })
 }
 
-/// Names and numbers of `/etc/passwd` or `/etc/group`.
+/// Returns the names and IDs in `/etc/passwd` or `/etc/group`.
 fn accounts<'a>(survey: &'a ServerSurvey, list: &str) -> impl Iterator<Item = (&'a str, u32)> {
     survey.files.get(list).map_or("", String::as_str).lines().filter_map(|line| {
         let mut fields = line.split(':');
@@ -99,7 +103,8 @@ fn accounts<'a>(survey: &'a ServerSurvey, list: &str) -> impl Iterator<Item = (&
     })
 }
 
-/// Without comments, and with one blank between words.
+/// Returns the lines of a text in normalised form. Comments and empty lines are removed, and words
+/// are separated by single spaces.
 pub(in crate::setup) fn meaningful_lines(text: &str) -> Vec<String> {
     let lines = text.lines().filter_map(|line| line.split('#').next());
     let lines = lines.map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));

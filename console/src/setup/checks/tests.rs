@@ -1,4 +1,4 @@
-//! Each fault of a server is found, and nothing else.
+//! Tests that the checks find each fault of a server, and report nothing else.
 
 use super::*;
 use crate::setup::{
@@ -8,7 +8,7 @@ use crate::setup::{
 
 const RULES: &str = "/etc/postgresql/15/main/pg_hba.conf";
 
-/// What is not good about two servers, of which the second has a fault.
+/// Returns the warnings and errors for two servers, of which the second has a fault.
 fn faults<T>(key: &str, fault: impl FnOnce(&mut ServerSurvey) -> T) -> Vec<SetupFinding> {
     // Notices depend on the networks of the machine that runs the test.
     let module = PlannedModule { notices: Vec::new(), ..planned(key) };
@@ -34,22 +34,23 @@ fn finds<T>(key: &str, tone: Tone, text: &str, fault: impl FnOnce(&mut ServerSur
 }
 
 #[test]
-fn what_would_fail_at_a_takeover_is_found() {
+fn problems_that_would_break_a_failover_are_found() {
     let key = "postgresql";
     finds(key, Tone::Bad, "missing on b", |b| b.version = None);
     finds(key, Tone::Warn, "b: 15.2", |b| b.version = Some("15.2".into()));
-    finds(key, Tone::Bad, "number 101", |b| b.files.insert(USERS.into(), "db:x:102:7".into()));
+    finds(key, Tone::Bad, "ID 101", |b| b.files.insert(USERS.into(), "db:x:102:7".into()));
     finds(key, Tone::Bad, "/srv/db", |b| b.folders.clear());
     finds(key, Tone::Warn, "b lacks", |b| b.folders.insert("/srv/db".into(), Default::default()));
     let outside = AddressUse::Outside;
     finds(key, Tone::Bad, "networks of b", |b| b.addresses.insert("192.0.2.9".into(), outside));
     finds("service", Tone::Bad, "app is missing", |b| b.services.clear());
-    let deaf = ServiceFacts { listens: vec![([127, 0, 0, 1], 80).into()], ..Default::default() };
-    finds("service", Tone::Warn, "listens", |b| b.services.insert("app".into(), deaf));
+    let local_only =
+        ServiceFacts { listens: vec![([127, 0, 0, 1], 80).into()], ..Default::default() };
+    finds("service", Tone::Warn, "listens", |b| b.services.insert("app".into(), local_only));
 }
 
 #[test]
-fn files_differ_by_their_meaning_and_either_can_be_taken() {
+fn files_are_compared_without_comments_and_either_can_be_chosen() {
     let with = |text: &str| faults("postgresql", |b| b.files.insert(RULES.into(), text.into()));
     assert!(with("# rules\nhost  all\tall all md5 # everybody\n").is_empty());
     let found = &with("host all all all md5\nlocal all all peer")[0];

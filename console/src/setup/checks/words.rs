@@ -1,4 +1,4 @@
-//! What the checks find.
+//! The texts for the findings of the set-up checks.
 
 crate::words::words! {
     same_version(version)
@@ -15,90 +15,120 @@ crate::words::words! {
         "{what} fehlt auf {nodes}. Installieren Sie es dort, oder ändern Sie die Einstellungen."
         "Falta {what} en {nodes}. Instálelo allí o corrija los ajustes.";
     failover_after(timeout)
-        "A failover begins after {timeout} without heartbeats. You can change that in Settings."
-        "Le basculement commence après {timeout} sans heartbeat. Modifiable dans les réglages."
-        "Ein Failover beginnt nach {timeout} ohne Heartbeat. Das ändern Sie in den Einstellungen."
-        "La conmutación empieza tras {timeout} sin heartbeat. Puede cambiarlo en los ajustes.";
+        "A failover begins after {timeout} without heartbeats. You can change this in Settings."
+        "Le basculement se déclenche après {timeout} sans heartbeat. Ce délai est modifiable dans \
+         les réglages."
+        "Ein Failover beginnt nach {timeout} ohne Heartbeat. Sie können das in den Einstellungen \
+         ändern."
+        "La conmutación por error comienza tras {timeout} sin latidos. Puede cambiarlo en los \
+         ajustes.";
     address_free(address)
-        "{address} is free: nobody answers there." "{address} est libre : personne n’y répond."
-        "{address} ist frei: dort antwortet niemand." "{address} está libre: nadie responde allí.";
+        "{address} is free: no machine responds at this address."
+        "{address} est libre : aucune machine ne répond à cette adresse."
+        "{address} ist frei: Unter dieser Adresse antwortet kein Gerät."
+        "{address} está libre: ningún equipo responde en esa dirección.";
     address_taken(address)
-        "A machine has {address} already. Choose a free address."
-        "Une machine utilise déjà {address}. Choisissez une adresse libre."
-        "Ein Gerät hat bereits {address}. Wählen Sie eine freie Adresse."
-        "Una máquina ya usa {address}. Elija una dirección libre.";
+        "{address} is already in use. Choose a free address."
+        "{address} est déjà utilisée. Choisissez une adresse libre."
+        "{address} wird bereits verwendet. Wählen Sie eine freie Adresse."
+        "{address} ya está en uso. Elija una dirección libre.";
     address_outside(address, nodes)
-        "{address} cannot be used in the networks of {nodes}. Choose an address near theirs."
-        "{address} est inutilisable dans les réseaux de {nodes}. Prenez une adresse voisine."
-        "{address} ist in den Netzen von {nodes} nicht nutzbar. Wählen Sie eine Adresse daraus."
-        "{address} no se puede usar en las redes de {nodes}. Elija una dirección de esas redes.";
+        "{address} cannot be used in the networks of {nodes}. Choose an address in the same \
+         subnet as the servers."
+        "{address} est inutilisable dans les réseaux de {nodes}. Choisissez une adresse du même \
+         sous-réseau que les serveurs."
+        "{address} ist in den Netzwerken von {nodes} nicht nutzbar. Wählen Sie eine Adresse aus \
+         dem Subnetz der Server."
+        "{address} no se puede usar en las redes de {nodes}. Elija una dirección de la misma \
+         subred que los servidores.";
     starts_at_boot(service, nodes)
-        "{service} starts by itself at boot on {nodes}. From now on only Havre may start it."
-        "{service} se lance au démarrage de {nodes}. Désormais, seul Havre doit le lancer."
-        "{service} startet auf {nodes} beim Hochfahren. Künftig darf nur Havre den Dienst starten."
-        "{service} se inicia solo al arrancar {nodes}. Desde ahora solo debe iniciarlo Havre.";
-    leave_to_havre()
-        "Leave that to Havre" "Confier cela à Havre" "Das Havre überlassen" "Dejárselo a Havre";
+        "{service} starts automatically at boot on {nodes}. From now on, only Havre may start it."
+        "{service} se lance automatiquement au démarrage de {nodes}. Désormais, seul Havre doit \
+         le lancer."
+        "{service} startet auf {nodes} automatisch beim Hochfahren. Künftig darf nur Havre den \
+         Dienst starten."
+        "{service} se inicia automáticamente al arrancar {nodes}. A partir de ahora, únicamente \
+         Havre debe iniciarlo.";
+    disable_autostart()
+        "Turn off automatic start" "Désactiver le démarrage automatique"
+        "Automatischen Start deaktivieren" "Desactivar el inicio automático";
     left_to_havre(service)
-        "{service} does not start by itself." "{service} ne se lance pas tout seul."
-        "{service} startet nicht von selbst." "{service} no se inicia por sí solo.";
+        "{service} does not start automatically." "{service} ne démarre pas automatiquement."
+        "{service} startet nicht automatisch." "{service} no se inicia automáticamente.";
     runs_on(service, nodes)
-        "{service} runs on {nodes} until Havre takes over in the last step."
-        "{service} tourne sur {nodes} jusqu’à ce que Havre prenne le relais, à la dernière étape."
-        "{service} läuft auf {nodes}, bis Havre im letzten Schritt übernimmt."
-        "{service} sigue en marcha en {nodes} hasta que Havre lo releve en el último paso.";
+        "{service} keeps running on {nodes} until Havre takes control of it in the last step."
+        "{service} reste en service sur {nodes} jusqu’à ce que Havre en prenne le contrôle, à la \
+         dernière étape."
+        "{service} läuft auf {nodes} weiter, bis Havre den Dienst im letzten Schritt übernimmt."
+        "{service} sigue en ejecución en {nodes} hasta que Havre asuma su control en el último \
+         paso.";
     listens_elsewhere(service, nodes)
-        "On {nodes}, {service} listens only at other addresses than your users’. If they connect \
-         to it, set it to listen at all addresses (0.0.0.0)."
-        "Sur {nodes}, {service} n’écoute pas à l’adresse de vos utilisateurs. S’ils s’y \
-         connectent, faites-le écouter sur toutes les adresses (0.0.0.0)."
-        "Auf {nodes} lauscht {service} nicht an der Adresse Ihrer Benutzer. Wenn diese sich damit \
-         verbinden, stellen Sie alle Adressen ein (0.0.0.0)."
-        "En {nodes}, {service} no escucha en la dirección de sus usuarios. Si se conectan a él, \
-         haga que escuche en todas las direcciones (0.0.0.0).";
+        "On {nodes}, {service} listens only on addresses other than the virtual IP. If users \
+         connect to this service, configure it to listen on all addresses (0.0.0.0)."
+        "Sur {nodes}, {service} n’écoute pas sur l’adresse IP virtuelle. Si les utilisateurs se \
+         connectent à ce service, configurez-le pour écouter sur toutes les adresses (0.0.0.0)."
+        "Auf {nodes} lauscht {service} nicht auf der virtuellen IP-Adresse. Wenn sich Benutzer \
+         mit diesem Dienst verbinden, lassen Sie ihn auf allen Adressen lauschen (0.0.0.0)."
+        "En {nodes}, {service} no escucha en la dirección IP virtual. Si los usuarios se conectan \
+         a este servicio, configúrelo para que escuche en todas las direcciones (0.0.0.0).";
     no_folder(path, nodes)
         "There is no folder {path} on {nodes}." "Le dossier {path} n’existe pas sur {nodes}."
         "Den Ordner {path} gibt es auf {nodes} nicht." "La carpeta {path} no existe en {nodes}.";
-    make_folder() "Make the folder" "Créer le dossier" "Ordner anlegen" "Crear la carpeta";
+    make_folder() "Create the folder" "Créer le dossier" "Ordner anlegen" "Crear la carpeta";
     has_room(path)
-        "Every server has room for {path}." "Chaque serveur a la place pour {path}."
-        "Jeder Server hat Platz für {path}." "Todos los servidores tienen espacio para {path}.";
+        "Every server has room for {path}."
+        "Chaque serveur a assez d’espace pour {path}."
+        "Jeder Server hat genug Speicherplatz für {path}."
+        "Todos los servidores tienen espacio para {path}.";
     no_room(node, amount, path)
-        "{node} lacks {amount} for a copy of {path}. Make room there."
-        "Il manque {amount} à {node} pour une copie de {path}. Libérez de la place."
-        "Auf {node} fehlen {amount} für eine Kopie von {path}. Schaffen Sie dort Platz."
-        "A {node} le faltan {amount} para una copia de {path}. Libere espacio allí.";
+        "{node} lacks {amount} of free space for a copy of {path}. Free up space on that server."
+        "Il manque {amount} d’espace libre sur {node} pour une copie de {path}. Libérez de \
+         l’espace sur ce serveur."
+        "Auf {node} fehlen {amount} Speicherplatz für eine Kopie von {path}. Geben Sie dort \
+         Speicherplatz frei."
+        "En {node} faltan {amount} de espacio libre para una copia de {path}. Libere espacio en \
+         ese servidor.";
     same_owner(path)
-        "The owner of {path} has the same number everywhere."
-        "Le propriétaire de {path} a partout le même numéro."
-        "Der Besitzer von {path} hat überall dieselbe Nummer."
-        "El propietario de {path} tiene el mismo número en todas partes.";
+        "The owner of {path} has the same ID on all servers."
+        "Le propriétaire de {path} a le même identifiant sur tous les serveurs."
+        "Der Eigentümer von {path} hat auf allen Servern dieselbe ID."
+        "El propietario de {path} tiene el mismo ID en todos los servidores.";
     other_owner(owner, number, list, node, others)
-        "{owner} has the number {number} in {list} of {node}, but not on {others}, where the \
-         copied files would belong to somebody else. Make them equal (usermod -u, groupmod -g)."
-        "{owner} a le numéro {number} dans {list} de {node}, mais pas sur {others}, où les \
-         fichiers copiés appartiendraient à un autre. Alignez-les (usermod -u, groupmod -g)."
-        "{owner} hat in {list} von {node} die Nummer {number}, auf {others} nicht: dort gehörten \
-         die Kopien jemand anderem. Gleichen Sie die Nummern an (usermod -u, groupmod -g)."
-        "{owner} tiene el número {number} en {list} de {node}, pero no en {others}, donde los \
-         archivos copiados serían de otro. Iguálelos (usermod -u, groupmod -g).";
+        "{owner} has ID {number} in {list} on {node}, but not on {others}, where the replicated \
+         files would get the wrong owner. Make the IDs match (usermod -u, groupmod -g)."
+        "{owner} a l’identifiant {number} dans {list} sur {node}, mais pas sur {others}, où les \
+         fichiers répliqués auraient le mauvais propriétaire. Alignez les identifiants (usermod \
+         -u, groupmod -g)."
+        "{owner} hat in {list} auf {node} die ID {number}, auf {others} jedoch nicht. Dort hätten \
+         die replizierten Dateien den falschen Eigentümer. Gleichen Sie die IDs an (usermod -u, \
+         groupmod -g)."
+        "{owner} tiene el ID {number} en {list} de {node}, pero no en {others}, donde los \
+         archivos replicados tendrían un propietario incorrecto. Iguale los ID (usermod -u, \
+         groupmod -g).";
     file_equal(path)
-        "{path} is the same everywhere." "{path} est identique partout."
-        "{path} ist überall gleich." "{path} es igual en todas partes.";
+        "{path} is the same on all servers." "{path} est identique sur tous les serveurs."
+        "{path} ist auf allen Servern gleich." "{path} es igual en todos los servidores.";
     file_differs(path)
-        "{path} differs: after a takeover other rules would apply."
-        "{path} diffère : après une reprise, d’autres règles s’appliqueraient."
-        "{path} ist verschieden: nach einer Übernahme würden andere Regeln gelten."
-        "{path} difiere: tras un relevo se aplicarían otras reglas.";
+        "{path} differs between the servers, so different rules would apply after a failover."
+        "{path} diffère d’un serveur à l’autre : d’autres règles s’appliqueraient après un \
+         basculement."
+        "{path} unterscheidet sich zwischen den Servern; nach einem Failover würden andere Regeln \
+         gelten."
+        "{path} difiere entre los servidores: tras una conmutación por error se aplicarían otras \
+         reglas.";
     use_file_of(node)
-        "Use the file of {node}" "Prendre le fichier de {node}"
+        "Use the file from {node}" "Utiliser le fichier de {node}"
         "Die Datei von {node} verwenden" "Usar el archivo de {node}";
     admits_nobody()
-        "PostgreSQL will listen at your users’ address, but pg_hba.conf admits no other machine."
-        "PostgreSQL écoutera à cette adresse, mais pg_hba.conf n’admet aucune autre machine."
-        "PostgreSQL wird an der Adresse lauschen, doch pg_hba.conf lässt keine anderen Rechner zu."
-        "PostgreSQL escuchará en esa dirección, pero pg_hba.conf no admite otras máquinas.";
+        "PostgreSQL will listen on the virtual IP address, but pg_hba.conf does not allow remote \
+         connections."
+        "PostgreSQL écoutera sur l’adresse IP virtuelle, mais pg_hba.conf n’autorise aucune \
+         connexion distante."
+        "PostgreSQL wird auf der virtuellen IP-Adresse lauschen, aber pg_hba.conf erlaubt keine \
+         Verbindungen von anderen Rechnern."
+        "PostgreSQL escuchará en la dirección IP virtual, pero pg_hba.conf no permite conexiones \
+         remotas.";
     admit_neighbours()
-        "Admit the local network, with passwords" "Admettre le réseau local, avec mot de passe"
-        "Das lokale Netz mit Passwort zulassen" "Admitir la red local, con contraseña";
+        "Allow the local network, with passwords" "Autoriser le réseau local, avec mot de passe"
+        "Lokales Netzwerk mit Passwort zulassen" "Permitir la red local, con contraseña";
 }

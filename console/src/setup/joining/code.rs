@@ -1,19 +1,22 @@
-//! The set-up code of a machine, and proofs of knowing it. With 80 random bits it cannot be
-//! guessed, not even from a proof, so attempts need no limit.
+//! The setup code of a machine, and proofs that a party knows the code.
+//!
+//! The code has 80 random bits, so it cannot be guessed, even from a proof. Attempts therefore need
+//! no rate limit.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::hmac;
 
 use crate::access::accounts::generate_password;
 
-const SIGNS: usize = 16;
+const CODE_CHARS: usize = 16;
 
-/// Capitals and digits.
+/// A setup code, which consists of capital letters and digits.
 #[derive(Clone, PartialEq, Eq)]
 pub(in crate::setup) struct SetupCode(String);
 
-/// Who proves, so that a proof cannot be sent back to its maker. Between machines it holds for the
-/// one TLS connection that has this exported key.
+/// The party that makes a proof. The proof covers the party, so it cannot be reflected back to its
+/// sender. Between machines, the proof also covers the key that TLS exports, so it is valid on only
+/// one connection.
 #[derive(Clone, Copy)]
 pub(super) enum CodeProver {
     Founder([u8; 32]),
@@ -23,16 +26,17 @@ pub(super) enum CodeProver {
 
 impl SetupCode {
     pub(super) fn random() -> Self {
-        Self::typed(&generate_password()).expect("a generated password has as many signs")
+        Self::typed(&generate_password()).expect("a generated password has the length of a code")
     }
 
-    /// In any case, with any blanks and dashes.
+    /// Parses a typed code. Case, spaces and dashes are ignored.
     pub(in crate::setup) fn typed(text: &str) -> Option<Self> {
-        let signs: String = text.chars().filter(|c| c.is_alphanumeric()).collect();
-        (signs.is_ascii() && signs.len() == SIGNS).then(|| Self(signs.to_ascii_uppercase()))
+        let characters: String = text.chars().filter(|c| c.is_alphanumeric()).collect();
+        (characters.is_ascii() && characters.len() == CODE_CHARS)
+            .then(|| Self(characters.to_ascii_uppercase()))
     }
 
-    /// `K7QF-93MD-XT2A-8HWP`.
+    /// Formats the code as `K7QF-93MD-XT2A-8HWP`.
     pub(super) fn shown(&self) -> String {
         [0, 4, 8, 12].map(|at| &self.0[at..at + 4]).join("-")
     }

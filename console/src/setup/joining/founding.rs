@@ -1,6 +1,9 @@
-//! Makes a cluster of this machine and those that it invites: `havre cluster init` here and `havre
-//! cluster join` there. Until this machine's own bundle is installed no machine has joined, and
-//! everything can be given again; from then on the others follow without help.
+//! Creates a cluster from this machine and the machines that it invites. It is the equivalent of
+//! `havre cluster init` on this machine and `havre cluster join` on the others.
+//!
+//! The decisive step is when this machine installs its own bundle (its keys and certificates).
+//! Before that step, no machine has joined and the set-up can be repeated. After that step, the
+//! other machines finish joining on their own.
 
 use std::{net::IpAddr, path::Path};
 
@@ -27,7 +30,8 @@ use crate::{
     words::Language,
 };
 
-/// Leaves room for a number in a label of a certificate.
+/// The maximum length of a node name. Even with a number appended, the name must fit into one DNS
+/// label in a certificate.
 const NAME_CHARS_MAX: usize = 40;
 
 #[derive(Clone)]
@@ -38,12 +42,12 @@ pub struct InvitedMachine {
 
 pub struct ClusterFounding<'a> {
     pub state_dir: &'a Path,
-    /// Of the console, on every machine.
+    /// The console port, which is the same on every machine.
     pub port: u16,
     pub language: Language,
     pub servers: Vec<InvitedMachine>,
     pub witness: Option<InvitedMachine>,
-    /// Name and password of the first account.
+    /// The name and password of the first account.
     pub admin: (&'a str, &'a str),
 }
 
@@ -55,7 +59,8 @@ impl InvitedMachine {
     }
 }
 
-/// People also paste all that `havre setup` prints: `https://192.0.2.12:9452`.
+/// Extracts the host from a typed address. Users may also paste the whole URL that `havre setup`
+/// prints, such as `https://192.0.2.12:9452`.
 fn host_in(typed: &str) -> Option<&str> {
     let text = typed.trim().trim_start_matches("https://").trim_end_matches('/');
     let host = match text.strip_prefix('[') {
@@ -68,7 +73,7 @@ fn host_in(typed: &str) -> Option<&str> {
 }
 
 impl ClusterFounding<'_> {
-    /// Returns the `Set-Cookie` value of the admin's first session.
+    /// Creates the cluster, and returns the `Set-Cookie` value of the admin's first session.
     pub async fn run(&self) -> SetupResult<String> {
         let l = self.language;
         accounts::check(self.admin.0, self.admin.1).map_err(|error| error.sentence(l))?;
@@ -77,12 +82,13 @@ impl ClusterFounding<'_> {
         let confirm = |machine| self.visit(machine, Some(InvitationStep::Confirm { cluster }));
         let confirming: Vec<_> = self.invited().map(confirm).collect();
         for error in join_all(confirming).await.into_iter().filter_map(Result::err) {
-            warn!(%error, "that machine joins as soon as it reaches this one");
+            warn!(%error, "cannot confirm the join to an invited machine; that machine will join \
+                as soon as it reaches this node");
         }
         Ok(cookie)
     }
 
-    /// In the order of their bundles.
+    /// Returns the invited machines in the order of their bundles.
     fn invited(&self) -> impl Iterator<Item = &InvitedMachine> {
         self.servers.iter().chain(&self.witness)
     }
@@ -104,7 +110,8 @@ impl ClusterFounding<'_> {
         let mut all = Vec::new();
         for machine in self.invited() {
             let proven = self.visit(machine, None).await?;
-            // By its code, because one machine may have several addresses.
+            // Detect a machine that was named twice by its setup code. Addresses would not do,
+            // because one machine may have several.
             let is_twice = self.invited().take(all.len()).any(|other| other.code == machine.code);
             if is_twice || proven.address == proven.own_address || proven.address.is_loopback() {
                 return Err(words::named_twice(self.language, &machine.address).into());
@@ -153,12 +160,14 @@ impl ClusterFounding<'_> {
     }
 }
 
-/// The host names without their domains. If they do not tell the nodes apart, all are numbered.
+/// Derives node names from host names by removing the domains. If the results are not unique, all
+/// names are numbered.
 fn node_names<'a>(hosts: impl Iterator<Item = &'a str>) -> Vec<String> {
     let plain = |host: &str| {
-        let signs = host.chars().take_while(|c| *c != '.');
-        let signs = signs.filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(NAME_CHARS_MAX);
-        let name = signs.collect::<String>().trim_matches('-').to_ascii_lowercase();
+        let characters = host.chars().take_while(|c| *c != '.');
+        let characters =
+            characters.filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(NAME_CHARS_MAX);
+        let name = characters.collect::<String>().trim_matches('-').to_ascii_lowercase();
         let is_useless = ["localhost", WITNESS_NAME].contains(&name.as_str());
         if is_useless || !name.contains(char::is_alphabetic) { "server".to_owned() } else { name }
     };

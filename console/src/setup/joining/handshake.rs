@@ -1,6 +1,9 @@
-//! The first server's connection to a machine that it invites. No certificate is known yet, so each
-//! side proves the code over the key that TLS exports; a machine between them would have two
-//! connections with two keys. Nothing secret is sent before the other side's proof has come.
+//! The connection from the first server to a machine that it invites.
+//!
+//! Neither side knows a certificate yet, so each side proves that it knows the setup code. Each
+//! proof is bound to the key that TLS exports for this connection. A man in the middle would have
+//! two connections with different keys, so the proofs would fail. No secret is sent before the
+//! other side's proof has been verified.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -33,7 +36,7 @@ const LIMIT: Duration = Duration::from_secs(15);
 pub(super) enum HandshakeError {
     Unreachable(anyhow::Error),
     WrongCode,
-    /// What answers is no daemon that waits for a cluster.
+    /// The other side is not a Havre daemon that is waiting to join a cluster.
     NotWaiting,
     Refused(String),
 }
@@ -44,15 +47,15 @@ impl<E: Into<anyhow::Error>> From<E> for HandshakeError {
     }
 }
 
-/// A machine that has proved its code.
+/// A machine that has proved that it knows its setup code.
 pub(super) struct ProvenMachine {
     pub(super) host: String,
     pub(super) address: IpAddr,
-    /// From which this machine reaches it.
+    /// The local address from which this machine reaches the invited machine.
     pub(super) own_address: IpAddr,
 }
 
-/// Connects and exchanges the proofs; then takes the step, if there is one.
+/// Connects and exchanges the proofs, then sends `step` if there is one.
 pub(super) async fn visit(
     place: (&str, u16),
     code: &SetupCode,
@@ -64,7 +67,7 @@ pub(super) async fn visit(
         let stream = connector()?.connect(address.into(), stream).await?;
         let key = exported_key(stream.get_ref().1)?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // It ends with the sender.
+        // The connection task ends when `sender` is dropped.
         tokio::spawn(connection);
         let request =
             |step| InvitationRequest { proof: code.proof(CodeProver::Founder(key)), step };
@@ -80,7 +83,7 @@ pub(super) async fn visit(
     timeout(LIMIT, visiting).await?
 }
 
-/// Returns host name and proof of the other side.
+/// Sends a request, and returns the host name and the proof of the other side.
 async fn ask(
     sender: &mut SendRequest<Full<Bytes>>,
     request: InvitationRequest,
@@ -103,7 +106,8 @@ async fn ask(
     }
 }
 
-/// TLS 1.3 only: in earlier versions two connections can be made to export the same key.
+/// Returns a connector for TLS 1.3 only. In earlier versions, an attacker can make two connections
+/// export the same key.
 fn connector() -> Result<TlsConnector, rustls::Error> {
     let provider = Arc::new(crypto::ring::default_provider());
     let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));

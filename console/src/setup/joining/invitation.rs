@@ -1,6 +1,9 @@
-//! The side of a machine that is invited into a cluster. A bundle that is offered binds it to
-//! nothing, and the next offer replaces it. It is installed when the first server confirms it or,
-//! should that word get lost, is seen to run as a member.
+//! The invited machine's side of joining a cluster.
+//!
+//! The first server offers a bundle (the cluster's keys and certificates). This machine only stores
+//! the bundle, and a later offer replaces it. The bundle is installed when the first server
+//! confirms it. If that confirmation is lost, the bundle is installed as soon as a probe shows that
+//! the first server has joined the cluster.
 
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
@@ -27,8 +30,8 @@ use crate::{
 };
 
 pub(super) const PATH: &str = "/setup/invitation";
-/// Between two looks at the first server, and for each.
-const LOOK: Duration = Duration::from_secs(3);
+/// The interval between two probes of the first server, which is also the timeout of each probe.
+const PROBE_PERIOD: Duration = Duration::from_secs(3);
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct InvitationRequest {
@@ -90,18 +93,19 @@ async fn take(this: &UnjoinedMachine, step: InvitationStep) -> SetupResult<()> {
             } else {
                 offered.install(&dir, false)?;
             }
-            info!(node = offered.name(), "joined a cluster by the set-up code");
+            info!(node = offered.name(), "this machine has joined a cluster using its set-up code");
             Ok(fs::remove_file(file)?)
         }
     })
     .await
 }
 
-/// Never returns. `port` is where nodes take commands.
+/// Probes the first server. When that server is running as a cluster member, this machine joins the
+/// cluster too. The function never returns. `port` is the port on which nodes accept commands.
 pub(super) async fn watch_founder(this: &UnjoinedMachine, port: Option<u16>) {
     loop {
-        sleep(LOOK).await;
-        if let Ok(Some(cluster)) = timeout(LOOK, founded(offer_file(this), port)).await
+        sleep(PROBE_PERIOD).await;
+        if let Ok(Some(cluster)) = timeout(PROBE_PERIOD, founded(offer_file(this), port)).await
             && let Err(error) = take(this, InvitationStep::Confirm { cluster }).await
         {
             warn!(%error, "this machine cannot join the cluster that has invited it");
@@ -109,7 +113,8 @@ pub(super) async fn watch_founder(this: &UnjoinedMachine, port: Option<u16>) {
     }
 }
 
-/// The cluster of the offer, if its first server shows a certificate of it.
+/// Returns the ID of the offered cluster, if its first server presents a certificate of that
+/// cluster.
 async fn founded(offer: PathBuf, port: Option<u16>) -> Option<u64> {
     let offered = blocking(move || cluster::open_bundle(&offer, None)).await.ok()?;
     let founder = offered.config().lans.first()?.nodes.first()?;

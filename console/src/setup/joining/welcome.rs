@@ -1,5 +1,5 @@
-//! What a browser sees of a machine without a cluster: it is asked for the code, and then for the
-//! other servers and the first account.
+//! The pages of a machine that is not in a cluster yet. They ask for the machine's setup code, and
+//! then for the other servers and the first account.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -34,7 +34,7 @@ use crate::{
 };
 
 const COOKIE: &str = "__Host-havre-setup";
-/// Servers for which the form has fields; `havre setup` takes more.
+/// The number of servers that the form supports. `havre setup` accepts more.
 const SERVERS_MAX: usize = 8;
 
 type Machine = State<Arc<UnjoinedMachine>>;
@@ -166,7 +166,8 @@ async fn connect(
     };
     let _alone = this.joining.lock().await;
     let session = founding.run().await?;
-    // The page now asks for itself until the real console answers, which leads it on.
+    // The page now polls until the real console responds. The console then redirects the browser to
+    // the next step.
     let waiting = html! { (words::connected(l)) " " a href="/setup" { (setup::words::go_on(l)) } };
     let waiting = html! { div data-refresh { (note(Tone::Ok, waiting)) } };
     Ok(([(SET_COOKIE, session)], FormAnswer::Show(waiting)))

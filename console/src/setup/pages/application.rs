@@ -1,4 +1,4 @@
-//! Steps 2 and 3: which application, and its few questions.
+//! Steps 2 and 3 of the wizard: choosing the application, and answering its questions.
 
 use std::collections::BTreeMap;
 
@@ -30,9 +30,11 @@ use crate::{
     visit::Visit,
 };
 
-/// Each draft holds a copy. `havre setup --package` takes larger ones.
+/// The size limit for an uploaded package. A limit is needed because each draft stores a copy of
+/// the package. `havre setup --package` accepts larger packages.
 pub(super) const UPLOAD_LIMIT: DefaultBodyLimit = DefaultBodyLimit::max(16 << 20);
-/// Before the name of a question in a form: a package may name its macros as it likes.
+/// The form field of each question has this prefix. A package may give its macros any name, so
+/// their fields could otherwise collide with the form's other fields.
 const VALUE: &str = "value-";
 
 #[derive(Deserialize)]

@@ -1,4 +1,5 @@
-//! Step 4: what was found on the servers, with buttons that correct it.
+//! Step 4 of the wizard: the results of the checks on the servers, with buttons that repair
+//! problems.
 
 use axum::{Form, extract::Query};
 use maud::{Markup, html};
@@ -64,7 +65,8 @@ fn finding(l: Language, finding: &SetupFinding, draft: DraftQuery) -> Markup {
     }
 }
 
-/// A browser only names an offer: what is done comes from the servers' own facts.
+/// Makes a repair. The browser sends only the digest of an offer. The repair itself is derived
+/// again from the servers' surveys.
 pub(super) async fn repair(
     visit: Visit,
     Query(draft): Query<DraftQuery>,

@@ -1,4 +1,5 @@
-//! Step 5: the data of the servers side by side, and the button that protects.
+//! Step 5 of the wizard: the data of the servers side by side, and the button that protects the
+//! application.
 
 use axum::{Form, extract::Query};
 use maud::{Markup, html};
@@ -15,7 +16,8 @@ use crate::{
     visit::Visit,
 };
 
-/// Two people who press at once must not both find a name, a number or an address free.
+/// Lets only one user perform this step at a time. Otherwise two users could both take the same
+/// module name, ID or address.
 static PROTECTING: Mutex<()> = Mutex::const_new(());
 
 #[derive(Default, Deserialize)]
@@ -23,7 +25,8 @@ static PROTECTING: Mutex<()> = Mutex::const_new(());
 pub(super) struct KeptData {
     keep: String,
     typed: String,
-    /// Present if a replacement with a warning is confirmed.
+    /// Present if the user has confirmed, despite a warning, that the other server's data may be
+    /// replaced.
     confirmed: Option<String>,
 }
 
@@ -94,7 +97,7 @@ pub(super) async fn protect(
     Query(draft): Query<DraftQuery>,
     Form(KeptData { keep, typed, confirmed }): Form<KeptData>,
 ) -> FormResult {
-    // A task of its own: a browser that goes away must not leave the work half done.
+    // Use a separate task, so that closing the browser cannot leave the work half done.
     let work = tokio::spawn(async move {
         let (_alone, site) = (PROTECTING.lock().await, SetupSite::of(&visit));
         let checked = draft.checked(&site).await?;

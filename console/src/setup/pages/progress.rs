@@ -1,4 +1,5 @@
-//! Step 6: the verdict until it is "protected", and what to do then.
+//! Step 6 of the wizard: shows the verdict until the application is protected, and then the next
+//! steps.
 
 use axum::extract::Path;
 use havre_core::{
@@ -24,7 +25,7 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>) -> Markup {
     let content = match cluster_status.module(&name) {
         Some(module) if module.verdict.protection == Protection::Protected => done(l, module),
         Some(module) => under_way(l, &cluster_status, module),
-        // The picture may be a moment behind the order.
+        // The cluster status may not show the new module yet.
         None => banner(Tone::Off, &words::not_yet(l, &name), ""),
     };
     let region = html! { div #progress .stacked data-region aria-live="polite" { (content) } };
@@ -32,19 +33,19 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>) -> Markup {
 }
 
 fn under_way(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
-    let (name, said) = (&module.name, sentences::of(l, cluster_status, module));
+    let (name, texts) = (&module.name, sentences::of(l, cluster_status, module));
     let copy =
         module.members.iter().find_map(|node| cluster_status.status(node, name)?.resync.as_ref());
     html! {
-        (banner(Tone::Warn, &words::not_yet(l, name), &said.cause))
+        (banner(Tone::Warn, &words::not_yet(l, name), &texts.cause))
         section.card {
-            h2 { (said.headline) }
+            h2 { (texts.headline) }
             @if module.verdict.responsible == Responsible::Havre {
                 progress aria-label=(words::step_data(l)) value=[copy.map(|it| it.bytes_done)]
                     max=[copy.map(|it| it.bytes_total.max(1))] {}
                 p { (words::goes_on_alone(l)) }
             }
-            @if !said.remedy.is_empty() { p { (said.remedy) } }
+            @if !texts.remedy.is_empty() { p { (texts.remedy) } }
             a href={ "/modules/" (name) } { (words::details(l)) }
             (command(l, &format!("havre state -m {name}")))
         }

@@ -1,4 +1,4 @@
-//! Plans of templates and packages.
+//! Tests plans for the built-in templates and for imported packages.
 
 use std::path::Path;
 
@@ -53,7 +53,7 @@ fn every_application_makes_a_module_with_its_answers() {
 }
 
 #[test]
-fn a_package_is_asked_for_its_macros_and_blanks_and_answers_stay_text() {
+fn the_macros_and_blanks_of_a_package_become_questions_and_answers_are_escaped() {
     let text = "<safe><macro name='WORD' value='WORD_TO_BE_DEFINED'/>\
         <macro name='BASE' value='/srv'/><macro name='DIR' value='%BASE%/%SAFEMODULE%'/>\r\n\
         <service mode='mirror'><heart><heartbeat name='own' ident='flow'/></heart>\r\n\

@@ -1,4 +1,4 @@
-//! How much a folder holds, and how new that is.
+//! The size of a folder's content, and the age of its files.
 
 use std::{
     fs, io,
@@ -17,15 +17,16 @@ use crate::{choice::scan::walk, machine::SetupMachine, setup::words, words::Lang
 pub struct FolderFacts {
     pub(in crate::setup) files: u64,
     pub(in crate::setup) bytes: u64,
-    /// There are more than could be counted in time.
+    /// Whether the count is incomplete, for example because time ran out.
     pub(in crate::setup) more: bool,
-    /// The file that changed last, after its time in milliseconds since 1970.
+    /// The most recently changed file: its time in milliseconds since 1970, and its path.
     pub newest: Option<(u64, String)>,
-    /// A fresh installation may well have the newest file, but no old ones.
+    /// The modification time of the oldest file. It helps to recognise a fresh installation. Such
+    /// an installation may well have the newest file, but it has no old files.
     pub(in crate::setup) oldest_ms: Option<u64>,
     pub(in crate::setup) databases: Option<usize>,
     pub(in crate::setup) free_bytes: u64,
-    /// Numbers of user and group.
+    /// The numeric IDs of the owner and the group.
     pub(in crate::setup) owner: Option<[u32; 2]>,
 }
 
@@ -53,7 +54,7 @@ impl FolderFacts {
         CopySize { files: self.files, bytes: self.bytes, is_partial: self.more }
     }
 
-    /// What tells data in use from a fresh installation, line by line.
+    /// Returns lines that help a user to distinguish real data from a fresh installation.
     pub fn summary(&self, l: Language) -> Vec<String> {
         let age = |ms| l.span(Duration::from_millis(now_ms().saturating_sub(ms)));
         let mut lines = vec![self.amount(l)];

@@ -1,5 +1,5 @@
-//! `<ip>`: checks that an address is set on this node and on no other host. Each virtual address
-//! gets such a checker by itself.
+//! The `<ip>` checker verifies that an IP address is set on this node and on no other host. Such a
+//! checker is generated automatically for each virtual IP address.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,18 +19,23 @@ use crate::{
 };
 
 static SPEC: CheckerSpec = CheckerSpec {
-    element: E::new("ip", "Watches a local address.")
-        .occurs(ElementOccurrence::Many)
-        .attributes(&[
-            IDENT,
-            A::optional(
-                "when",
-                ValueKind::Choice(&["prim", "both"]),
-                "`prim`, in a farm `both`",
-                "In which role.",
-            ),
-        ])
-        .children(&[&TO]),
+    element: E::new(
+        "ip",
+        "Checks that an IP address is set on this node. In a module that is not a farm, also \
+         checks that no other host uses the address. A failure triggers a stopstart.",
+    )
+    .occurs(ElementOccurrence::Many)
+    .attributes(&[
+        IDENT,
+        A::optional(
+            "when",
+            ValueKind::Choice(&["prim", "both"]),
+            "`prim`, in a farm `both`",
+            "When the checker runs: `prim` on the primary, or `both` on every node that has a \
+             role.",
+        ),
+    ])
+    .children(&[&TO]),
     by: "ipcheck",
     action: CheckAction::StopStart,
     rule: CheckerRule::Together("ip_failure"),
@@ -44,14 +49,16 @@ static SPEC: CheckerSpec = CheckerSpec {
     }),
 };
 
-static TO: E = E::new("to", "Which address.")
-    .occurs(ElementOccurrence::Once)
-    .attributes(&[A::required("addr", ValueKind::Host, "The address."), INTERVAL]);
+static TO: E =
+    E::new("to", "Specifies the IP address to check.").occurs(ElementOccurrence::Once).attributes(
+        &[A::required("addr", ValueKind::Host, "IP address or host name to check."), INTERVAL],
+    );
 
-/// Checks that an address is set here and, except in a farm, that no other host answers for it.
+/// Checks that an IP address is set on this node. In a module that is not a farm, also checks that
+/// no other host responds on the address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressChecker {
-    /// Address or name.
+    /// The IP address or host name.
     pub addr: String,
 }
 
@@ -62,7 +69,7 @@ impl CheckerDefinition for AddressChecker {
         Some(Self { addr: value::host(view.child("to")?.word("addr")?) })
     }
 
-    fn probe(&self, asker: &ProbeContext<'_>) -> Probe {
-        Probe::Address { addr: self.addr.clone(), exclusive: asker.exclusive }
+    fn probe(&self, context: &ProbeContext<'_>) -> Probe {
+        Probe::Address { addr: self.addr.clone(), exclusive: context.exclusive }
     }
 }

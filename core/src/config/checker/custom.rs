@@ -1,5 +1,5 @@
-//! `<custom>`: a program of the module reports the state of a resource, by its exit status or with
-//! `havre set -r`.
+//! The `<custom>` checker runs a program that the module provides. The program reports the state of
+//! a resource through its exit status or by calling `havre set -r`.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,34 +18,54 @@ use crate::{
 };
 
 static SPEC: CheckerSpec = CheckerSpec {
-    element: E::new("custom", "Runs a checker of your own.")
-        .occurs(ElementOccurrence::Many)
-        .attributes(&[
-            IDENT,
-            A::required("when", WHEN, "In which role."),
-            A::required("exec", ValueKind::Filled, "Program in `bin`."),
-            A::optional("arg", ValueKind::Text, "", "Its arguments."),
-            A::default(
-                "action",
-                ACTIONS,
-                "noaction",
-                "What to do when it fails; with `when=\"pre\"` only `wait` or `noaction`.",
-            ),
-            A::default(
-                "interval",
-                seconds(1, 86_400),
-                "10",
-                "Pause after it has ended (Havre's own attribute).",
-            ),
-            A::default(
-                "timeout",
-                ValueKind::WordOr("off", &seconds(1, 86_400)),
-                "60",
-                "Time in which it must end, or set its resource; `off`: it may loop and say \
-                 nothing (Havre's own attribute).",
-            ),
-            SHARED,
-        ]),
+    element: E::new(
+        "custom",
+        "Runs your own checker program. The resource is up if the program exits with status 0. \
+         The program may also set the resource with `havre set -r`.",
+    )
+    .occurs(ElementOccurrence::Many)
+    .attributes(&[
+        IDENT,
+        A::required(
+            "when",
+            WHEN,
+            "When the checker runs: `pre` as long as the module is not stopped, `prim` on the \
+             primary, `second` on the secondary, or `both` on every node that has a role.",
+        ),
+        A::required(
+            "exec",
+            ValueKind::Filled,
+            "Name of the program in the module's `bin` directory.",
+        ),
+        A::optional(
+            "arg",
+            ValueKind::Text,
+            "",
+            "Arguments for the program. They follow the module name and the resource name.",
+        ),
+        A::default(
+            "action",
+            ACTIONS,
+            "noaction",
+            "Action when the check fails. With `when=\"pre\"`, only `wait` and `noaction` are \
+             allowed.",
+        ),
+        A::default(
+            "interval",
+            seconds(1, 86_400),
+            "10",
+            "Pause between the program's exit and its next run (Havre's own attribute).",
+        ),
+        A::default(
+            "timeout",
+            ValueKind::WordOr("off", &seconds(1, 86_400)),
+            "60",
+            "Time within which the program must exit or set its resource. Otherwise the program \
+             is killed and the resource is down. With `off`, the program may run indefinitely \
+             without reporting (Havre's own attribute).",
+        ),
+        SHARED,
+    ]),
     by: "customcheck",
     action: CheckAction::Nothing,
     rule: CheckerRule::Each('c'),
@@ -63,9 +83,9 @@ static SPEC: CheckerSpec = CheckerSpec {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CustomChecker {
-    /// Program in `bin`.
+    /// The name of the program in the module's `bin` directory.
     pub exec: String,
-    /// Its arguments, which follow the names of module and resource.
+    /// The program's arguments. They follow the module name and the resource name.
     pub args: Vec<String>,
 }
 
@@ -75,26 +95,34 @@ impl CheckerDefinition for CustomChecker {
     fn read(view: ElementReader<'_>, report: &mut DiagnosticReport<'_>) -> Option<Self> {
         let exec = view.word("exec")?.to_owned();
         if exec.split(['/', '\\']).any(|part| part == "..") {
-            let message = format!("exec=\"{exec}\" has a .. in it");
-            report.error(view.at_attribute("exec"), message, "put the program into bin");
+            let message = format!("exec=\"{exec}\" must not contain ..");
+            report.error(
+                view.at_attribute("exec"),
+                message,
+                "put the program into the module's bin directory",
+            );
         }
-        let args = words(view.text("arg")).unwrap_or_else(|| {
-            report.error(view.at_attribute("arg"), "arg: a quote is not closed", "close it");
+        let args = split_arguments(view.text("arg")).unwrap_or_else(|| {
+            report.error(
+                view.at_attribute("arg"),
+                "arg: a quote is not closed",
+                "add the closing quote",
+            );
             Vec::new()
         });
         Some(Self { exec, args })
     }
 
-    fn probe(&self, asker: &ProbeContext<'_>) -> Probe {
-        let mut args = vec![asker.module.to_owned(), asker.resource.to_owned()];
+    fn probe(&self, context: &ProbeContext<'_>) -> Probe {
+        let mut args = vec![context.module.to_owned(), context.resource.to_owned()];
         args.extend(self.args.iter().cloned());
         Probe::Program { exec: self.exec.clone(), args }
     }
 }
 
-/// The words of a command line: separated by blanks, unless within `"` or `'`; `None` if a quote
-/// is not closed.
-fn words(text: &str) -> Option<Vec<String>> {
+/// Splits a command line into arguments at white space, except inside `"` or `'` quotes. Returns
+/// `None` if a quote is not closed.
+fn split_arguments(text: &str) -> Option<Vec<String>> {
     let mut found = Vec::new();
     let (mut word, mut begun, mut quote) = (String::new(), false, None);
     for character in text.chars() {
@@ -128,11 +156,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_are_cut_at_blanks_outside_of_quotes() {
-        let cut = |text| words(text).expect("quotes match");
+    fn arguments_are_split_at_white_space_outside_quotes() {
+        let cut = |text| split_arguments(text).expect("quotes match");
         assert_eq!(cut("  -u a\tb "), ["-u", "a", "b"]);
         assert_eq!(cut("'a b' \"it's\" x'y z' ''"), ["a b", "it's", "xy z", ""]);
         assert_eq!(cut(""), Vec::<String>::new());
-        assert_eq!(words("a 'b"), None);
+        assert_eq!(split_arguments("a 'b"), None);
     }
 }

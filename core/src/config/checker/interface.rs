@@ -1,5 +1,5 @@
-//! `<intf>`: checks that a network card has a link. Each network with a virtual address gets such a
-//! checker by itself.
+//! The `<intf>` checker verifies that a network interface has a link. Such a checker is generated
+//! automatically for each network that carries a virtual IP address.
 
 use std::net::IpAddr;
 
@@ -20,14 +20,22 @@ use crate::{
 };
 
 static SPEC: CheckerSpec = CheckerSpec {
-    element: E::new("intf", "Watches a network card.")
-        .occurs(ElementOccurrence::Many)
-        .attributes(&[
-            IDENT,
-            A::default("when", ValueKind::Choice(&["pre"]), "pre", "In which role."),
-            SHARED,
-        ])
-        .children(&[&TO]),
+    element: E::new(
+        "intf",
+        "Checks that a network interface has a link. The module waits while the link is down.",
+    )
+    .occurs(ElementOccurrence::Many)
+    .attributes(&[
+        IDENT,
+        A::default(
+            "when",
+            ValueKind::Choice(&["pre"]),
+            "pre",
+            "When the checker runs. `pre` means as long as the module is not stopped.",
+        ),
+        SHARED,
+    ])
+    .children(&[&TO]),
     by: "intfcheck",
     action: CheckAction::Wait,
     rule: CheckerRule::Together("interface_failure"),
@@ -41,16 +49,18 @@ static SPEC: CheckerSpec = CheckerSpec {
     }),
 };
 
-static TO: E =
-    E::new("to", "Which card.").occurs(ElementOccurrence::Once).attributes(&[A::required(
+static TO: E = E::new("to", "Specifies the network interface to check.")
+    .occurs(ElementOccurrence::Once)
+    .attributes(&[A::required(
         "local_addr",
         ValueKind::Address,
-        "The card whose network contains this address.",
+        "An IP address that selects the interface: the checker uses the interface whose subnet \
+         contains this address.",
     )]);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfaceChecker {
-    /// The card is the one whose network contains this address.
+    /// Selects the interface whose subnet contains this address.
     pub local_addr: IpAddr,
 }
 

@@ -1,5 +1,6 @@
-//! `<module>`: checks that another module is Ready, on this node or elsewhere. When that module's
-//! application is started again, this module does a stopstart.
+//! The `<module>` checker verifies that another module is Ready, on this node or on another
+//! machine. If the other module's application restarts, this module performs a stopstart (a full
+//! stop followed by a start).
 
 use serde::{Deserialize, Serialize};
 
@@ -19,15 +20,29 @@ use crate::{
 };
 
 static SPEC: CheckerSpec = CheckerSpec {
-    element: E::new("module", "Watches another module.")
-        .occurs(ElementOccurrence::Many)
-        .attributes(&[
-            A::optional("ident", ValueKind::Name, "name and address", "Name of its resource."),
-            A::required("name", ValueKind::Name, "The other module."),
-            A::default("when", ValueKind::Choice(&["pre"]), "pre", "In which role."),
-            SHARED,
-        ])
-        .children(&[&TO]),
+    element: E::new(
+        "module",
+        "Checks that another module is Ready. This module waits while the other module is not \
+         Ready, and performs a stopstart when the other module's application restarts.",
+    )
+    .occurs(ElementOccurrence::Many)
+    .attributes(&[
+        A::optional(
+            "ident",
+            ValueKind::Name,
+            "the module's name and address",
+            "Name of the checker. Its resource is `module.IDENT`.",
+        ),
+        A::required("name", ValueKind::Name, "Name of the module to check."),
+        A::default(
+            "when",
+            ValueKind::Choice(&["pre"]),
+            "pre",
+            "When the checker runs. `pre` means as long as the module is not stopped.",
+        ),
+        SHARED,
+    ])
+    .children(&[&TO]),
     by: "modulecheck",
     action: CheckAction::Wait,
     rule: CheckerRule::Together("module_failure"),
@@ -44,34 +59,44 @@ static SPEC: CheckerSpec = CheckerSpec {
     }),
 };
 
-static TO: E = E::new("to", "Where it runs; default: here.").attributes(&[
-    A::required("addr", ValueKind::Host, "Address."),
-    A::default("port", ValueKind::Port, "9010", "Port of its health check; not with `secure`."),
+static TO: E = E::new(
+    "to",
+    "Specifies the machine on which the other module runs. Without `<to>`, it runs on this node.",
+)
+.attributes(&[
+    A::required("addr", ValueKind::Host, "IP address or host name of that machine."),
+    A::default(
+        "port",
+        ValueKind::Port,
+        "9010",
+        "Port of the health check on that machine. It is not used with `secure=\"on\"`.",
+    ),
     INTERVAL,
     TIMEOUT,
     A::default(
         "secure",
         ValueKind::OnOff,
         "off",
-        "Ask the daemon of that node of this cluster, under TLS.",
+        "With `on`, the checker queries that machine's daemon over TLS instead of its health \
+         check. The machine must be a node of this cluster.",
     ),
 ]);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModuleChecker {
     pub name: String,
-    /// Where it runs; `None`: on this node.
+    /// The machine on which the monitored module runs, or `None` for this node.
     pub to: Option<ModuleLocation>,
 }
 
-/// Where another module runs.
+/// The machine on which a monitored module runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModuleLocation {
-    /// Address or name.
+    /// The IP address or host name.
     pub addr: String,
-    /// Port of the health page. Default 9010.
+    /// The port of the health check. The default is 9010.
     pub port: u16,
-    /// Whether to use TLS. Default off.
+    /// Whether to query the node's daemon over TLS. The default is off.
     pub secure: bool,
 }
 

@@ -1,4 +1,4 @@
-//! `<ping>`: checks that a host answers an ICMP echo request.
+//! The `<ping>` checker verifies that a host replies to an ICMP echo request.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,16 +18,22 @@ use crate::{
 };
 
 static SPEC: CheckerSpec = CheckerSpec {
-    element: E::new("ping", "Pings a host.")
+    element: E::new("ping", "Checks that a host replies to ping.")
         .occurs(ElementOccurrence::Many)
         .attributes(&[
             IDENT,
-            A::default("when", WHEN, "pre", "In which role."),
+            A::default(
+                "when",
+                WHEN,
+                "pre",
+                "When the checker runs: `pre` as long as the module is not stopped, `prim` on the \
+                 primary, `second` on the secondary, or `both` on every node that has a role.",
+            ),
             A::default(
                 "action",
                 ACTIONS,
                 "wait",
-                "What to do when it fails; `wait` with `when=\"pre\"` only.",
+                "Action when the check fails. `wait` is allowed only with `when=\"pre\"`.",
             ),
             SHARED,
         ])
@@ -45,15 +51,16 @@ static SPEC: CheckerSpec = CheckerSpec {
     }),
 };
 
-static TO: E = E::new("to", "Which host.").occurs(ElementOccurrence::Once).attributes(&[
-    A::required("addr", ValueKind::Host, "Address."),
-    INTERVAL,
-    TIMEOUT,
-]);
+static TO: E =
+    E::new("to", "Specifies the host to ping.").occurs(ElementOccurrence::Once).attributes(&[
+        A::required("addr", ValueKind::Host, "IP address or host name to ping."),
+        INTERVAL,
+        TIMEOUT,
+    ]);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PingChecker {
-    /// Address or name.
+    /// The IP address or host name.
     pub addr: String,
 }
 

@@ -1,6 +1,7 @@
-//! `<splitbrain>`: the hosts that decide under `quorum="ping"` which node may run when the nodes do
-//! not hear each other. The checker only shows whether one of them answers; deciding is left to
-//! `quorum`.
+//! The `<splitbrain>` checker lists the tie-breaker hosts for `quorum="ping"`. When the nodes lose
+//! each other's heartbeats, only a node that can ping one of these hosts may run the application.
+//! The checker only reports whether a host replies. The module `quorum` decides who may
+//! run.
 
 use std::net::IpAddr;
 
@@ -18,15 +19,39 @@ use crate::{
     probe::Probe,
 };
 
-/// Most hosts of one element: each is asked in every round.
+/// The maximum number of hosts in one element. The limit exists because every probe pings every
+/// host.
 const HOSTS_MAX: usize = 16;
 
 static SPEC: CheckerSpec = CheckerSpec {
-    element: E::new("splitbrain", "Pings hosts that decide who runs when cut off.").attributes(&[
-        A::default("ident", ValueKind::Name, "witness", "Name of its resource."),
-        A::required("exec", ValueKind::Choice(&["ping"]), "How to ask."),
-        A::required("arg", ValueKind::Filled, "Numeric addresses, separated by blanks."),
-        A::default("when", ValueKind::Choice(&["pre"]), "pre", "In which role."),
+    element: E::new(
+        "splitbrain",
+        "Lists the tie-breaker hosts for `quorum=\"ping\"`. When all heartbeats are lost, only a \
+         node that can ping one of these hosts may run the application.",
+    )
+    .attributes(&[
+        A::default(
+            "ident",
+            ValueKind::Name,
+            "witness",
+            "Name of the checker. Its resource is `splitbrain.IDENT`.",
+        ),
+        A::required(
+            "exec",
+            ValueKind::Choice(&["ping"]),
+            "How the hosts are tested. Only `ping` is supported.",
+        ),
+        A::required(
+            "arg",
+            ValueKind::Filled,
+            "IP addresses of the hosts, separated by spaces. Host names are not allowed.",
+        ),
+        A::default(
+            "when",
+            ValueKind::Choice(&["pre"]),
+            "pre",
+            "When the checker runs. `pre` means as long as the module is not stopped.",
+        ),
     ]),
     by: "splitbraincheck",
     action: CheckAction::Wait,
@@ -45,7 +70,7 @@ impl CheckerDefinition for SplitbrainChecker {
     const SPEC: &'static CheckerSpec = &SPEC;
 
     fn read(view: ElementReader<'_>, _: &mut DiagnosticReport<'_>) -> Option<Self> {
-        // No report: reading `quorum=` has already reported wrong addresses.
+        // Pass no report, because invalid addresses were already reported when `quorum=` was read.
         Some(Self { hosts: splitbrain_hosts(view, None) })
     }
 
@@ -54,8 +79,8 @@ impl CheckerDefinition for SplitbrainChecker {
     }
 }
 
-/// The hosts of a `<splitbrain>`. Wrong ones are left out, and written to the report if one is
-/// given.
+/// Returns the hosts of a `<splitbrain>` element. Invalid addresses are skipped, and are added to
+/// `report` if there is one.
 pub(in crate::config) fn splitbrain_hosts(
     checker: ElementReader<'_>,
     mut report: Option<&mut DiagnosticReport<'_>>,
@@ -66,7 +91,7 @@ pub(in crate::config) fn splitbrain_hosts(
         if targets.len() == HOSTS_MAX {
             if let Some(report) = &mut report {
                 let message = format!("<splitbrain arg> names more than {HOSTS_MAX} addresses");
-                report.error(checker.at_attribute("arg"), message, "keep a few");
+                report.error(checker.at_attribute("arg"), message, "remove some of the addresses");
             }
             break;
         }
@@ -74,7 +99,7 @@ pub(in crate::config) fn splitbrain_hosts(
             Some(address) => targets.push(address),
             None => {
                 let message = format!("<splitbrain arg>: {word} is not a numeric address");
-                let remedy = "write IPv4 or IPv6 addresses separated by blanks";
+                let remedy = "write IPv4 or IPv6 addresses separated by spaces";
                 if let Some(report) = &mut report {
                     report.error(checker.at_attribute("arg"), message, remedy);
                 }

@@ -1,4 +1,4 @@
-//! `<tcp>`: checks that a port accepts connections.
+//! The `<tcp>` checker verifies that a TCP port accepts connections.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,16 +18,22 @@ use crate::{
 };
 
 static SPEC: CheckerSpec = CheckerSpec {
-    element: E::new("tcp", "Connects to a TCP port.")
+    element: E::new("tcp", "Checks that a TCP port accepts connections.")
         .occurs(ElementOccurrence::Many)
         .attributes(&[
             IDENT,
-            A::required("when", WHEN, "In which role."),
+            A::required(
+                "when",
+                WHEN,
+                "When the checker runs: `pre` as long as the module is not stopped, `prim` on the \
+                 primary, `second` on the secondary, or `both` on every node that has a role.",
+            ),
             A::optional(
                 "action",
                 ACTIONS,
-                "`restart`; `wait` with `when=\"pre\"`",
-                "What to do when it fails; with `when=\"pre\"` only `wait` or `noaction`.",
+                "`restart`, or `wait` if `when=\"pre\"`",
+                "Action when the check fails. With `when=\"pre\"`, only `wait` and `noaction` are \
+                 allowed.",
             ),
             SHARED,
         ])
@@ -45,16 +51,18 @@ static SPEC: CheckerSpec = CheckerSpec {
     }),
 };
 
-static TO: E = E::new("to", "Where to.").occurs(ElementOccurrence::Once).attributes(&[
-    A::required("addr", ValueKind::Host, "Address."),
-    A::required("port", ValueKind::Port, "Port."),
-    INTERVAL,
-    TIMEOUT,
-]);
+static TO: E = E::new("to", "Specifies the address and port to connect to.")
+    .occurs(ElementOccurrence::Once)
+    .attributes(&[
+        A::required("addr", ValueKind::Host, "IP address or host name to connect to."),
+        A::required("port", ValueKind::Port, "TCP port to connect to."),
+        INTERVAL,
+        TIMEOUT,
+    ]);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TcpChecker {
-    /// Address or name.
+    /// The IP address or host name.
     pub addr: String,
     pub port: u16,
 }

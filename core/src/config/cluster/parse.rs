@@ -1,4 +1,4 @@
-//! Reads `cluster.xml`.
+//! Parses `cluster.xml`.
 
 use std::{net::IpAddr, path::Path};
 
@@ -13,16 +13,16 @@ use crate::{
     ids::NodeId,
 };
 
-/// Most nodes of one cluster.
+/// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 64;
-/// Most networks of one cluster.
+/// The maximum number of networks in a cluster.
 pub const LANS_MAX: usize = 16;
 
-/// Reads the text of a `cluster.xml`; `file` is its name in messages.
+/// Parses the text of a `cluster.xml`. `file` is the name to use in diagnostics.
 ///
 /// # Errors
-/// Everything that is wrong with the file, in its order. A file with errors yields no
-/// configuration.
+/// Returns all diagnostics, in file order, if the file has any error. No configuration is returned
+/// in that case.
 pub fn parse(file: &Path, text: &str) -> Result<Parsed<ClusterConfig>, ConfigErrors> {
     let mut report = DiagnosticReport::new(file);
     let tops = xml::read(text, &mut report);
@@ -32,18 +32,22 @@ pub fn parse(file: &Path, text: &str) -> Result<Parsed<ClusterConfig>, ConfigErr
             read::check(top, &CLUSTER, false, &mut report);
             value = Some(build(ElementReader::new(top, &CLUSTER), &mut report));
         } else if top.name == CLUSTER.name {
-            report.error(top.at, "a second <cluster>", "keep one <cluster> per file");
+            report.error(
+                top.at,
+                "the file contains a second <cluster>",
+                "keep one <cluster> per file",
+            );
         } else {
             let remedy = match top.name.as_str() {
                 "safe" => "this is a module's file, userconfig.xml".into(),
                 name => suggest::remedy(name, [CLUSTER.name]),
             };
-            report.error(top.at, format!("<{}> in the place of <cluster>", top.name), remedy);
+            report.error(top.at, format!("expected <cluster>, found <{}>", top.name), remedy);
         }
     }
     if value.is_none() && !report.has_errors() {
         let message = "the file contains no <cluster>";
-        report.error(TextPosition { line: 1, column: 1 }, message, "begin it with <cluster>");
+        report.error(TextPosition { line: 1, column: 1 }, message, "begin the file with <cluster>");
     }
     report.finish(value)
 }
@@ -78,7 +82,11 @@ fn lan(view: ElementReader<'_>, config: &mut ClusterConfig, report: &mut Diagnos
     let command = view.is_on("command");
     if command && config.lans.iter().any(|lan| lan.command) {
         let message = "a second network has command=\"on\"";
-        report.error(view.at_attribute("command"), message, "leave it at one network");
+        report.error(
+            view.at_attribute("command"),
+            message,
+            "set command=\"on\" on one network only",
+        );
     }
     let mut lan = Lan { name, command, nodes: Vec::new() };
     for view in view.children("node") {
@@ -90,7 +98,7 @@ fn lan(view: ElementReader<'_>, config: &mut ClusterConfig, report: &mut Diagnos
         config.lans.push(lan);
     } else {
         let message = format!("more than {LANS_MAX} networks");
-        report.error(view.at(), message, "remove some");
+        report.error(view.at(), message, "remove some networks");
     }
 }
 
@@ -103,7 +111,11 @@ fn node(
     let name = view.word("name")?;
     let at = view.at_attribute("name");
     if name == "witness" {
-        report.error(at, "a node is called witness", "choose another name: it is reserved");
+        report.error(
+            at,
+            "a node is called witness",
+            "choose another name, because witness is reserved",
+        );
         return None;
     }
     let node = known_or_new(name, at, config, report)?;
@@ -134,7 +146,7 @@ fn known_or_new(
         report.warning(at, message, "write the same name on every network");
     }
     if config.nodes.len() >= NODES_MAX {
-        report.error(at, format!("more than {NODES_MAX} nodes"), "remove some");
+        report.error(at, format!("more than {NODES_MAX} nodes"), "remove some nodes");
         return None;
     }
     config.nodes.push(name.to_owned());
@@ -143,7 +155,8 @@ fn known_or_new(
 
 fn check_whole(view: ElementReader<'_>, config: &ClusterConfig, report: &mut DiagnosticReport<'_>) {
     if report.has_errors() {
-        // A node or network that seems absent may stand in a line that could not be read.
+        // Skip these checks after an earlier error. A node or network might only seem to be missing
+        // because its line could not be parsed.
         return;
     }
     let count = config.nodes.len();
@@ -158,17 +171,24 @@ fn check_whole(view: ElementReader<'_>, config: &ClusterConfig, report: &mut Dia
     }
     for (lan, view) in config.lans.iter().zip(view.children("lan")) {
         if lan.command && lan.nodes.len() < count {
-            let message = format!("network {} has command=\"on\" and lacks nodes", lan.name);
-            report.error(view.at(), message, "add them, or move command=\"on\"");
+            let message =
+                format!("network {} has command=\"on\" but does not contain all nodes", lan.name);
+            report.error(
+                view.at(),
+                message,
+                "add the missing nodes, or move command=\"on\" to another network",
+            );
         }
         check_reach(lan, view, report);
     }
 }
 
-/// Warns of addresses by which the nodes of a network can never reach each other.
+/// Warns if the addresses on a network do not fit together, so that the nodes can never reach each
+/// other.
 fn check_reach(lan: &Lan, view: ElementReader<'_>, report: &mut DiagnosticReport<'_>) {
     let known = |node: &LanNode| {
-        // A node behind NAT may itself have an address of the other kind.
+        // Skip a node behind NAT, because its local address may be of another kind than its public
+        // address.
         node.local_addr.is_none().then(|| node.addr.parse::<IpAddr>().ok()).flatten()
     };
     let differ = |of: fn(&IpAddr) -> bool| {
@@ -177,11 +197,12 @@ fn check_reach(lan: &Lan, view: ElementReader<'_>, report: &mut DiagnosticReport
     };
     if differ(IpAddr::is_ipv4) {
         let message = format!("network {} has both IPv4 and IPv6 addresses", lan.name);
-        let remedy = "a node reaches only nodes of its own kind: write addresses of one kind";
+        let remedy =
+            "IPv4 and IPv6 nodes cannot reach each other: use one address family on this network";
         report.warning(view.at(), message, remedy);
     } else if differ(IpAddr::is_loopback) {
-        let message = format!("network {} has an address that each machine has itself", lan.name);
-        let remedy = "write the address by which the other nodes reach it";
+        let message = format!("network {} mixes loopback addresses with other addresses", lan.name);
+        let remedy = "write the address at which the other nodes reach this node";
         report.warning(view.at(), message, remedy);
     }
 }

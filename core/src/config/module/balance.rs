@@ -1,4 +1,5 @@
-//! `<loadbalancing_list>`: which packets of a farm are shared, by what, and among whom.
+//! Parses `<loadbalancing_list>`, which defines how a farm balances its load: which packets are
+//! distributed, which header fields select the node, and which nodes take part.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -16,72 +17,76 @@ use crate::{
     ids::NodeId,
 };
 
-/// Most groups of one farm: the packet filter has a table of their shares, of fixed size.
+/// The maximum number of groups in a farm. The limit exists because the packet filter has a table
+/// of fixed size with one entry per group.
 pub const GROUPS_MAX: usize = 16;
-/// Most rules of one farm.
+/// The maximum number of rules in a farm.
 pub const RULES_MAX: usize = 256;
 
-/// Most virtual addresses of one interface, and most rules that name a port for them: the packet
-/// filter has tables of fixed size (`ebpf/src/layout.rs`).
+/// The maximum number of virtual IP addresses on one interface, and the maximum number of port
+/// rules for those addresses. The packet filter's tables have a fixed size (`ebpf/src/layout.rs`).
 const FILTER_ADDRESSES_MAX: usize = 16;
 const FILTER_RULES_MAX: usize = 64;
 
-/// `<group>`: packets that are shared alike.
+/// A `<group>` element: a set of rules. The traffic of all these rules is distributed over the same
+/// nodes with the same weights.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupConfig {
-    /// Its name; its resource is `NAME_0`.
+    /// The group's name. The group's resource is called `NAME_0`.
     pub name: String,
-    /// Its nodes with their weights, in the order of the cluster; every member of the farm unless
-    /// `<cluster>` names some. At least one weight is not 0.
+    /// The group's nodes and their weights, sorted by node ID. The default is every member of the
+    /// farm, unless `<cluster>` lists specific nodes. At least one weight is greater than 0.
     pub hosts: Vec<HostPower>,
-    /// Its rules, at least one.
+    /// The group's rules. There is at least one.
     pub rules: Vec<RuleConfig>,
 }
 
-/// `<host>`.
+/// A `<host>` element: one node of a group, with its weight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPower {
     pub node: NodeId,
-    /// Its weight; 0: no load. Default 1.
+    /// The node's weight. A node with weight 0 gets no traffic. The default is 1.
     pub power: u32,
 }
 
-/// `<rule>`. Of several that match a packet the first in the order of the file wins.
+/// A `<rule>` element. If several rules match a packet, the first one in the file applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleConfig {
-    /// The virtual address it applies to; `None`: all of the farm.
+    /// The virtual IP address to which the rule applies, or `None` for all of the farm's addresses.
     pub addr: Option<IpAddr>,
-    /// The destination port it applies to; `None`: all. Always `None` for ARP.
+    /// The destination port to which the rule applies, or `None` for all ports. It is always `None`
+    /// for ARP.
     pub port: Option<u16>,
     pub protocol: RuleProtocol,
-    /// What decides which node takes a packet.
+    /// The header fields that decide which node accepts a packet.
     pub filter: RuleFilter,
 }
 
-/// `proto=`.
+/// The `proto` attribute of a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RuleProtocol {
     Tcp,
     Udp,
-    /// Questions for the address itself: ARP and neighbour discovery. With `vmac_directed` only.
+    /// Address resolution requests for the virtual IP: ARP and IPv6 neighbour discovery. This is
+    /// allowed only with `vmac_directed`.
     Arp,
 }
 
-/// `filter=`.
+/// The `filter` attribute of a rule: the header fields that decide which node accepts a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleFilter {
-    /// The client's address: one client stays on one node.
+    /// The client's address. All traffic of one client goes to the same node.
     OnAddr,
-    /// The client's address and port: one client's connections are spread.
+    /// The client's address and port. The connections of one client are spread over the nodes.
     OnPort,
-    /// The identification field of IPv4: datagrams of one client are spread.
+    /// The IPv4 identification field. The datagrams of one client are spread over the nodes.
     OnIpid,
 }
 
 impl RuleConfig {
-    /// Whether this rule matches every packet that `other` matches.
+    /// Returns whether this rule matches every packet that `other` matches.
     fn covers(&self, other: &Self) -> bool {
         self.protocol == other.protocol
             && (self.addr.is_none() || self.addr == other.addr)
@@ -99,7 +104,7 @@ impl RuleProtocol {
     }
 }
 
-/// The groups of a farm.
+/// Reads the load-balancing groups of a farm.
 pub(super) fn build(
     service: ElementReader<'_>,
     interfaces: &[InterfaceConfig],
@@ -116,7 +121,7 @@ pub(super) fn build(
             report.error(view.at_attribute("name"), message, "give each group its own name");
         }
         if groups.len() >= GROUPS_MAX {
-            report.error(view.at(), format!("more than {GROUPS_MAX} groups"), "join some");
+            report.error(view.at(), format!("more than {GROUPS_MAX} groups"), "merge some groups");
             break;
         }
         let hosts = hosts(view, cluster, members, report);
@@ -125,9 +130,13 @@ pub(super) fn build(
             let Some(rule) = rule(view, interfaces, report) else { continue };
             let mut earlier = groups.iter().flat_map(|group| &group.rules).chain(&group.rules);
             if earlier.any(|earlier| earlier.covers(&rule)) {
-                let message = "an earlier rule matches every packet that this one matches: it \
-                               never applies";
-                report.error(view.at(), message, "remove it, or put it in front of the other");
+                let message =
+                    "this rule never applies, because an earlier rule matches all of its packets";
+                report.error(
+                    view.at(),
+                    message,
+                    "remove this rule, or move it before the earlier rule",
+                );
             }
             group.rules.push(rule);
         }
@@ -135,11 +144,12 @@ pub(super) fn build(
     }
     let total = groups.iter().map(|group| group.rules.len()).sum::<usize>();
     if total > RULES_MAX {
-        report.error(vip.at(), format!("more than {RULES_MAX} rules"), "join some");
+        report.error(vip.at(), format!("more than {RULES_MAX} rules"), "merge some rules");
     }
     check_filter(vip, interfaces, &groups, report);
     if total == 0 && !interfaces.is_empty() && !report.has_errors() {
-        let message = "no rule shares the traffic of the virtual addresses: all of it is denied";
+        let message =
+            "there is no load-balancing rule, so all traffic to the virtual IP addresses is denied";
         let remedy = "add <loadbalancing_list><group name=\"...\"><rule port=\"...\" proto=\"tcp\" \
                       filter=\"on_addr\"/></group></loadbalancing_list>";
         report.error(vip.at(), message, remedy);
@@ -147,7 +157,7 @@ pub(super) fn build(
     groups
 }
 
-/// Reports an interface for which the packet filter has no room.
+/// Reports an interface whose addresses or rules do not fit into the packet filter's tables.
 fn check_filter(
     vip: ElementReader<'_>,
     interfaces: &[InterfaceConfig],
@@ -157,7 +167,7 @@ fn check_filter(
     for interface in interfaces {
         if interface.addresses.len() > FILTER_ADDRESSES_MAX {
             let message = format!("more than {FILTER_ADDRESSES_MAX} addresses on one <interface>");
-            report.error(vip.at(), message, "remove some");
+            report.error(vip.at(), message, "remove some addresses");
             return;
         }
         let mut entries = BTreeSet::new();
@@ -167,7 +177,7 @@ fn check_filter(
                 let concerns = |rule: &&RuleConfig| {
                     rule.protocol == protocol && rule.addr.is_none_or(|addr| addr == address.addr)
                 };
-                // A rule for any port hides those after it.
+                // A rule for all ports hides the rules after it.
                 let ports = rules.filter(concerns).map_while(|rule| rule.port);
                 entries.extend(ports.map(|port| (address.addr, protocol.word(), port)));
             }
@@ -175,7 +185,8 @@ fn check_filter(
         if entries.len() > FILTER_RULES_MAX {
             let message =
                 format!("more than {FILTER_RULES_MAX} rules for the addresses of one <interface>");
-            let remedy = "join some: each counts once for every address that it applies to";
+            let remedy =
+                "merge some rules: a rule counts once for every address to which it applies";
             report.error(vip.at(), message, remedy);
         }
     }
@@ -201,7 +212,11 @@ fn hosts(
         };
         if !members.contains(&node) {
             let message = format!("node {name} is on no network of <farm>");
-            report.error(at, message, "add it to the <lan> in cluster.xml, or remove the host");
+            report.error(
+                at,
+                message,
+                "add the node to the <lan> in cluster.xml, or remove this <host>",
+            );
             continue;
         }
         if hosts.iter().any(|host| host.node == node) {
@@ -218,7 +233,7 @@ fn hosts(
     }
     if !hosts.is_empty() && hosts.iter().all(|host| host.power == 0) {
         let at = group.child("cluster").map_or(group.at(), |cluster| cluster.at());
-        let message = "every node of the group has power 0: nobody would answer";
+        let message = "every node of the group has power 0, so no node would serve clients";
         report.error(at, message, "give at least one node a power of 1 or more");
     }
     hosts
@@ -250,7 +265,8 @@ fn rule(
     Some(rule)
 }
 
-/// The address of a rule; the inner `None` stands for all.
+/// Reads the virtual IP address of a rule. Returns `Some(None)` if the rule applies to all
+/// addresses, and `None` if the attribute is invalid.
 fn rule_addr(
     view: ElementReader<'_>,
     interfaces: &[InterfaceConfig],
@@ -262,15 +278,15 @@ fn rule_addr(
     }
     let addr = value::address(word)?;
     if !interfaces.iter().flat_map(|i| &i.addresses).any(|a| a.addr == addr) {
-        let message = format!("{addr} is not a virtual address of this module");
-        let remedy = "write an addr of a <virtual_addr> above, or *";
+        let message = format!("{addr} is not a virtual IP address of this module");
+        let remedy = "write the addr of one of the module's <virtual_addr> elements, or *";
         report.error(view.at_attribute("virtual_addr"), message, remedy);
     }
     Some(Some(addr))
 }
 
-/// The interfaces a rule applies to.
-fn concerned(
+/// Returns the interfaces to which a rule applies.
+fn interfaces_of_rule(
     rule: RuleConfig,
     interfaces: &[InterfaceConfig],
 ) -> impl Iterator<Item = &InterfaceConfig> {
@@ -288,9 +304,9 @@ fn check_arp(
         return;
     }
     let directed = |i: &InterfaceConfig| i.kind == InterfaceKind::VmacDirected;
-    if !concerned(rule, interfaces).all(directed) {
-        let message = "proto=\"arp\" outside of vmac_directed: with vmac_invisible every node \
-                       gives the same virtual MAC address, there is nothing to share";
+    if !interfaces_of_rule(rule, interfaces).all(directed) {
+        let message = "proto=\"arp\" requires vmac_directed: with vmac_invisible every node \
+            replies with the same virtual MAC address, so there is nothing to balance";
         let remedy = "remove the rule, or write type=\"vmac_directed\"";
         report.error(view.at_attribute("proto"), message, remedy);
     }
@@ -300,7 +316,7 @@ fn check_arp(
     }
     if rule.port.is_some() {
         let message = "proto=\"arp\" has no port";
-        report.error(view.at_attribute("port"), message, "remove port");
+        report.error(view.at_attribute("port"), message, "remove the port attribute");
     }
 }
 
@@ -322,11 +338,14 @@ fn check_ipid(
         );
         report.error(at, message, "write filter=\"on_addr\" or filter=\"on_port\"");
     }
-    let addresses = concerned(rule, interfaces).flat_map(|i| &i.addresses);
+    let addresses = interfaces_of_rule(rule, interfaces).flat_map(|i| &i.addresses);
     let mut addresses = addresses.filter(|a| rule.addr.is_none_or(|addr| addr == a.addr));
     if let Some(six) = addresses.find(|a| a.addr.is_ipv6()) {
-        let message =
-            format!("filter=\"on_ipid\" and the IPv6 address {}: IPv6 has no such field", six.addr);
-        report.error(at, message, "write virtual_addr with an IPv4 address, or another filter");
+        let message = format!(
+            "filter=\"on_ipid\" cannot apply to the IPv6 address {}: IPv6 has no identification \
+             field",
+            six.addr
+        );
+        report.error(at, message, "set virtual_addr to an IPv4 address, or use another filter");
     }
 }

@@ -1,5 +1,5 @@
-//! `<failover>`: reads the rules written by hand, and reports faults and rules that can never work.
-//! Left to others: the rule language and its evaluation (`checks::rules`).
+//! Parses the failover rules in `<failover>`, and reports syntax errors and rules that can never
+//! work. The rule language and its evaluation are in [`rules`](crate::rules).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +17,9 @@ use crate::{
     rules::{FailoverRule, RULES_MAX, ResourceSelection, RuleAction, RuleEffect},
 };
 
-/// Most unknown resources that are reported for one rule.
+/// The maximum number of unknown resources that are reported for one rule.
 const FINDINGS_MAX: usize = 10;
-/// Resources that Havre itself sets in every module.
+/// The built-in resources that Havre sets in every module.
 const OWN: [&str; 5] = [
     "rfs.uptodate",
     "usersetting.errd",
@@ -28,8 +28,9 @@ const OWN: [&str; 5] = [
     "usersetting.boot",
 ];
 
-/// Whether the file and Havre define every resource of a class, so that an unknown name is a
-/// mistake. In class `custom` it is not: scripts may set resources there without a checker.
+/// Returns whether every resource of this class is declared, either in the file or by Havre. If so,
+/// an unknown name must be a mistake. The class `custom` is different, because scripts may set its
+/// resources without a checker.
 fn is_declared(class: &str) -> bool {
     let checkers = CHECKERS.iter().map(|spec| spec.class()).filter(|class| *class != "custom");
     checkers.chain(OWN_CLASSES).any(|declared| declared == class)
@@ -52,16 +53,24 @@ pub(super) fn build(
     check_times(first, &config, report);
     if !config.extends {
         let message = "extends=\"no\" removes the default rules module_failure, interface_failure \
-                       and ip_failure: <module>, <intf> and <ip> act by your rules only";
-        report.warning(first.at_attribute("extends"), message, "remove it unless you mean that");
+            and ip_failure, so <module>, <intf> and <ip> act only through your own rules";
+        report.warning(
+            first.at_attribute("extends"),
+            message,
+            "remove extends=\"no\" unless this is intended",
+        );
     }
-    let kept = DefinedResources::new(heart, checkers, errd);
+    let defined = DefinedResources::new(heart, checkers, errd);
     let mut labels: BTreeSet<String> = BTreeSet::new();
     for view in service.children("failover") {
         for attribute in ["extends", "period", "handle_time"] {
             if view.at() != first.at() && view.is_written(attribute) {
                 let message = format!("{attribute} of a second <failover> has no effect");
-                report.warning(view.at_attribute(attribute), message, "write it in the first");
+                report.warning(
+                    view.at_attribute(attribute),
+                    message,
+                    "move it to the first <failover>",
+                );
             }
         }
         for section in view.sections().iter().filter(|s| !s.text.trim().is_empty()) {
@@ -71,14 +80,14 @@ pub(super) fn build(
                 }
                 if config.rules.len() == RULES_MAX {
                     let message = format!("more than {RULES_MAX} rules");
-                    report.error(section.at, message, "join some of them with ||");
+                    report.error(section.at, message, "merge some rules with ||");
                     return config;
                 }
                 if !labels.insert(rule.label.clone()) {
                     let message = format!("two rules are labelled \"{}\"", rule.label);
-                    report.error(at, message, "give each its own label");
+                    report.error(at, message, "give each rule its own label");
                 }
-                check_rule(&rule, at, &kept, report);
+                check_rule(&rule, at, &defined, report);
                 config.rules.push(rule);
             }
         }
@@ -95,14 +104,14 @@ fn check_times(
     if period > 0 && !time.is_multiple_of(period) {
         let rounded = config.period * u32::try_from(time.div_ceil(period)).unwrap_or(1);
         let message = format!(
-            "handle_time is not a multiple of period: it counts as {}",
+            "handle_time is not a multiple of period, so it is rounded up to {}",
             DurationText(rounded)
         );
-        report.warning(view.at_attribute("handle_time"), message, "write a multiple");
+        report.warning(view.at_attribute("handle_time"), message, "write a multiple of period");
     }
 }
 
-/// The rules of a section, and where each stands in the file.
+/// Parses the rules in a text section, and returns each rule with its position in the file.
 fn read(
     section: &TextSection,
     report: &mut DiagnosticReport<'_>,
@@ -122,8 +131,8 @@ fn read(
     }
 }
 
-/// The resources that Havre or a checker sets; for those of `<check>`, with the class that says
-/// when the checker runs.
+/// The resources that Havre or a checker sets. For a resource from `<check>`, the value is the
+/// checker's `when` attribute, which says in which states it runs.
 struct DefinedResources<'c>(BTreeMap<String, Option<&'c CheckerClass>>);
 
 impl<'c> DefinedResources<'c> {
@@ -137,12 +146,15 @@ impl<'c> DefinedResources<'c> {
     }
 }
 
-/// Reports resources that nothing sets, and wait rules on a checker that does not run in WAIT: the
-/// module would never leave it.
+/// Reports two kinds of mistake in a rule:
+///
+/// - The rule reads a resource that nothing sets.
+/// - A wait rule depends on a checker that does not run in WAIT, so the module would never leave
+///   WAIT.
 fn check_rule(
     rule: &FailoverRule,
     at: TextPosition,
-    kept: &DefinedResources<'_>,
+    defined: &DefinedResources<'_>,
     report: &mut DiagnosticReport<'_>,
 ) {
     let waits = matches!(rule.then, RuleEffect::Act(RuleAction::Wait));
@@ -150,17 +162,21 @@ fn check_rule(
     rule.when.references(&mut |reference| {
         let ResourceSelection::One(id) = &reference.pick else { return };
         let name = format!("{}.{id}", reference.class);
-        let when = kept.0.get(&name);
+        let when = defined.0.get(&name);
         if waits && when.is_some_and(|when| when.is_some_and(|when| *when != CheckerClass::Pre)) {
             let message = format!(
-                "rule {}: {name} is checked while the application runs only: a module that waits \
-                 for it would wait for ever",
+                "rule {}: {name} is checked only while the application runs, so a module that \
+                 waits for this resource before starting would wait for ever",
                 rule.label
             );
-            findings.push((true, message, "write when=\"pre\", or another action".into()));
+            findings.push((
+                true,
+                message,
+                "write when=\"pre\" on the checker, or use another action in the rule".into(),
+            ));
         } else if is_declared(&reference.class) && when.is_none() && findings.len() < FINDINGS_MAX {
-            let message = format!("rule {}: nothing keeps the resource {name}", rule.label);
-            let remedy = suggest::remedy(&name, kept.0.keys().map(String::as_str));
+            let message = format!("rule {}: no checker sets the resource {name}", rule.label);
+            let remedy = suggest::remedy(&name, defined.0.keys().map(String::as_str));
             findings.push((false, message, remedy));
         }
     });

@@ -1,4 +1,4 @@
-//! `<farm>`: over which networks the nodes of a farm watch each other, and how patiently.
+//! Parses `<farm>`, which sets the networks and timeouts of the heartbeats between a farm's nodes.
 
 use std::time::Duration;
 
@@ -16,38 +16,43 @@ use crate::{
     ids::NodeId,
 };
 
-/// Shortest time-out without a warning: a busy machine may send nothing for almost as long.
-const SILENCE_MIN: Duration = Duration::from_millis(30);
+/// A timeout shorter than this causes a warning, because a busy machine may send nothing for almost
+/// this long.
+const TIMEOUT_MIN: Duration = Duration::from_millis(30);
 
-/// `<farm>`, and what `<vip>` says about sharing the load.
+/// The `<farm>` element, together with the load-balancing settings from `<vip>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FarmConfig {
-    /// Period of membership packets. Default 100 ms.
+    /// The interval between membership packets. The default is 100 ms.
     pub pulse: Duration,
-    /// Missing packets after which a new leader is elected. Default 20.
+    /// If this many packets from the leader are missed, a new leader is elected. The default is 20.
     pub mlost_count: u32,
-    /// Missing packets after which a follower counts as lost. Default 10.
+    /// If this many packets from a follower are missed, the follower counts as lost. The default is
+    /// 10.
     pub slost_count: u32,
-    /// Names of the `<lan>`s of `cluster.xml` that are used, at least one.
+    /// The farm's networks, named as in the `<lan>` elements of `cluster.xml`. There is at least
+    /// one.
     pub lans: Vec<String>,
-    /// `<vip scriptcontrol>`: scripts open and close the traffic. Default off.
+    /// `<vip scriptcontrol>`: whether scripts decide when the node accepts traffic. The default is
+    /// off.
     pub script_control: bool,
-    /// `<loadbalancing_list>`. Empty exactly if the farm has no virtual address.
+    /// The groups in `<loadbalancing_list>`. The list is empty if and only if the farm has no
+    /// virtual IP address.
     pub groups: Vec<GroupConfig>,
 }
 
 impl FarmConfig {
-    /// Silence after which a follower counts as lost.
+    /// Returns how long a follower may send no packet before it counts as lost.
     pub fn follower_timeout(&self) -> Duration {
         self.pulse * self.slost_count
     }
 
-    /// Silence after which the leader counts as lost.
+    /// Returns how long the leader may send no packet before it counts as lost.
     pub fn leader_timeout(&self) -> Duration {
         self.pulse * self.mlost_count
     }
 
-    /// The networks with their timing; the time-out is that of a follower.
+    /// Returns the farm's networks with their timing. The timeout is the follower timeout.
     pub fn networks(&self) -> impl Iterator<Item = (&str, LinkTiming)> {
         let timing = LinkTiming { pulse: self.pulse, timeout: self.follower_timeout() };
         self.lans.iter().map(move |lan| (lan.as_str(), timing))
@@ -93,24 +98,24 @@ pub(super) fn build(
 }
 
 fn check_timing(view: ElementReader<'_>, config: &FarmConfig, report: &mut DiagnosticReport<'_>) {
-    let silence = config.follower_timeout();
-    if silence < SILENCE_MIN {
+    let timeout = config.follower_timeout();
+    if timeout < TIMEOUT_MIN {
         let message = format!(
-            "a node counts as lost after {} of silence (slost_count x pulse): a busy machine is \
-             late by more",
-            DurationText(silence)
+            "a node counts as lost after only {} without packets (slost_count x pulse), but a \
+             busy machine can be delayed for longer",
+            DurationText(timeout)
         );
-        let remedy = format!("make slost_count x pulse at least {}", DurationText(SILENCE_MIN));
+        let remedy = format!("make slost_count x pulse at least {}", DurationText(TIMEOUT_MIN));
         report.warning(view.at_attribute("slost_count"), message, remedy);
     }
     if config.mlost_count < config.slost_count {
-        let message = "mlost_count is less than slost_count: a leader that is late is replaced \
-                       before it counts as lost";
+        let message = "mlost_count is less than slost_count: if the leader's packets are delayed, \
+            a new leader is elected before the old leader counts as lost";
         report.warning(view.at_attribute("mlost_count"), message, "raise mlost_count");
     }
 }
 
-/// The network of the cluster that the element names.
+/// Returns the cluster network to which a `<lan>` element refers.
 fn lan<'c>(
     view: ElementReader<'_>,
     farm: &FarmConfig,

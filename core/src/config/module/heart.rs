@@ -1,4 +1,5 @@
-//! `<heart>`: over which networks the two nodes watch each other, and how patiently.
+//! Parses `<heart>`, which sets the networks and timeouts of the heartbeats between the two nodes
+//! of a mirror.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::{
     ids::NodeId,
 };
 
-/// A time-out of fewer pulses than this makes one lost datagram look like a dead peer.
+/// A timeout of fewer heartbeat intervals than this causes a warning, because one lost datagram
+/// could then look like a dead peer.
 const PULSES_MIN: u32 = 3;
 
 pub(super) fn build(
@@ -47,20 +49,23 @@ pub(super) fn build(
         let lan = &config.heartbeats[0].name;
         let message =
             format!("a mirror needs exactly 2 nodes, the network {lan} has {}", members.len());
-        let remedy = "name a <lan> of cluster.xml that holds the two nodes of this module only";
+        let remedy = "use a <lan> of cluster.xml that contains only the two nodes of this module";
         report.error(view.at(), message, remedy);
     }
     Some((config, members))
 }
 
-/// The value for a module without `<heart>`: default times and no network.
+/// Returns the settings of a module without `<heart>`: the default timing and no networks.
 pub(super) fn none() -> HeartConfig {
     let timing = LinkTiming { pulse: Duration::from_millis(700), timeout: Duration::from_secs(30) };
     HeartConfig { timing, heartbeats: Vec::new() }
 }
 
-/// The nodes of the module: those on the first of its networks that exists. In a cluster of two
-/// nodes always both, so that a network without one of them is reported.
+/// Returns the module's nodes. They are the nodes on its first heartbeat network, skipping networks
+/// that the cluster does not have.
+///
+/// In a two-node cluster, always returns both nodes. A heartbeat network that lacks one of them is
+/// then reported as an error.
 fn members(heart: ElementReader<'_>, cluster: &ClusterConfig) -> Vec<NodeId> {
     if cluster.nodes.len() == 2 {
         return cluster.node_ids().collect();
@@ -112,12 +117,17 @@ fn heartbeat(
             for node in members.iter().filter(lacks) {
                 let node = cluster.name_of(*node);
                 let message = format!("network {name} does not contain node {node}");
-                report.error(at, message, "add the node to it in cluster.xml, or use another");
+                report.error(
+                    at,
+                    message,
+                    "add the node to that network in cluster.xml, or use another network",
+                );
             }
             for node in lan.nodes.iter().filter(|n| !members.contains(&n.node)) {
                 let node = cluster.name_of(node.node);
-                let message =
-                    format!("network {name} contains node {node}, which is not of this module");
+                let message = format!(
+                    "network {name} contains node {node}, which does not belong to this module"
+                );
                 report.error(at, message, "use a network with the same two nodes");
             }
         }

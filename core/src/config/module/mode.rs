@@ -1,18 +1,19 @@
-//! `mode=`: the architecture of a module, and which elements belong to which.
+//! Parses the `mode` attribute, which selects a module's architecture, and checks that the module's
+//! elements suit that mode.
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::{error::DiagnosticReport, read::ElementReader};
 
-/// `<service mode>`.
+/// The `mode` attribute of `<service>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceMode {
-    /// Two nodes, one of which runs the application; files are replicated to the other.
+    /// One of two nodes runs the application, and its files are replicated to the other node.
     Mirror,
-    /// Every node runs the application; clients are shared among them.
+    /// Every node runs the application, and clients are distributed over the nodes.
     Farm,
-    /// Every node runs the application for itself and knows nothing of the others.
+    /// Every node runs the application independently of the other nodes.
     Light,
 }
 
@@ -26,7 +27,8 @@ impl ServiceMode {
     }
 }
 
-/// The mode as written; a wrong or absent one has been reported.
+/// Returns the mode. Returns `None` if the attribute is missing or invalid. That error has already
+/// been reported.
 pub(super) fn of(service: ElementReader<'_>) -> Option<ServiceMode> {
     match service.word("mode") {
         Some("mirror") => Some(ServiceMode::Mirror),
@@ -36,7 +38,7 @@ pub(super) fn of(service: ElementReader<'_>) -> Option<ServiceMode> {
     }
 }
 
-/// Reports elements and attributes of another mode.
+/// Reports elements and attributes that belong to a different mode.
 pub(super) fn check(
     service: ElementReader<'_>,
     mode: ServiceMode,
@@ -60,7 +62,8 @@ pub(super) fn check(
     }
     for view in service.children("check").flat_map(|check| check.children("splitbrain")) {
         let message = format!("<splitbrain> does not belong to mode=\"{word}\"");
-        let remedy = "remove it: only a mirror must decide which of two nodes runs";
+        let remedy = "remove <splitbrain>: only a mirror has to decide which of two nodes runs the \
+             application";
         report.error(view.at(), message, remedy);
     }
     for name in ["failover", "defaultprim", "quorum"] {
@@ -71,13 +74,13 @@ pub(super) fn check(
     }
 }
 
-/// Elements that a mode other than mirror must not have, each with what to do.
+/// Returns the elements that are not allowed in this mode, each with its remedy.
 const fn misplaced(mode: ServiceMode) -> &'static [(&'static str, &'static str)] {
     match mode {
         ServiceMode::Mirror => &[],
         ServiceMode::Farm => &[
-            ("heart", "write <farm><lan name=\"...\"/></farm>: the nodes of a farm are equal"),
-            ("rfs", "replicate in a module of its own, with mode=\"mirror\""),
+            ("heart", "write <farm><lan name=\"...\"/></farm> instead: a farm has no primary"),
+            ("rfs", "replicate the files in a separate module with mode=\"mirror\""),
         ],
         ServiceMode::Light => &[
             ("heart", "remove it: a light module has no peer"),

@@ -1,5 +1,5 @@
-//! Refuses what modules of one node must not share: virtual addresses, replicated directories and
-//! ports.
+//! Checks a module for conflicts with other modules and with the daemon. A conflict is a virtual IP
+//! address, a replicated directory or a port that is used twice.
 
 use std::path::{Path, PathBuf};
 
@@ -13,15 +13,16 @@ use crate::{
     ids::ModuleId,
 };
 
-/// The other modules on the nodes of a module, and what the daemon itself uses there.
+/// What is already in use on a module's nodes: the other modules, and the daemon's ports and
+/// directories.
 #[derive(Debug, Clone)]
 pub struct NodeOccupancy<'a> {
-    /// Number of the module itself.
+    /// The ID of the module that is being checked.
     pub id: ModuleId,
     pub others: Vec<OtherModule<'a>>,
-    /// TCP ports that the daemon uses, and what for.
+    /// The TCP ports that the daemon uses, each with its purpose.
     pub ports: Vec<(u16, String)>,
-    /// Directories of the daemon, and what they hold.
+    /// The daemon's directories, each with its purpose.
     pub directories: Vec<(PathBuf, String)>,
 }
 
@@ -39,19 +40,20 @@ impl Default for NodeOccupancy<'_> {
     }
 }
 
-/// Reports everything that the module shares with another or with the daemon, at its own place.
+/// Reports each conflict with another module or with the daemon, at the position of the conflicting
+/// attribute.
 pub(super) fn check(
     service: ElementReader<'_>,
     config: &ModuleConfig,
     neighbours: &NodeOccupancy<'_>,
     report: &mut DiagnosticReport<'_>,
 ) {
-    // Modules without a common node may use the same directories and ports.
-    let meets = |other: &&OtherModule<'_>| {
+    // Modules that have no node in common may use the same directories and ports.
+    let shares_a_node = |other: &&OtherModule<'_>| {
         config.members.iter().any(|member| other.config.members.contains(member))
     };
-    let others: Vec<&OtherModule<'_>> = neighbours.others.iter().filter(meets).collect();
-    // An address must be unique on the whole network, whichever nodes hold it.
+    let others: Vec<&OtherModule<'_>> = neighbours.others.iter().filter(shares_a_node).collect();
+    // A virtual IP must be unique on the whole network, so compare it with all other modules.
     check_addresses(service, &neighbours.others, report);
     check_directories(service, &others, neighbours, report);
     check_port(service, config, &others, neighbours, report);
@@ -71,7 +73,10 @@ fn check_addresses(
                 other.config.interfaces.iter().flat_map(|i| &i.addresses).any(|a| a.addr == addr)
             };
             if let Some(other) = others.iter().find(has) {
-                let message = format!("the virtual address {addr} is one of module {}", other.name);
+                let message = format!(
+                    "the virtual IP address {addr} is already used by module {}",
+                    other.name
+                );
                 report.error(view.at_attribute("addr"), message, "use another address");
             }
         }
@@ -104,7 +109,11 @@ fn check_directories(
             let own: &Path = own;
             if overlap(dir, &parts, own, &earlier).is_some() {
                 let message = format!("{dir} and {} ({purpose}) overlap", own.display());
-                report.error(at, message, "replicate a directory of the application");
+                report.error(
+                    at,
+                    message,
+                    "replicate only directories that belong to the application",
+                );
             }
         }
     }
@@ -124,11 +133,11 @@ fn check_port(
         .iter()
         .find(|other| other.config.rfs.is_some() && other.config.data_port(other.id) == port);
     if let Some(other) = used {
-        let message = format!("TCP port {port} of <rfs> is that of module {}", other.name);
-        report.error(at, message, "write port=\"...\" with a free one, on all nodes");
+        let message = format!("TCP port {port} of <rfs> is already used by module {}", other.name);
+        report.error(at, message, "set port=\"...\" to a port that is free on all nodes");
     }
     if let Some((_, purpose)) = neighbours.ports.iter().find(|(own, _)| *own == port) {
         let message = format!("TCP port {port} of <rfs> is used by the daemon ({purpose})");
-        report.error(at, message, "write port=\"...\" with a free one, on all nodes");
+        report.error(at, message, "set port=\"...\" to a port that is free on all nodes");
     }
 }

@@ -1,5 +1,5 @@
-//! Reads `userconfig.xml`: builds the tree, expands macros, checks it against the table, then reads
-//! each element into its type.
+//! Parses `userconfig.xml`. The parser builds the XML tree, expands macros, validates the tree
+//! against the schema, and then reads each element into its type.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,12 +20,12 @@ use crate::config::{
     xml::{self, XmlElement},
 };
 
-/// Reads the text of a `userconfig.xml` for the given cluster; `file` is its name in messages and
-/// `environment` the variables that `%name%` may use.
+/// Parses the text of a `userconfig.xml` for the given cluster. `file` is the name to use in
+/// diagnostics, and `environment` holds the variables that `%name%` may use.
 ///
 /// # Errors
-/// Everything that is wrong with the file, in its order. A file with errors yields no
-/// configuration.
+/// Returns all diagnostics, in file order, if the file has any error. No configuration is returned
+/// in that case.
 pub fn parse(
     file: &Path,
     text: &str,
@@ -35,11 +35,11 @@ pub fn parse(
     parse_beside(file, text, cluster, environment, &NodeOccupancy::default())
 }
 
-/// Like [`parse`], for a module that runs beside others: sharing an address, a directory or a port
-/// with them is an error, too.
+/// Works like [`parse`], but also reports an error if the module shares an address, a directory or
+/// a port with one of its `neighbours`.
 ///
 /// # Errors
-/// As for [`parse`].
+/// The same as for [`parse`].
 pub fn parse_beside(
     file: &Path,
     text: &str,
@@ -58,7 +58,7 @@ pub fn parse_beside(
     report.finish(value)
 }
 
-/// The tree of a file, macros expanded.
+/// Returns the XML tree of a file, with its macros expanded.
 pub(crate) fn tree(
     text: &str,
     environment: &BTreeMap<String, String>,
@@ -73,7 +73,7 @@ pub(crate) fn tree(
     Some(safe)
 }
 
-/// The one `<safe>`, with the macros that stand in front of it.
+/// Returns the file's `<safe>` element. Macros that are defined outside `<safe>` are moved into it.
 fn root(tops: Vec<XmlElement>, report: &mut DiagnosticReport<'_>) -> Option<XmlElement> {
     let mut safe: Option<XmlElement> = None;
     let mut macros: Vec<XmlElement> = Vec::new();
@@ -81,22 +81,26 @@ fn root(tops: Vec<XmlElement>, report: &mut DiagnosticReport<'_>) -> Option<XmlE
         let near = suggest::nearest(&top.name, [SAFE.name]).is_some();
         match top.name.as_str() {
             "macro" => {
-                let message = "<macro> stands outside of <safe>";
-                report.warning(top.at, message, "move it inside, in front of <service>");
+                let message = "<macro> is outside <safe>";
+                report.warning(top.at, message, "move it inside <safe>, before <service>");
                 macros.push(top);
             }
             "safe" if safe.is_some() => {
-                report.error(top.at, "a second <safe>", "keep one <safe> per file");
+                report.error(
+                    top.at,
+                    "the file contains a second <safe>",
+                    "keep one <safe> per file",
+                );
             }
             "safe" => safe = Some(top),
             name => {
                 let remedy = match name {
-                    "cluster" => "this is the file of the cluster, cluster.xml".into(),
+                    "cluster" => "this is the cluster's file, cluster.xml".into(),
                     "service" => "put <safe> around <service>".into(),
                     _ if near => Remedy::did_you_mean("<", "safe", ">"),
-                    _ => "the file must hold one <safe>".into(),
+                    _ => "the file must contain one <safe>".into(),
                 };
-                report.error(top.at, format!("<{name}> in the place of <safe>"), remedy);
+                report.error(top.at, format!("expected <safe>, found <{name}>"), remedy);
                 if near && safe.is_none() {
                     safe = Some(top);
                 }
@@ -105,16 +109,20 @@ fn root(tops: Vec<XmlElement>, report: &mut DiagnosticReport<'_>) -> Option<XmlE
     }
     if safe.is_none() && !report.has_errors() {
         let at = TextPosition { line: 1, column: 1 };
-        report.error(at, "the file contains no <safe>", "begin it with <!DOCTYPE safe> and <safe>");
+        report.error(
+            at,
+            "the file contains no <safe>",
+            "begin the file with <!DOCTYPE safe> and <safe>",
+        );
     }
     let mut safe = safe?;
-    // Macros come first, because a macro is known only to what follows it.
+    // Put these macros first, because a macro can only be used after its definition.
     macros.append(&mut safe.children);
     safe.children = macros;
     Some(safe)
 }
 
-/// Moves the checkers of a `<check>` inside a `<check>` to the outer one.
+/// Moves the checkers of a nested `<check>` into the outer `<check>`.
 fn flatten_checks(safe: &mut XmlElement, report: &mut DiagnosticReport<'_>) {
     for service in safe.children.iter_mut().filter(|c| c.name == "service") {
         for outer in service.children.iter_mut().filter(|c| c.name == "check") {
@@ -124,7 +132,7 @@ fn flatten_checks(safe: &mut XmlElement, report: &mut DiagnosticReport<'_>) {
                     outer.children.push(child);
                     continue;
                 }
-                let message = "<check> inside <check>: read as one";
+                let message = "<check> inside <check>: the two are merged";
                 report.warning(child.at, message, "remove the inner <check> and </check>");
                 pending.extend(child.children);
             }
@@ -162,7 +170,8 @@ fn build(
         }
         ServiceMode::Light => Some(cluster.node_ids().collect()),
     };
-    // Go on even if the members are unknown, to report the errors of the other elements too.
+    // Continue even if the members are unknown, so that errors in the other elements are reported
+    // too.
     let service = service::build(view, mode, members.as_deref(), cluster, report);
     let errd = checkers::build_errd(view, mode, report);
     let checkers = checkers::build(view, mode, &interfaces, &quorum, report);

@@ -1,4 +1,5 @@
-//! Who decides when all heartbeats are lost: `quorum=`, `<witness>` and `<splitbrain>`.
+//! Determines the quorum policy, which decides which node may run the application when all
+//! heartbeats are lost. The policy follows from `quorum=`, `<witness>` and `<splitbrain>`.
 
 use std::net::IpAddr;
 
@@ -23,11 +24,11 @@ pub(super) fn build(
         targets.extend(splitbrain_hosts(*checker, Some(report)));
     }
     if let [_, second, ..] = checkers.as_slice() {
-        let message = "a second <splitbrain>";
-        report.error(second.at(), message, "name all addresses in the arg of one <splitbrain>");
+        let message = "the module has a second <splitbrain>";
+        report.error(second.at(), message, "list all addresses in the arg of one <splitbrain>");
     }
     let at = service.at_attribute("quorum");
-    let idle = |why: &str, report: &mut DiagnosticReport<'_>| {
+    let note_unused_splitbrain = |why: &str, report: &mut DiagnosticReport<'_>| {
         if let Some(checker) = checkers.first() {
             let message = format!("<splitbrain> has no effect: {why}");
             let remedy = "remove it, or write <service quorum=\"ping\">";
@@ -36,7 +37,7 @@ pub(super) fn build(
     };
     match service.word("quorum") {
         Some("none") => {
-            idle("quorum=\"none\" asks nobody", report);
+            note_unused_splitbrain("quorum=\"none\" uses no tie-breaker", report);
             QuorumPolicy::None
         }
         Some("ping") => {
@@ -53,25 +54,27 @@ pub(super) fn build(
                 let remedy = "add <witness addr=\"...\"/> to <cluster> in cluster.xml";
                 report.error(at, message, remedy);
             }
-            idle("the witness decides", report);
+            note_unused_splitbrain("the witness decides", report);
             QuorumPolicy::Lease
         }
         _ if cluster.witness.is_some() => {
-            idle("the witness of cluster.xml decides", report);
+            note_unused_splitbrain("the witness of cluster.xml decides", report);
             QuorumPolicy::Lease
         }
         _ if !checkers.is_empty() => QuorumPolicy::Ping(targets),
         _ => {
-            let message = "no witness: if all networks between the nodes fail, both run";
-            let remedy = "add <witness addr=\"...\"/> to cluster.xml, a third machine";
+            let message = "no witness: if all networks between the nodes fail, both nodes run the \
+                application (split brain)";
+            let remedy =
+                "run a witness on a third machine and add <witness addr=\"...\"/> to cluster.xml";
             report.notice(service.at(), message, remedy);
             QuorumPolicy::None
         }
     }
 }
 
-/// Warns of a TCP checker that goes through the module's own virtual address: in a farm it tests
-/// whichever node the connection happens to reach.
+/// Warns if a farm's TCP checker connects to the module's own virtual IP address. Such a checker
+/// tests whichever node the connection happens to reach.
 pub(super) fn check_through_own_address(
     service: ElementReader<'_>,
     mode: ServiceMode,
@@ -89,9 +92,13 @@ pub(super) fn check_through_own_address(
         for to in tcp.children("to") {
             let target = to.word("addr").and_then(value::address);
             if target.is_some_and(|target| own.contains(&target)) {
-                let message = "this checker goes through the farm's virtual address: it tests \
-                               whichever node answers, not this one";
-                report.warning(to.at_attribute("addr"), message, "check an address of the node");
+                let message = "this checker connects to the farm's virtual IP address, so it \
+                    tests whichever node accepts the connection and not necessarily this node";
+                report.warning(
+                    to.at_attribute("addr"),
+                    message,
+                    "check one of the node's own addresses",
+                );
             }
         }
     }

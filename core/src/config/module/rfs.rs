@@ -1,4 +1,4 @@
-//! `<rfs>`: which directories are replicated, and under which contract.
+//! Parses `<rfs>`, which lists the replicated directories and sets when writes are acknowledged.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,8 @@ use crate::config::{
     value::path_parts,
 };
 
-/// Most replicated directories of one module: the stream and the mark log number them in one byte.
+/// The maximum number of replicated directories in a module. A directory's index must fit in one
+/// byte, both in the replication stream and in the write-intent log.
 const DIRECTORIES_MAX: usize = 1 << u8::BITS;
 
 pub(super) fn build(
@@ -48,7 +49,7 @@ pub(super) fn build(
     for view in view.children("replicated") {
         if config.directories.len() == DIRECTORIES_MAX {
             let message = format!("a module replicates at most {DIRECTORIES_MAX} directories");
-            let remedy = "replicate the directory around them, or make two modules";
+            let remedy = "replicate a common parent directory, or split the module in two";
             report.error(view.at(), message, remedy);
             break;
         }
@@ -57,7 +58,11 @@ pub(super) fn build(
         let parts = path_parts(&dir);
         for (other, earlier) in config.directories.iter().zip(&earlier) {
             if let Some(message) = overlap(&dir, &parts, &other.dir, earlier) {
-                report.error(view.at_attribute("dir"), message, "keep the outer one only");
+                report.error(
+                    view.at_attribute("dir"),
+                    message,
+                    "replicate only the outer directory",
+                );
             }
         }
         earlier.push(parts);
@@ -66,7 +71,7 @@ pub(super) fn build(
     Some(config)
 }
 
-/// What is wrong with replicating both directories, if anything.
+/// Returns an error message if the two directories are the same or one contains the other.
 pub(super) fn overlap(
     dir: &str,
     parts: &[String],
@@ -89,7 +94,7 @@ fn replicated(
     view: ElementReader<'_>,
     report: &mut DiagnosticReport<'_>,
 ) -> Option<ReplicatedConfig> {
-    let dir = without_end(view.word("dir")?);
+    let dir = without_trailing_separators(view.word("dir")?);
     let mut config = ReplicatedConfig {
         dir: PathBuf::from(dir),
         direct: match view.word("directwrites") {
@@ -104,15 +109,18 @@ fn replicated(
             let message = "<notreplicated> has neither path nor regexpath";
             report.error(view.at(), message, "add one of them, or remove the element");
         }
-        config.excluded_paths.extend(path.map(|path| PathBuf::from(without_end(path))));
+        config
+            .excluded_paths
+            .extend(path.map(|path| PathBuf::from(without_trailing_separators(path))));
         config.excluded_names.extend(pattern.map(str::to_owned));
     }
     let checked = view.children("tocheck").filter_map(|view| view.word("path"));
-    config.to_check = checked.map(|path| PathBuf::from(without_end(path))).collect();
+    config.to_check =
+        checked.map(|path| PathBuf::from(without_trailing_separators(path))).collect();
     Some(config)
 }
 
-/// The path without separators at its end.
-fn without_end(path: &str) -> &str {
+/// Returns the path without trailing separators.
+fn without_trailing_separators(path: &str) -> &str {
     path.trim_end_matches(['/', '\\'])
 }

@@ -1,4 +1,5 @@
-//! `<service>`: reads how the module starts, who is primary, and how often it is repaired.
+//! Parses the attributes of `<service>`. They set how the module starts, which node is primary, and
+//! how often failures are repaired.
 
 use crate::{
     config::{
@@ -43,10 +44,10 @@ pub(super) fn build(
     }
 }
 
-/// Warns if the module would not start by itself after an automatic reboot.
+/// Warns if the module would not start again after an automatic reboot.
 fn check_reboot(view: ElementReader<'_>, boot: BootPolicy, report: &mut DiagnosticReport<'_>) {
     let at = view.at_attribute("automatic_reboot");
-    let remedy = "write boot=\"auto\": start if it ran before the reboot";
+    let remedy = "write boot=\"auto\" to start the module if it was running before the reboot";
     match boot {
         _ if !view.is_on("automatic_reboot") => {}
         BootPolicy::Off => {
@@ -55,8 +56,8 @@ fn check_reboot(view: ElementReader<'_>, boot: BootPolicy, report: &mut Diagnost
             report.warning(at, message, remedy);
         }
         BootPolicy::Ignore => {
-            let message = "automatic_reboot=\"on\": whether the module starts after the reboot is \
-                           what `havre boot` says, which is off at first";
+            let message = "automatic_reboot=\"on\": the module stays stopped after the reboot, \
+                unless you have enabled its start at boot with `havre boot`";
             report.notice(at, message, remedy);
         }
         BootPolicy::On | BootPolicy::Auto => {}
@@ -72,7 +73,7 @@ fn on_start_failure(
         Some("stop") => StartFailure::Stop,
         Some("failover") => {
             if mode != ServiceMode::Mirror {
-                let message = "onstartfailure=\"failover\" belongs to a mirror";
+                let message = "onstartfailure=\"failover\" requires a mirror";
                 let remedy = "write \"stop\" or \"ignore\"";
                 report.error(view.at_attribute("onstartfailure"), message, remedy);
             }
@@ -96,7 +97,11 @@ fn default_primary(
     if let Some(node) = cluster.node_named(name) {
         if members.is_some_and(|members| !members.contains(&node)) {
             let message = format!("defaultprim=\"{name}\" is not a node of this module");
-            report.error(view.at_attribute("defaultprim"), message, "name a node on its networks");
+            report.error(
+                view.at_attribute("defaultprim"),
+                message,
+                "name a node that is on the module's networks",
+            );
         }
         return DefaultPrimary::Node(node);
     }

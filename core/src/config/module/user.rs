@@ -1,4 +1,4 @@
-//! `<user>`: limits and environment of the module's scripts.
+//! Parses `<user>`, which sets the timeouts and environment variables of the module's scripts.
 
 use crate::config::{error::DiagnosticReport, module::UserConfig, read::ElementReader};
 

@@ -1,4 +1,4 @@
-//! `<vip>`: the addresses by which clients reach the service.
+//! Parses `<vip>`, which lists the virtual IP addresses at which clients reach the service.
 
 use std::{fmt, net::IpAddr, str::FromStr, time::Duration};
 
@@ -9,57 +9,64 @@ use crate::config::{
     value,
 };
 
-/// `<vip><interface_list><interface>`.
+/// An `<interface>` element in `<vip><interface_list>`: one network interface with its virtual IP
+/// addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfaceConfig {
-    /// Whether a checker watches the card. Default on.
+    /// Whether a checker monitors the interface's link. The default is on.
     pub check: bool,
-    /// Whether gratuitous ARP is repeated after the address was set. Default off.
+    /// Whether to keep announcing a virtual IP with gratuitous ARP after it has been set. The
+    /// default is off.
     pub arp_reroute: bool,
-    /// Period of this repetition. Default 60 s.
+    /// The interval between those ARP announcements. The default is 60 s.
     pub arp_interval: Duration,
-    /// How long it is repeated. Default 1200 s.
+    /// How long the ARP announcements are repeated. The default is 1200 s.
     pub arp_elapse: Duration,
-    /// Network card; `None`: the one that has an address in the same network.
+    /// The name of the network interface. With `None`, Havre uses the interface that has an address
+    /// in the virtual IP's subnet.
     pub name: Option<String>,
-    /// How packets for its addresses reach the nodes.
+    /// How packets for the interface's virtual IPs reach the nodes.
     pub kind: InterfaceKind,
-    /// The addresses, at least one.
+    /// The virtual IP addresses. There is at least one.
     pub addresses: Vec<VirtualAddrConfig>,
 }
 
-/// `<real_interface>` or `<virtual_interface>`.
+/// How virtual IPs are attached to an interface: `<real_interface>` or a type of
+/// `<virtual_interface>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum InterfaceKind {
-    /// The primary of a mirror holds the addresses with the card's own MAC address.
+    /// The primary of a mirror holds the addresses and uses the interface's own MAC address.
     Real,
-    /// Every node of a farm holds them; one answers for the address with its own MAC address and
-    /// passes packets on to the node that takes them.
+    /// Every node of a farm holds the addresses. One node replies to ARP requests with its own MAC
+    /// address, and forwards each packet to the node that must handle it.
     VmacDirected,
-    /// Every node of a farm holds them; all answer with this MAC address, which is never a source,
-    /// so that switches bring every packet to every node.
+    /// Every node of a farm holds the addresses and replies to ARP requests with this virtual MAC
+    /// address. No packet is ever sent from this MAC address, so switches never learn where it is.
+    /// They therefore flood every packet for it to every node.
     VmacInvisible(VirtualMac),
 }
 
-/// A unicast MAC address that belongs to no card.
+/// A unicast MAC address that belongs to no physical interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct VirtualMac(pub [u8; 6]);
 
-/// `<virtual_addr>`.
+/// A `<virtual_addr>` element: one virtual IP address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VirtualAddrConfig {
     pub addr: IpAddr,
-    /// Prefix length from `netmask`, for a network in which the node has no address itself.
+    /// The prefix length from `netmask`. It is needed if the node has no address of its own in the
+    /// subnet.
     pub prefix: Option<u8>,
-    /// Whether a checker watches the address. Default on.
+    /// Whether a checker monitors the address. The default is on.
     pub check: bool,
-    /// Whether its connections are to be counted, which has no effect yet. Default off.
+    /// Whether to count connections to the address. This setting has no effect yet. The default is
+    /// off.
     pub connections: bool,
 }
 
 impl VirtualMac {
-    /// The address that a farm uses unless told otherwise: `5A:FE`, then the last four bytes of
-    /// its first virtual address.
+    /// Returns a farm's default virtual MAC address: `5A:FE` followed by the last four bytes of
+    /// `addr`. The caller passes the farm's first virtual IP.
     pub fn of(addr: IpAddr) -> Self {
         let [a, b, c, d] = match addr {
             IpAddr::V4(addr) => addr.octets(),
@@ -93,7 +100,8 @@ impl FromStr for VirtualMac {
     }
 }
 
-/// The network cards with their addresses, and whether connections are reset on removal.
+/// Returns the interfaces with their virtual IPs, and whether connections are reset when an address
+/// is removed.
 pub(super) fn build(
     service: ElementReader<'_>,
     mode: ServiceMode,
@@ -154,7 +162,8 @@ fn kind(
 ) -> InterfaceKind {
     if !is_virtual {
         if mode == ServiceMode::Farm {
-            let message = "<real_interface> belongs to a mirror: one node at a time holds it";
+            let message = "<real_interface> requires a mirror, because only one node at a time \
+                holds its addresses";
             let remedy = "write <virtual_interface type=\"vmac_directed\">";
             report.error(nic.at(), message, remedy);
         }
@@ -168,15 +177,16 @@ fn kind(
             .map_or(VirtualMac([0x5a, 0xfe, 0, 0, 0, 0]), |first| VirtualMac::of(first.addr)),
     };
     match (mode, invisible) {
-        // Existing files use it to move an address without gratuitous ARP.
+        // Accept this case, because existing SafeKit files use it to move an address without
+        // gratuitous ARP.
         (ServiceMode::Mirror, true) => {
-            let message = "vmac_invisible in a mirror is read as <real_interface>: the address \
-                           moves by gratuitous ARP";
+            let message = "vmac_invisible in a mirror is treated as <real_interface>: the address \
+                is moved with gratuitous ARP";
             report.warning(nic.at(), message, "write <real_interface>");
             InterfaceKind::Real
         }
         (ServiceMode::Mirror, false) => {
-            let message = "<virtual_interface> belongs to a farm";
+            let message = "<virtual_interface> requires a farm";
             report.error(nic.at(), message, "write <real_interface>");
             InterfaceKind::Real
         }
@@ -193,14 +203,14 @@ fn check_reroute(
     let rerouted = interface.is_on("arpreroute");
     match kind {
         InterfaceKind::VmacInvisible(_) if rerouted => {
-            let message = "arpreroute=\"on\" with vmac_invisible: gratuitous ARP would teach \
-                           switches one node's port, and the other nodes would see no packet";
+            let message = "arpreroute=\"on\" with vmac_invisible: switches would learn one node's \
+                port from gratuitous ARP, and the other nodes would receive no packets";
             let remedy = "write arpreroute=\"off\"";
             report.error(interface.at_attribute("arpreroute"), message, remedy);
         }
         InterfaceKind::VmacDirected if !rerouted => {
-            let message = "vmac_directed without arpreroute: after the death of the node that \
-                           answers ARP, clients keep sending to it until their entry expires";
+            let message = "vmac_directed without arpreroute: if the node that replies to ARP \
+                fails, clients keep sending to that node until their ARP cache entry expires";
             let remedy = "write arpreroute=\"on\" arpinterval=\"5\" arpelapse=\"60\"";
             report.notice(interface.at(), message, remedy);
         }
@@ -220,7 +230,7 @@ fn addresses(
         let Some(address) = virtual_addr(view, mode, cluster, report) else { continue };
         let mut others = earlier.iter().flat_map(|i| &i.addresses).chain(&found);
         if others.any(|other| other.addr == address.addr) {
-            let message = format!("the virtual address {} occurs twice", address.addr);
+            let message = format!("the virtual IP address {} occurs twice", address.addr);
             report.error(view.at_attribute("addr"), message, "remove one of the two");
         }
         found.push(address);
@@ -237,16 +247,16 @@ fn virtual_addr(
     check_where(view, mode, report);
     let addr = view.address("addr")?;
     let at = view.at_attribute("addr");
-    if let Some(node) = holder_of(addr, cluster) {
-        let message = format!("the virtual address {addr} is the address of node {node}");
+    if let Some(node) = node_with_address(addr, cluster) {
+        let message = format!("the virtual IP address {addr} is the address of node {node}");
         report.error(at, message, "use a free address of the same network");
     }
     if cluster.witness.as_ref().is_some_and(|witness| witness.addr.parse() == Ok(addr)) {
-        let message = format!("the virtual address {addr} is the address of the witness");
+        let message = format!("the virtual IP address {addr} is the address of the witness");
         report.error(at, message, "use a free address of the same network");
     }
     if addr.is_unspecified() || addr.is_multicast() || addr.is_loopback() {
-        let message = format!("{addr} cannot be a virtual address");
+        let message = format!("{addr} cannot be a virtual IP address");
         report.error(at, message, "use a free address of the nodes' network");
     }
     let prefix = view.word("netmask").and_then(value::prefix);
@@ -262,24 +272,24 @@ fn check_where(view: ElementReader<'_>, mode: ServiceMode, report: &mut Diagnost
     let at = view.at_attribute("where");
     match (view.word("where"), mode) {
         (Some("alias"), ServiceMode::Mirror) => {
-            let message = "where=\"alias\" belongs to a farm";
+            let message = "where=\"alias\" requires a farm";
             report.error(at, message, "write where=\"one_side_alias\"");
         }
         (Some(word @ ("one_side" | "one_side_alias")), ServiceMode::Farm) => {
-            let message = format!("where=\"{word}\" belongs to a mirror");
+            let message = format!("where=\"{word}\" requires a mirror");
             report.error(at, message, "write where=\"alias\": every node holds the address");
         }
         (Some("one_side"), _) => {
-            let message = "where=\"one_side\" is read as one_side_alias: outgoing connections keep \
-                           the node's own address";
+            let message = "where=\"one_side\" is treated as one_side_alias: outgoing connections \
+                keep the node's own address";
             report.warning(at, message, "write where=\"one_side_alias\"");
         }
         _ => {}
     }
 }
 
-/// The name of the node that has this address of its own.
-fn holder_of(addr: IpAddr, cluster: &ClusterConfig) -> Option<&str> {
+/// Returns the name of the node whose own address is `addr`, if there is one.
+fn node_with_address(addr: IpAddr, cluster: &ClusterConfig) -> Option<&str> {
     let is = |text: &str| text.parse() == Ok(addr);
     let nodes = cluster.lans.iter().flat_map(|lan| &lan.nodes);
     let mut nodes = nodes.filter(|n| is(&n.addr) || n.local_addr.as_deref().is_some_and(is));

@@ -1,4 +1,5 @@
-//! Checks the table itself: valid defaults, unique names, and a sentence about everything.
+//! Checks the schema table itself: defaults are valid, names are unique, and every entry has a
+//! description.
 
 use super::*;
 use crate::config::value;

@@ -1,7 +1,8 @@
-//! Big files of every shape for which reading could take too long.
+//! Checks that large, pathological files do not take too long to parse.
 //!
-//! A shape is one piece, repeated. A reader whose time grows with the square of the file's size
-//! takes minutes here, a linear one well under a second in a release build; the limit lies between.
+//! Each *shape* of file consists of one fragment, repeated. On these files a quadratic parser takes
+//! minutes, and a linear parser takes well under a second in a release build. The time limit lies
+//! between the two.
 
 use super::*;
 use crate::{
@@ -9,12 +10,12 @@ use crate::{
     rules,
 };
 
-/// Size of the files; the largest that is read has four times as much.
+/// The size of the test files. The largest file that the parser accepts is four times as large.
 const TEXT_BYTES: usize = 256 << 10;
-/// Longest time for one file, in a debug build on a busy machine.
+/// The time limit for one file. It allows for a debug build on a busy machine.
 const LIMIT_S: u64 = 20;
 
-/// Begins a module, repeats a piece until the file is full, ends the module.
+/// Returns `before`, then `piece` repeated until the file has reached its size, then `after`.
 fn filled(before: &str, piece: impl Fn(usize) -> String, after: &str) -> String {
     let mut text = before.to_owned();
     for number in 0.. {
@@ -27,11 +28,11 @@ fn filled(before: &str, piece: impl Fn(usize) -> String, after: &str) -> String 
     text + after
 }
 
-/// Reads a text with everything that reads texts; panics if that takes too long.
+/// Passes the text to every parser, and panics if that takes too long.
 #[expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "a test measures the time of the machine"
+    reason = "the test measures real time"
 )]
 fn bounded(shape: &str, text: &str) {
     let begun = std::time::Instant::now();
@@ -41,8 +42,8 @@ fn bounded(shape: &str, text: &str) {
         Err(errors) => errors.0,
     };
     assert!(found.len() <= DIAGNOSTICS_MAX + 1, "{shape}: {} findings", found.len());
-    let told: usize = found.iter().map(|one| one.message.len() + one.remedy.len()).sum();
-    assert!(told < 400 * 1024, "{shape}: {told} bytes are told");
+    let message_bytes: usize = found.iter().map(|one| one.message.len() + one.remedy.len()).sum();
+    assert!(message_bytes < 400 * 1024, "{shape}: {message_bytes} bytes of diagnostics");
     let _ = cluster::parse(Path::new("c.xml"), text);
     let _ = changes(text, text, &environment);
     let copy = expanded(text, &names(text, &environment));
@@ -53,20 +54,20 @@ fn bounded(shape: &str, text: &str) {
     assert!(elapsed.as_secs() < LIMIT_S, "{shape}: {elapsed:?}");
 }
 
-/// A shape inside the service of a mirror.
+/// Tests a file in which `piece` is repeated inside the `<service>` of a mirror.
 fn inside(shape: &str, before: &str, piece: impl Fn(usize) -> String, after: &str) {
     let head = "<safe><service mode=\"mirror\"><heart><heartbeat name=\"default\"/></heart>";
     let (before, after) = (format!("{head}{before}"), format!("{after}<user/></service></safe>"));
     bounded(shape, &filled(&before, piece, &after));
 }
 
-/// A shape of characters, in a file that has nothing else.
+/// Tests a file that consists only of repetitions of `piece`.
 fn anywhere(shape: &str, piece: &'static str) {
     bounded(shape, &filled("", |_| piece.to_owned(), ""));
 }
 
 #[test]
-fn signs_without_sense_take_no_longer_than_their_number() {
+fn meaningless_characters_are_parsed_in_linear_time() {
     for piece in ["<", ">", "\"", "'", "=", "&", "%", "%a%", "<a", "</a>", "<a>", "<a/>", "é"] {
         anywhere(piece, piece);
     }
@@ -76,7 +77,7 @@ fn signs_without_sense_take_no_longer_than_their_number() {
 }
 
 #[test]
-fn attributes_of_every_wrong_kind_in_one_tag_take_no_longer_than_their_number() {
+fn malformed_attributes_in_one_tag_are_parsed_in_linear_time() {
     for piece in ["\"\"", "x=\"\"1\"", "x=”1” ", "x=\"1\" ", "x=\"1”", "x='", "x ", "x=1 ", "= "]
     {
         bounded(piece, &filled("<safe ", |_| piece.to_owned(), "/>"));
@@ -85,7 +86,7 @@ fn attributes_of_every_wrong_kind_in_one_tag_take_no_longer_than_their_number() 
 }
 
 #[test]
-fn elements_without_number_are_refused_and_take_no_longer_than_their_number() {
+fn too_many_elements_are_refused_in_linear_time() {
     inside("unknown elements", "", |n| format!("<x{n}/>"), "");
     inside("unknown attributes", "<rfs>", |n| format!("<replicated d{n}=\"/{n}\"/>"), "</rfs>");
     inside("checks", "<check>", |_| "<check/>".to_owned(), "</check>");
@@ -107,7 +108,7 @@ fn elements_without_number_are_refused_and_take_no_longer_than_their_number() {
 }
 
 #[test]
-fn macros_fill_neither_memory_nor_time() {
+fn macro_expansion_is_bounded_in_memory_and_time() {
     let value = "x".repeat(60_000);
     let big = format!("<macro name=\"A\" value=\"{value}\"/>");
     let safe = |piece: fn(usize) -> String| {
@@ -120,7 +121,7 @@ fn macros_fill_neither_memory_nor_time() {
 }
 
 #[test]
-fn expressions_without_number_or_bound_are_refused_in_time() {
+fn too_many_or_too_large_regular_expressions_are_refused_quickly() {
     let pattern = |expression: &'static str| {
         move |n: usize| format!("<notreplicated regexpath=\"{expression}{n}\"/>")
     };
@@ -143,7 +144,7 @@ fn expressions_without_number_or_bound_are_refused_in_time() {
 }
 
 #[test]
-fn rules_without_number_are_refused_and_take_no_longer_than_their_number() {
+fn too_many_rules_are_refused_in_linear_time() {
     let rule = |n| format!("r{n}: if (tcp.a{n} == down) then stop();\n");
     inside("rules", "<failover><![CDATA[", rule, "]]></failover>");
     let same = |_| "r: if (tcp.a == down) then wait();\n".to_owned();
@@ -157,7 +158,7 @@ fn rules_without_number_are_refused_and_take_no_longer_than_their_number() {
 }
 
 #[test]
-fn entities_are_not_expanded_and_the_reader_is_told() {
+fn entities_are_reported_and_not_expanded() {
     let bomb = "<?xml version=\"1.0\"?>\n<!DOCTYPE safe [\n<!ENTITY a \"xxxxxxxxxx\">\n\
         <!ENTITY b \"&a;&a;&a;&a;&a;&a;&a;&a;&a;&a;\">\n]>\n<safe><service mode=\"mirror\">\
         <heart><heartbeat name=\"default\"/></heart>\n<user><var name=\"A\" value=\"&b;\"/></user>\

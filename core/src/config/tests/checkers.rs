@@ -1,4 +1,4 @@
-//! `<errd>`, `<check>` and `<failover>` by example.
+//! Example-based tests of `<errd>`, `<check>` and `<failover>`.
 
 use std::time::Duration;
 
@@ -99,15 +99,16 @@ fn every_setting_of_a_checker_reaches_its_field() {
 }
 
 #[test]
-fn actions_must_be_possible_at_their_time() {
+fn an_action_must_suit_the_class_of_its_checker() {
     let tcp = |attributes: &str| {
         check(&format!("<tcp ident=\"t\" {attributes}><to addr=\"h\" port=\"80\"/></tcp>"))
     };
     assert_eq!(checkers(&tcp("when=\"pre\""))[0].action, CheckAction::Wait);
     has(
         &errors(&tcp("when=\"pre\" action=\"restart\"")),
-        "u.xml:3:27: error: action=\"restart\" is not possible with when=\"pre\", which is at work \
-         before the application starts (write action=\"wait\" or \"noaction\", or another when)",
+        "u.xml:3:27: error: action=\"restart\" is not possible with when=\"pre\", because such a \
+         checker also runs before the application starts (write action=\"wait\" or \"noaction\", \
+         or change the when attribute)",
     );
     has(&errors(&tcp("when=\"prim\" action=\"wait\"")), "is possible with when=\"pre\" only");
     let ping = check("<ping ident=\"p\" when=\"prim\"><to addr=\"h\"/></ping>");
@@ -121,15 +122,15 @@ fn actions_must_be_possible_at_their_time() {
 #[test]
 fn resources_are_unique_and_programs_stay_in_bin() {
     let ping = "<ping ident=\"p\"><to addr=\"h\"/></ping>";
-    has(&errors(&check(&format!("{ping}{ping}"))), "two checkers keep the resource ping.p");
+    has(&errors(&check(&format!("{ping}{ping}"))), "two checkers set the resource ping.p");
     let custom =
         |attributes: &str| check(&format!("<custom ident=\"c\" when=\"pre\" {attributes}/>"));
-    has(&errors(&custom("exec=\"../x\"")), "exec=\"../x\" has a .. in it");
+    has(&errors(&custom("exec=\"../x\"")), "exec=\"../x\" must not contain ..");
     has(&errors(&custom("exec=\"x\" arg=\"'a\"")), "arg: a quote is not closed");
 }
 
 #[test]
-fn virtual_addresses_bring_checkers_with_them_unless_told_otherwise() {
+fn virtual_addresses_get_checkers_unless_check_is_off() {
     let vip = |interface: &str, address: &str| {
         mirror(&format!(
             "<vip><interface_list><interface {interface}><real_interface><virtual_addr \
@@ -149,7 +150,7 @@ fn virtual_addresses_bring_checkers_with_them_unless_told_otherwise() {
     let own = "<check><ip ident=\"10.0.3.9\" when=\"both\"><to addr=\"10.0.3.9\" interval=\"3\"/>\
                </ip></check></service>";
     let found = checkers(&vip("", "").replace("</service>", own));
-    assert_eq!(found.len(), 2, "what the file says about the same resource wins");
+    assert_eq!(found.len(), 2, "a checker in the file overrides the generated checker");
     assert_eq!(found[0].interval, Duration::from_secs(3));
 }
 
@@ -164,18 +165,19 @@ fn roles_of_a_mirror_do_not_exist_in_a_farm() {
     let tcp = "<check><tcp ident=\"t\" when=\"prim\"><to addr=\"h\" port=\"1\"/></tcp></check>";
     has(
         &errors(&farm(tcp)),
-        "error: when=\"prim\" never is at work in mode=\"farm\", which has no such role (write",
+        "error: a checker with when=\"prim\" never runs in mode=\"farm\", which has no such role \
+         (change",
     );
     let errd = "<errd><proc name=\"p\" class=\"second\"/></errd>";
-    has(&errors(&farm(errd)), "class=\"second\" never is at work");
+    has(&errors(&farm(errd)), "class=\"second\" never runs");
     let ip = "<check><ip ident=\"a\"><to addr=\"10.0.0.1\"/></ip></check>";
     assert_eq!(checkers(&farm(ip))[0].when, CheckerClass::Both);
     let failing = farm("").replace("mode=\"farm\"", "mode=\"farm\" onstartfailure=\"failover\"");
-    has(&errors(&failing), "onstartfailure=\"failover\" belongs to a mirror");
+    has(&errors(&failing), "onstartfailure=\"failover\" requires a mirror");
     let shared = "<check><ping ident=\"p\" shared=\"on\"><to addr=\"10.0.0.1\"/></ping></check>";
-    has(&errors(&farm(shared)), "shared=\"on\" belongs to a mirror");
+    has(&errors(&farm(shared)), "shared=\"on\" requires a mirror");
     let swap = tcp.replace("when=\"prim\"", "when=\"both\" action=\"swap\"");
-    has(&errors(&farm(&swap)), "action=\"swap\" belongs to a mirror");
+    has(&errors(&farm(&swap)), "action=\"swap\" requires a mirror");
 }
 
 #[test]
@@ -214,16 +216,20 @@ fn processes_that_could_never_match_or_always_act_are_reported() {
     let p = |attributes: &str| proc(&format!("class=\"prim\" {attributes}"));
     has(
         &notices(&p("name=\"a-very-long-command\"")),
-        "warning: Linux keeps 15 bytes of a command's name: \"a-very-long-com\" is looked for",
+        "warning: Linux truncates a command name to 15 bytes, so Havre searches for \
+         \"a-very-long-com\"",
     );
     assert!(notices(&p("name=\"a-very-long-service\" service=\"yes\"")).len() <= 1);
-    has(&errors(&p("name=\"/usr/bin/x\"")), "a path is not a command's name");
-    has(&errors(&p("name=\"x\" atmax=\"1\"")), "any number of instances causes the action");
+    has(&errors(&p("name=\"/usr/bin/x\"")), "name is a path, not a command name");
+    has(
+        &errors(&p("name=\"x\" atmax=\"1\"")),
+        "every possible number of instances triggers the action",
+    );
     let none = accepted(&p("name=\"x\" atmax=\"0\"")).value.checks.errd.expect("<errd>");
     assert_eq!((none.procs[0].at_least, none.procs[0].at_max), (None, Some(0)));
     has(&errors(&p("name=\"x\" action=\"wait\"")), "is not possible for a process");
     has(&notices(&p("name=\"x\" action=\"restrat\"")), "did you mean \"restart\"?");
-    has(&errors(&p("name=\"x\" action=\"../x\"")), "leads out of bin");
+    has(&errors(&p("name=\"x\" action=\"../x\"")), "points outside the bin directory");
     has(&errors(&p("name=\"x\" restart_services=\"x\"")), "restart_services has no effect here");
     has(&errors(&p("name=\"x\" argregex=\"(a)\\1\"")), "backreferences are not supported");
     let twice =
@@ -234,7 +240,7 @@ fn processes_that_could_never_match_or_always_act_are_reported() {
 }
 
 #[test]
-fn loop_guard_and_failing_start_scripts_have_settings_of_their_own() {
+fn the_restart_limit_and_start_failures_are_configurable() {
     let with = |attributes: &str| {
         let text = mirror("").replace("mode=\"mirror\"", &format!("mode=\"mirror\" {attributes}"));
         accepted(&text).value.service
@@ -253,12 +259,12 @@ fn loop_guard_and_failing_start_scripts_have_settings_of_their_own() {
         )
     };
     has(&reboot("boot=\"off\""), "warning: automatic_reboot=\"on\" with boot=\"off\"");
-    has(&reboot(""), "notice: automatic_reboot=\"on\": whether the module starts");
+    has(&reboot(""), "notice: automatic_reboot=\"on\": the module stays stopped after the reboot");
     assert!(!reboot("boot=\"auto\"").iter().any(|line| line.contains("automatic_reboot")));
 }
 
 #[test]
-fn rules_keep_their_order_and_faults_have_their_place_in_the_file() {
+fn rules_keep_their_order_and_errors_have_their_position_in_the_file() {
     let ping = "<check><ping ident=\"gw\"><to addr=\"h\"/></ping></check>";
     let text = mirror(&format!(
         "{ping}<failover period=\"1s\" handle_time=\"3s\">\n<![CDATA[a: if (ping.gw == down) then \
@@ -290,15 +296,16 @@ fn rules_that_could_never_work_are_reported() {
     };
     has(
         &errors(&with("  w: if (tcp.web == down) then wait();")),
-        "u.xml:4:3: error: rule w: tcp.web is checked while the application runs only",
+        "u.xml:4:3: error: rule w: tcp.web is checked only while the application runs",
     );
     has(
         &notices(&with("w: if (tcp.wbe == down) then stop();")),
-        "u.xml:4:1: warning: rule w: nothing keeps the resource tcp.wbe (did you mean \"tcp.web\"",
+        "u.xml:4:1: warning: rule w: no checker sets the resource tcp.wbe (did you mean \
+         \"tcp.web\"",
     );
     has(
         &notices(&with("p_w: if (tcp.web == up) then stop();\nw: if (tcp.x == up) then stop();")),
-        "u.xml:5:1: warning: rule w: nothing keeps the resource tcp.x",
+        "u.xml:5:1: warning: rule w: no checker sets the resource tcp.x",
     );
     has(
         &errors(&with("w: if (tcp.? == up) then stop();").replace(
@@ -312,13 +319,13 @@ fn rules_that_could_never_work_are_reported() {
         with("--Lua Rules\nRules = Rules + { w = if_then(\"tcp.web\",\"down\",Action.restart) }");
     has(&errors(&lua), "rules in Lua are not supported");
     let times = with("").replace("<failover>", "<failover period=\"2s\" handle_time=\"3s\">");
-    has(&notices(&times), "handle_time is not a multiple of period: it counts as 4s");
+    has(&notices(&times), "handle_time is not a multiple of period, so it is rounded up to 4s");
     let alone = with("").replace("<failover>", "<failover extends=\"no\">");
     has(&notices(&alone), "extends=\"no\" removes the default rules module_failure");
     has(
         &notices(&with("w: if (heartbeat.flow == down) then stop();")),
-        "nothing keeps the resource heartbeat.flow (known here: heartbeat.default",
+        "no checker sets the resource heartbeat.flow (known here: heartbeat.default",
     );
     let ours = with("w: if (heartbeat.default == down && rfs.uptodate == down) then stop();");
-    assert!(!notices(&ours).iter().any(|line| line.contains("nothing keeps")));
+    assert!(!notices(&ours).iter().any(|line| line.contains("no checker sets")));
 }

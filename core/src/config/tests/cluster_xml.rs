@@ -1,4 +1,4 @@
-//! `cluster.xml` by example.
+//! Example-based tests of `cluster.xml`.
 
 use super::*;
 use crate::{config::cluster::WitnessAddress, ids::NodeId};
@@ -51,26 +51,26 @@ fn wrong_clusters_are_refused_with_the_reason() {
     has(&refused(&lan(&bracket)), "<node> name=\"b[\" is not allowed");
     let digits = format!("{a}<node name=\"b\" addr=\"10.0.0.256\"/>");
     has(&refused(&lan(&digits)), "<node> addr=\"10.0.0.256\" is not allowed");
-    has(&refused("<safe/>"), "c.xml:1:1: error: <safe> in the place of <cluster>");
+    has(&refused("<safe/>"), "c.xml:1:1: error: expected <cluster>, found <safe>");
     has(&refused(""), "the file contains no <cluster>");
     has(&refused("<cluster/>"), "<cluster> contains no <lans>");
 }
 
 #[test]
-fn some_network_must_hold_all_nodes_and_the_witness_none_of_them() {
+fn one_network_must_contain_all_nodes_and_the_witness_must_not_be_a_node() {
     let text = "<cluster><lans><lan name=\"l\"><node name=\"a\" addr=\"10.0.0.1\"/>\
         <node name=\"b\" addr=\"10.0.0.2\"/></lan><lan name=\"m\" command=\"on\">\
         <node name=\"b\" addr=\"10.1.0.2\"/>\
         <node name=\"c\" addr=\"10.1.0.3\"/></lan></lans></cluster>";
     let found = refused(text);
     has(&found, "no network contains all nodes (make one <lan> with all of a, b, c)");
-    has(&found, "network m has command=\"on\" and lacks nodes");
+    has(&found, "network m has command=\"on\" but does not contain all nodes");
     let text = CLUSTER.replace("</lans>", "</lans><witness addr=\"10.1.0.2\"/>");
     has(&refused(&text), "the witness has the address of node node2");
 }
 
 #[test]
-fn addresses_by_which_nodes_never_reach_each_other_are_warned_of() {
+fn mutually_unreachable_addresses_cause_a_warning() {
     let warnings = |one: &str, other: &str| {
         let text = format!(
             "<cluster><lans><lan name=\"l\"><node name=\"a\" addr=\"{one}\"/>\
@@ -80,7 +80,7 @@ fn addresses_by_which_nodes_never_reach_each_other_are_warned_of() {
         notices.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     has(&warnings("10.0.0.1", "fd00::2"), "both IPv4 and IPv6");
-    has(&warnings("127.0.1.1", "10.0.0.2"), "an address that each machine has itself");
+    has(&warnings("127.0.1.1", "10.0.0.2"), "mixes loopback addresses with other addresses");
     for [one, other] in [["10.0.0.1", "10.0.0.2"], ["127.0.0.1", "127.0.0.2"], ["10.0.0.1", "b"]] {
         assert!(warnings(one, other).is_empty(), "{one} {other}");
     }

@@ -1,4 +1,5 @@
-//! Differences between configurations, and whether they need a stop, by example.
+//! Example-based tests of the comparison of two configurations. They also check which changes
+//! require the module to be stopped.
 
 use super::*;
 use crate::config::{
@@ -28,7 +29,7 @@ fn spelling_does_not_count_as_a_change() {
 }
 
 #[test]
-fn what_the_table_lets_change_needs_no_stop() {
+fn changes_that_the_schema_marks_as_live_need_no_stop() {
     for (from, to, line) in [
         ("mode=\"mirror\"", "mode=\"mirror\" maxloop=\"5\"", "<service> maxloop: 3 -> 5"),
         ("pulse=\"700\"", "pulse=\"1s\"", "<service><heart> pulse: 700ms -> 1s"),
@@ -62,12 +63,12 @@ fn what_the_table_lets_change_needs_no_stop() {
         assert_eq!(lines(&new), [line]);
         assert!(!stop(&new), "{line}");
         let digest = |text: &str| signature(&pair(), &accepted(text).value);
-        assert_eq!(digest(OLD), digest(&new), "the nodes agree meanwhile: {line}");
+        assert_eq!(digest(OLD), digest(&new), "the signature does not change: {line}");
     }
 }
 
 #[test]
-fn the_rest_needs_a_stop() {
+fn all_other_changes_need_a_stop() {
     for (from, to, line) in [
         (
             "</rfs>",
@@ -95,7 +96,7 @@ fn the_rest_needs_a_stop() {
 }
 
 #[test]
-fn under_a_lease_the_time_out_needs_a_stop() {
+fn with_a_lease_a_change_of_the_timeout_needs_a_stop() {
     let text = CLUSTER.replace("</lans>", "</lans><witness addr=\"10.0.0.99\"/>");
     let cluster = cluster::parse(Path::new("c.xml"), &text).expect("the file is correct").value;
     let read = |text: &str| {

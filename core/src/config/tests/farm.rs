@@ -1,4 +1,4 @@
-//! Farms and light modules by example.
+//! Example-based tests of the configuration of farms and light modules.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn good(text: &str) -> ModuleConfig {
     read(text).unwrap_or_else(|errors| panic!("refused:\n{errors}")).value
 }
 
-/// Everything found in a file, with or without errors.
+/// Returns all diagnostics of a file, whether it is accepted or rejected.
 fn findings(text: &str) -> Vec<String> {
     let found = read(text).map_or_else(|errors| errors.0, |parsed| parsed.notices);
     found.iter().map(ToString::to_string).collect()
@@ -37,7 +37,8 @@ fn findings(text: &str) -> Vec<String> {
 
 const RULE: &str = "<rule port=\"80\" proto=\"tcp\" filter=\"on_addr\"/>";
 
-/// A farm whose virtual interface has the given attributes.
+/// Returns the text of a farm. `interface` and `nic` are the attributes of `<interface>` and of
+/// `<virtual_interface>`.
 fn farm(interface: &str, nic: &str, groups: &str) -> String {
     format!(
         "<safe><service mode=\"farm\">\n<farm><lan name=\"default\"/></farm>\n<vip>\
@@ -142,21 +143,22 @@ fn arpreroute_is_refused_with_vmac_invisible_and_advised_with_vmac_directed() {
     let found = findings(&farm("arpreroute=\"on\"", "type=\"vmac_invisible\"", &group));
     has(
         &found,
-        "u.xml:3:33: error: arpreroute=\"on\" with vmac_invisible: gratuitous ARP would teach \
-         switches one node's port, and the other nodes would see no packet (write arpreroute=",
+        "u.xml:3:33: error: arpreroute=\"on\" with vmac_invisible: switches would learn one \
+         node's port from gratuitous ARP, and the other nodes would receive no packets (write \
+         arpreroute=",
     );
     let found = findings(&farm("", "type=\"vmac_directed\"", &group));
     has(&found, "notice: vmac_directed without arpreroute");
 }
 
 #[test]
-fn rules_for_arp_need_vmac_directed_the_address_alone_and_no_port() {
+fn arp_rules_need_vmac_directed_and_on_addr_and_no_port() {
     let rule = |attributes: &str| format!("<group name=\"g\"><rule {attributes}/></group>");
     let arp = rule("proto=\"arp\" filter=\"on_addr\"");
     good(&directed(&arp));
-    has(&findings(&farm("", "type=\"vmac_invisible\"", &arp)), "outside of vmac_directed");
+    has(&findings(&farm("", "type=\"vmac_invisible\"", &arp)), "requires vmac_directed");
     let port = findings(&directed(&rule("port=\"80\" proto=\"arp\" filter=\"on_port\"")));
-    has(&port, "error: proto=\"arp\" has no port (remove port)");
+    has(&port, "error: proto=\"arp\" has no port (remove the port attribute)");
     has(&port, "error: proto=\"arp\" has no port and no IP identification");
 }
 
@@ -166,11 +168,11 @@ fn the_identification_field_is_for_udp_over_ipv4() {
     let tcp = findings(&directed(&rule("proto=\"tcp\" filter=\"on_ipid\"")));
     has(&tcp, "the packets of one connection would go to different nodes (write filter=\"on_addr");
     let six = directed(&rule("proto=\"udp\" filter=\"on_ipid\"")).replace("10.0.0.50", "fd00::50");
-    has(&findings(&six), "the IPv6 address fd00::50: IPv6 has no such field");
+    has(&findings(&six), "the IPv6 address fd00::50: IPv6 has no identification field");
 }
 
 #[test]
-fn hosts_are_members_and_someone_has_power() {
+fn hosts_must_be_members_and_at_least_one_must_have_power() {
     let hosts = |inside: &str| {
         directed(&format!("<group name=\"g\"><cluster>{inside}</cluster>{RULE}</group>"))
     };
@@ -180,7 +182,7 @@ fn hosts_are_members_and_someone_has_power() {
     );
     has(
         &findings(&hosts("<host name=\"a\" power=\"0\"/><host name=\"b\" power=\"0\"/>")),
-        "every node of the group has power 0: nobody would answer",
+        "every node of the group has power 0, so no node would serve clients",
     );
     has(&findings(&hosts("<host name=\"a\"/><host name=\"a\"/>")), "node a occurs twice");
     let ab = hosts("<host name=\"c\"/>").replace("<lan name=\"default\"", "<lan name=\"ab\"");
@@ -190,9 +192,9 @@ fn hosts_are_members_and_someone_has_power() {
 }
 
 #[test]
-fn rules_are_distinct_concern_an_address_of_the_module_and_are_not_absent() {
+fn rules_must_exist_be_distinct_and_name_an_address_of_the_module() {
     let twice = format!("<group name=\"g\">{RULE}</group><group name=\"h\">{RULE}</group>");
-    has(&findings(&directed(&twice)), "an earlier rule matches every packet that this one matches");
+    has(&findings(&directed(&twice)), "an earlier rule matches all of its packets");
     let same = format!(
         "<group name=\"g\">{RULE}</group><group name=\"g\"><rule proto=\"udp\" \
                         filter=\"on_addr\"/></group>"
@@ -200,16 +202,16 @@ fn rules_are_distinct_concern_an_address_of_the_module_and_are_not_absent() {
     has(&findings(&directed(&same)), "two groups are called g");
     let other = "<group name=\"g\"><rule virtual_addr=\"10.0.0.51\" proto=\"udp\" \
                  filter=\"on_addr\"/></group>";
-    has(&findings(&directed(other)), "10.0.0.51 is not a virtual address of this module");
+    has(&findings(&directed(other)), "10.0.0.51 is not a virtual IP address of this module");
     let none = directed("").replace("<loadbalancing_list>\n\n</loadbalancing_list>", "");
-    has(&findings(&none), "no rule shares the traffic of the virtual addresses");
+    has(&findings(&none), "there is no load-balancing rule");
     let name = "<group name=\"g\"><rule virtual_addr=\"vip.example.org\" proto=\"udp\" \
                 filter=\"on_addr\"/></group>";
     has(&findings(&directed(name)), "is a host name");
 }
 
 #[test]
-fn a_farm_without_addresses_is_for_a_load_balancer_outside() {
+fn a_farm_behind_an_external_load_balancer_needs_no_addresses() {
     let text =
         "<safe><service mode=\"farm\"><farm><lan name=\"default\"/></farm><user/></service></safe>";
     let config = good(text);
@@ -230,18 +232,18 @@ fn networks_of_a_farm_exist_occur_once_and_are_not_lists_of_nodes() {
 }
 
 #[test]
-fn hasty_timing_of_a_farm_is_warned_of() {
+fn short_timeouts_of_a_farm_cause_warnings() {
     let with = |attributes: &str| {
         directed(&format!("<group name=\"g\">{RULE}</group>"))
             .replace("<farm>", &format!("<farm {attributes}>"))
     };
-    has(&findings(&with("pulse=\"10ms\" slost_count=\"2\"")), "counts as lost after 20ms");
+    has(&findings(&with("pulse=\"10ms\" slost_count=\"2\"")), "counts as lost after only 20ms");
     assert!(findings(&with("pulse=\"10ms\" slost_count=\"5\"")).is_empty());
     has(&findings(&with("mlost_count=\"5\"")), "mlost_count is less than slost_count");
 }
 
 #[test]
-fn elements_of_another_mode_are_refused_with_what_to_write() {
+fn elements_of_another_mode_are_refused_with_a_remedy() {
     let with = |mode: &str, inside: &str| {
         format!("<safe><service mode=\"{mode}\">{inside}<user/></service></safe>")
     };
@@ -280,14 +282,14 @@ fn virtual_interfaces_of_a_mirror_are_read_as_real_ones_or_refused() {
     };
     let config = accepted(&with("vmac_invisible", "one_side_alias")).value;
     assert_eq!(config.interfaces[0].kind, InterfaceKind::Real);
-    has(&notices(&with("vmac_invisible", "one_side_alias")), "is read as <real_interface>");
-    has(&errors(&with("vmac_directed", "one_side_alias")), "belongs to a farm");
-    has(&errors(&with("vmac_invisible", "alias")), "where=\"alias\" belongs to a farm");
+    has(&notices(&with("vmac_invisible", "one_side_alias")), "is treated as <real_interface>");
+    has(&errors(&with("vmac_directed", "one_side_alias")), "requires a farm");
+    has(&errors(&with("vmac_invisible", "alias")), "where=\"alias\" requires a farm");
     let group = format!("<group name=\"g\">{RULE}</group>");
     let real = directed(&group).replace("virtual_interface", "real_interface");
-    has(&findings(&real.replace(" type=\"vmac_directed\"", "")), "belongs to a mirror");
+    has(&findings(&real.replace(" type=\"vmac_directed\"", "")), "requires a mirror");
     let one = directed(&group).replace("\"alias\"", "\"one_side_alias\"");
-    has(&findings(&one), "where=\"one_side_alias\" belongs to a mirror");
+    has(&findings(&one), "where=\"one_side_alias\" requires a mirror");
 }
 
 #[test]
@@ -315,9 +317,9 @@ fn a_mirror_of_a_larger_cluster_has_the_two_nodes_of_its_networks() {
     assert_eq!(good(&with("ab", "")).members, [NodeId(0), NodeId(1)]);
     has(
         &findings(&with("default", "")),
-        "a mirror needs exactly 2 nodes, the network default has 3 (name a <lan> of cluster.xml",
+        "a mirror needs exactly 2 nodes, the network default has 3 (use a <lan> of cluster.xml",
     );
     has(&findings(&with("ab", "defaultprim=\"c\"")), "\"c\" is not a node of this module");
     let both = with("ab", "").replace("</heart>", "<heartbeat name=\"default\"/></heart>");
-    has(&findings(&both), "network default contains node c, which is not");
+    has(&findings(&both), "network default contains node c, which does not belong");
 }

@@ -1,4 +1,5 @@
-//! No bytes make a reader panic, big files are read fast, and endless ones are refused.
+//! Checks that no input makes a parser panic, that large files are parsed quickly, and that
+//! oversized files are rejected.
 
 use std::fmt::Write as _;
 
@@ -7,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::{expanded, names, script, signature};
 
-/// Feeds a text to everything that reads texts.
+/// Passes the text to every parser, none of which may panic.
 fn survive(text: &str) {
     let file = Path::new("any.xml");
     let environment = BTreeMap::from([("A".to_owned(), "%A%".to_owned())]);
@@ -20,7 +21,7 @@ fn survive(text: &str) {
     let _ = script::check(file, text);
 }
 
-/// Pieces that make texts look like configurations.
+/// Generates fragments that make a random text resemble a configuration file.
 fn piece() -> impl Strategy<Value = String> {
     let known = prop::sample::select(vec![
         "<safe>",
@@ -74,17 +75,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn any_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn arbitrary_bytes_cause_no_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         survive(&String::from_utf8_lossy(&bytes));
     }
 
     #[test]
-    fn any_pieces_of_configurations_are_survived(pieces in prop::collection::vec(piece(), 0..60)) {
+    fn arbitrary_fragments_cause_no_panic(pieces in prop::collection::vec(piece(), 0..60)) {
         survive(&pieces.concat());
     }
 
     #[test]
-    fn a_correct_file_with_one_part_cut_out_is_survived_and_places_stay_inside(
+    fn errors_in_a_file_with_a_part_cut_out_have_valid_positions(
         from in 0usize..2000, length in 0usize..40,
     ) {
         let whole = mirror("<rfs><replicated dir=\"/a\"/></rfs><vip><interface_list><interface>\
@@ -117,14 +118,15 @@ fn a_file_of_500_lines_is_read_in_milliseconds() {
     #[expect(
         clippy::disallowed_methods,
         clippy::disallowed_types,
-        reason = "a test measures the time of the machine"
+        reason = "the test measures real time"
     )]
     let times = [0; 3].map(|_| {
         let begin = std::time::Instant::now();
         accepted(&text);
         begin.elapsed().as_millis()
     });
-    // Debug build on a loaded machine; docs/performance.md has the release figure.
+    // The limit allows for a debug build on a loaded machine. docs/performance.md has the figure
+    // for a release build.
     assert!(times.iter().min() < Some(&500), "{times:?}");
 }
 

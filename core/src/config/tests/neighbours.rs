@@ -1,4 +1,4 @@
-//! Modules that share a node, by example.
+//! Example-based tests of conflicts between modules that share a node.
 
 use super::*;
 use crate::{
@@ -14,7 +14,8 @@ fn module(addr: &str, dir: &str, port: &str) -> String {
     ))
 }
 
-/// What is found in module 1 beside a module `db` with that number.
+/// Parses `text` as module 1 and returns its errors. The node also has a module `db` with the
+/// configuration `other` and the ID `id`.
 fn beside(text: &str, other: &str, id: u16) -> Vec<String> {
     let cluster = pair();
     let other = accepted(other).value;
@@ -38,10 +39,10 @@ fn modules_of_one_node_share_no_address_directory_or_port() {
     assert_eq!(
         same,
         [
-            "u.xml:3:15: error: the virtual address 10.0.0.50 is one of module db (use another \
-             address)",
-            "u.xml:4:6: error: TCP port 5604 of <rfs> is that of module db (write port=\"...\" \
-             with a free one, on all nodes)",
+            "u.xml:3:15: error: the virtual IP address 10.0.0.50 is already used by module db \
+             (use another address)",
+            "u.xml:4:6: error: TCP port 5604 of <rfs> is already used by module db (set \
+             port=\"...\" to a port that is free on all nodes)",
             "u.xml:5:13: error: /data/db/x lies inside the replicated directory /data/db (module \
              db) (replicate each directory in one module only)",
         ]
@@ -55,7 +56,7 @@ fn modules_of_one_node_share_no_address_directory_or_port() {
 }
 
 #[test]
-fn thirty_two_modules_with_their_numbers_share_nothing() {
+fn thirty_two_modules_with_default_ports_do_not_conflict() {
     let texts: Vec<String> =
         (1..=32).map(|n| module(&format!("10.0.7.{n}"), &format!("/data/{n}"), "")).collect();
     let configs: Vec<ModuleConfig> = texts.iter().map(|text| accepted(text).value).collect();

@@ -1,8 +1,9 @@
-//! Oddities of real configuration files, by example. The names of the tests number them.
+//! Tests with mistakes and unusual constructs found in real SafeKit configuration files. Each
+//! oddity has a number, which appears in the name of its test as `row_N`.
 
 use super::*;
 
-/// Oddities 1 and 3: a mirror as published, with typographic quotes around two values.
+/// Oddities 1 and 3: a published mirror configuration with typographic quotes around two values.
 const PUBLISHED_MIRROR: &str = "<!DOCTYPE safe>\r
 <safe>\r
 <service mode=\"mirror\" defaultprim=\"alone\" maxloop=\"3\" loop_interval=\"24\" failover=\"on\">\r
@@ -22,7 +23,7 @@ class=\"prim\"/></errd>\r
 </service>\r
 </safe>";
 
-/// Oddities 4 to 7: a farm as published, with its addresses to be filled in.
+/// Oddities 4 to 7: a published farm configuration whose address and port are still placeholders.
 const PUBLISHED_FARM: &str = r#"<!DOCTYPE safe>
 <safe>
 <service mode="farm" maxloop="3" loop_interval="24">
@@ -72,7 +73,7 @@ fn row_3_a_flow_heartbeat_on_the_only_network_is_legal() {
 }
 
 #[test]
-fn row_4_placeholders_are_refused_and_a_name_of_another_system_is_not() {
+fn row_4_placeholders_are_refused_but_a_group_named_after_windows_is_accepted() {
     let found = errors(PUBLISHED_FARM);
     has(&found, "addr=\"VIRTUAL_IP_ADDR_TO_BE_DEFINED\" is the placeholder of a template");
     has(&found, "port=\"TCP_PORT_TO_BE_DEFINED\" is the placeholder of a template");
@@ -94,11 +95,11 @@ fn row_5_a_tcp_checker_without_action_is_accepted() {
 }
 
 #[test]
-fn row_6_a_checker_through_the_farms_own_address_is_warned_of() {
+fn row_6_a_checker_of_the_farms_virtual_ip_causes_a_warning() {
     let text = PUBLISHED_FARM
         .replace("VIRTUAL_IP_ADDR_TO_BE_DEFINED", "10.0.0.50")
         .replace("TCP_PORT_TO_BE_DEFINED", "80");
-    has(&notices(&text), "warning: this checker goes through the farm's virtual address");
+    has(&notices(&text), "warning: this checker connects to the farm's virtual IP address");
 }
 
 #[test]
@@ -113,7 +114,7 @@ fn row_7_bare_numbers_are_milliseconds_hours_or_seconds_by_attribute() {
 }
 
 #[test]
-fn row_8_a_misspelt_tag_is_told_the_nearest_known_one() {
+fn row_8_the_nearest_known_tag_is_suggested_for_a_misspelt_one() {
     let text = "<safe><service mode=\"mirror\"><heart>\n<hearbeat name=\"default\"/></heart>\
                 <user/></service></safe>";
     assert_eq!(
@@ -123,14 +124,14 @@ fn row_8_a_misspelt_tag_is_told_the_nearest_known_one() {
 }
 
 #[test]
-fn row_9_a_closing_tag_of_a_closed_element_and_a_misspelt_one_are_told_apart() {
+fn row_9_redundant_and_misspelt_closing_tags_get_different_errors() {
     let text =
         mirror("<check>\n<custom ident=\"c\" when=\"prim\" exec=\"c.sh\"/>\n</custom>\n</chek>");
     assert_eq!(
         errors(&text),
         [
-            "u.xml:4:1: error: </custom> closes nothing: <custom> of line 3 is closed (remove it, \
-             or the \"/\" before the \">\" of the opening tag)",
+            "u.xml:4:1: error: </custom> closes nothing: <custom> of line 3 is already closed \
+             (remove it, or the \"/\" before the \">\" of the opening tag)",
             "u.xml:5:1: error: </chek> does not match <check> of line 2 (did you mean </check>?)",
         ]
     );
@@ -144,7 +145,7 @@ fn row_10_a_macro_before_the_root_works_with_a_warning() {
     let text = "<macro name=\"N\" value=\"default\"/>\n<safe><service mode=\"mirror\">\
                 <heart><heartbeat name=\"%N%\"/></heart><user/></service></safe>";
     assert_eq!(accepted(text).value.heart.heartbeats[0].name, "default");
-    has(&notices(text), "u.xml:1:1: warning: <macro> stands outside of <safe>");
+    has(&notices(text), "u.xml:1:1: warning: <macro> is outside <safe>");
 }
 
 #[test]
@@ -157,7 +158,7 @@ fn row_11_a_check_inside_a_check_is_read_as_one() {
 }
 
 #[test]
-fn row_12_a_doubled_quote_and_a_tag_without_end_are_reported_and_read_past() {
+fn row_12_parsing_continues_after_a_doubled_quote_and_an_unterminated_tag() {
     let text = "<safe><service mode=\"farm\"><farm><lan name=\"default\"/></farm><vip>\n\
         <interface_list><interface><virtual_interface type=\"\"vmac_directed\">\n\
         <virtual_addr addr=\"10.0.0.50\" where=\"alias\"/></virtual_interface></interface>\n\
@@ -189,7 +190,7 @@ fn row_13_the_forms_of_shipped_files_are_accepted() {
 }
 
 #[test]
-fn row_13_values_to_be_filled_in_are_named_each() {
+fn row_13_each_empty_value_is_reported() {
     let text = mirror(
         "<vip><interface_list><interface><real_interface>\n<virtual_addr addr=\"\"/>\n\
          </real_interface></interface></interface_list></vip>\n<rfs><replicated dir=\"\"/></rfs>\n\
@@ -237,7 +238,7 @@ fn all_errors_of_a_file_are_reported_in_the_order_of_the_file() {
         "u.xml:3:8: error: <heart> pulse=\"100us\" is less than one ms, the unit of pulse",
         "u.xml:3:22: error: <hartbeat> is not known inside <heart> (did you mean \"heartbeat\"?)",
         "u.xml:4:18: error: <replicated> dir=\"data\" is not an absolute path",
-        "u.xml:5:15: error: an attribute's value stands without quotes",
+        "u.xml:5:15: error: an attribute's value is not in quotes",
         "u.xml:6:1: error: </servise> does not match <service> of line 2",
     ] {
         has(&found, part);
@@ -245,7 +246,8 @@ fn all_errors_of_a_file_are_reported_in_the_order_of_the_file() {
     assert_eq!(found.len(), 8, "{}", found.join("\n"));
 }
 
-/// A file with a dozen different typing errors, each repaired so that the next one is found.
+/// A file with a dozen different typing errors. The parser must recover from each error in order to
+/// find the next one.
 const MISTYPED: &str = "<!DOCTYPE safe>
 <safe>
 <service mode=\"mirror\" defaultprim=\"alone\" failover=\"on>
@@ -276,7 +278,7 @@ fn a_dozen_typing_errors_are_reported_each_once_at_its_place() {
     let found = errors(MISTYPED);
     let expected = [
         "3:53: error: this quote is not closed",
-        "5:21: error: an attribute's value stands without quotes",
+        "5:21: error: an attribute's value is not in quotes",
         "5:35: error: typographic quote “",
         "5:40: error: typographic quote ”",
         "6:3: error: <heartbeat> of line 5 is not closed before </heart>",

@@ -1,5 +1,5 @@
-//! The digests of a file's settings: nodes of neighbouring releases, one of which was updated
-//! already, work together only if both compute the same number.
+//! Pins the digests of configurations. During a rolling update, nodes of consecutive releases work
+//! together only if both compute the same digest.
 
 use super::*;
 use crate::config::signature::signature;

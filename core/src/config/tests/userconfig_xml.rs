@@ -1,4 +1,5 @@
-//! `userconfig.xml` by example: defaults, units, macros and the checks across elements.
+//! Example-based tests of `userconfig.xml`. They cover defaults, units, macros, and validations
+//! that involve several elements.
 
 use std::time::Duration;
 
@@ -80,7 +81,7 @@ fn every_setting_reaches_its_field() {
 }
 
 #[test]
-fn times_out_of_range_are_errors_and_hasty_timeouts_are_warnings() {
+fn times_out_of_range_are_errors_and_short_timeouts_are_warnings() {
     let heart = |attributes: &str| {
         format!(
             "<safe><service mode=\"mirror\"><heart {attributes}><heartbeat name=\"default\"/>\
@@ -121,7 +122,7 @@ fn macros_win_over_the_environment_and_unknown_names_are_errors() {
 }
 
 #[test]
-fn heartbeats_must_be_networks_of_both_nodes_and_one_of_them_the_flow() {
+fn heartbeats_must_use_networks_of_both_nodes_and_at_most_one_may_be_the_flow() {
     let heart = |inside: &str| {
         format!("<safe><service mode=\"mirror\"><heart>{inside}</heart><user/></service></safe>")
     };
@@ -155,7 +156,7 @@ fn a_mirror_needs_networks_of_exactly_two_nodes() {
 }
 
 #[test]
-fn a_module_has_no_more_directories_than_a_location_can_number() {
+fn a_module_replicates_at_most_256_directories() {
     let rfs = |count: usize| {
         let all: String = (0..count).map(|n| format!("<replicated dir='/{n}'/>")).collect();
         mirror(&format!("<rfs>{all}</rfs>"))
@@ -180,7 +181,7 @@ fn replicated_directories_are_distinct_and_not_nested() {
 }
 
 #[test]
-fn virtual_addresses_are_free_numeric_and_of_a_mirror() {
+fn virtual_addresses_must_be_unused_numeric_and_suit_a_mirror() {
     let vip = |addr: &str| {
         mirror(&format!(
             "<vip><interface_list><interface><real_interface><virtual_addr {addr}/>\
@@ -190,10 +191,10 @@ fn virtual_addresses_are_free_numeric_and_of_a_mirror() {
     has(&errors(&vip("addr=\"10.1.0.2\"")), "10.1.0.2 is the address of node node2");
     has(&errors(&vip("addr=\"vip.example.org\"")), "is a host name (write the numeric address");
     has(&errors(&vip("addr=\"10.0.0.300\"")), "is not an address");
-    has(&errors(&vip("addr=\"10.0.0.9\" where=\"alias\"")), "belongs to a farm");
+    has(&errors(&vip("addr=\"10.0.0.9\" where=\"alias\"")), "requires a farm");
     has(&errors(&vip("addr=\"10.0.0.9\" netmask=\"255.0.255.0\"")), "netmask=\"255.0.255.0\"");
     has(&errors(&vip("addr=\"10.0.0.9\"/><virtual_addr addr=\"10.0.0.9\"")), "occurs twice");
-    has(&notices(&vip("addr=\"10.0.0.9\" where=\"one_side\"")), "is read as one_side_alias");
+    has(&notices(&vip("addr=\"10.0.0.9\" where=\"one_side\"")), "is treated as one_side_alias");
 }
 
 #[test]
@@ -226,16 +227,16 @@ fn quorum_follows_the_attribute_then_the_witness_then_the_checker() {
 }
 
 #[test]
-fn a_module_without_user_is_told_that_no_script_will_run() {
+fn a_module_without_user_gets_a_notice_that_no_script_will_run() {
     let text = mirror("").replace("<user/>", "");
     has(&notices(&text), "notice: there is no <user>: no script of the module will run");
 }
 
 #[test]
-fn later_elements_are_noticed_once_each_and_still_checked() {
+fn unimplemented_elements_get_one_notice_and_are_still_validated() {
     let inside = "<vhost><virtualhostname name=\"v\"/><virtualhostname name=\"w\"/></vhost>";
     let found = notices(&mirror(inside));
-    let later = found.iter().filter(|n| n.contains("is accepted but not yet acted on"));
+    let later = found.iter().filter(|n| n.contains("is accepted but not implemented yet"));
     assert_eq!(later.count(), 1, "{found:?}");
     let wrong = mirror(&inside.replace("name=\"v\"", "name=\"v\" when=\"never\""));
     has(&errors(&wrong), "<virtualhostname> when=\"never\" is not allowed");
@@ -248,10 +249,10 @@ fn signature_is_stable_and_differs_with_any_setting() {
     let plain = digest(&mirror(""));
     assert_eq!(plain, digest(&mirror("<!-- comments and blanks do not count -->   ")));
     assert_ne!(plain, digest(&mirror("<rfs><replicated dir=\"/d\"/></rfs>")));
-    let hastier = mirror("").replace("<heart>", "<heart timeout=\"29s\">");
-    assert_eq!(plain, digest(&hastier), "it may change while the module runs");
+    let shorter_timeout = mirror("").replace("<heart>", "<heart timeout=\"29s\">");
+    assert_eq!(plain, digest(&shorter_timeout), "the timeout may change while the module runs");
     let whole = |text: &str| revision(&cluster, &accepted(text).value);
-    assert_ne!(whole(&mirror("")), whole(&hastier));
+    assert_ne!(whole(&mirror("")), whole(&shorter_timeout));
     let mut other = cluster.clone();
     other.port += 1;
     assert_ne!(plain, signature(&other, &accepted(&mirror("")).value));

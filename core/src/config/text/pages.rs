@@ -1,11 +1,14 @@
-//! Code pages that XML files from Windows and from older systems declare: the characters of their
-//! bytes from 0x80 on. As in browsers, ISO-8859-1 is read as windows-1252, which has letters where
-//! the other one has control characters (WHATWG Encoding Standard, section 4.2). A byte without a
-//! character is U+FFFD.
+//! Tables of code pages, for XML files from Windows and from older systems. Each table lists the
+//! characters of the bytes from 0x80 upwards. A byte that the code page does not define maps to
+//! U+FFFD.
+//!
+//! As in browsers, ISO-8859-1 is decoded as windows-1252, which has letters where ISO-8859-1 has
+//! control characters (WHATWG Encoding Standard, section 4.2).
 //!
 //! Generated with Python's codecs: `bytes(range(128, 256)).decode(NAME, "replace")`.
 
-/// The characters of the bytes from 0x80 on, by the names that a declaration may use.
+/// One pair for each code page: its possible names in an XML declaration, and the characters of the
+/// bytes from 0x80 upwards.
 const PAGES: [(&[&str], &str); 8] = [
     (
         &["windows-1250", "cp1250", "x-cp1250"],
@@ -111,7 +114,7 @@ const PAGES: [(&[&str], &str); 8] = [
     ),
 ];
 
-/// The text of bytes in the code page of that name; `None`: it is none of these.
+/// Decodes `bytes` with the named code page. Returns `None` if the code page is unknown.
 pub(super) fn text(name: &str, bytes: &[u8]) -> Option<String> {
     let known = |names: &&[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(name));
     let (_, upper) = PAGES.iter().find(|(names, _)| known(names))?;

@@ -1,4 +1,4 @@
-//! Values kind by kind.
+//! Tests of the validation of each kind of value.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn good(kind: ValueKind, value: &str) -> bool {
 }
 
 #[test]
-fn addresses_names_and_masks_are_told_from_mistyped_ones() {
+fn valid_addresses_names_and_masks_are_accepted_and_mistyped_ones_refused() {
     for value in ["10.0.0.1", "fd00::1", "[fd00::1]", "node1", "db-1.example.org"] {
         assert!(good(ValueKind::Host, value), "{value}");
     }

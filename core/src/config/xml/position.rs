@@ -2,16 +2,16 @@
 
 use crate::config::error::TextPosition;
 
-/// Bytes between two offsets for which the number of characters is counted beforehand.
+/// A running count of characters is stored for every block of this many bytes.
 const STRIDE: usize = 256;
 
-/// Finds the line and column of an offset without reading the whole text each time.
+/// An index that finds the line and column of a byte offset without rescanning the whole text.
 #[derive(Debug)]
 pub(crate) struct LineIndex<'a> {
     text: &'a str,
     starts: Vec<usize>,
-    /// Characters that begin before each multiple of [`STRIDE`]; without it, a file of one long
-    /// line would be counted through for each of its places.
+    /// The number of characters that begin before each multiple of [`STRIDE`]. Without these
+    /// counts, a file that is one long line would be rescanned for every lookup.
     counts: Vec<usize>,
 }
 
@@ -26,8 +26,8 @@ impl<'a> LineIndex<'a> {
         Self { text, starts, counts }
     }
 
-    /// Line and column of the character that holds the byte at `offset`; the end of the text for
-    /// offsets beyond it.
+    /// Returns the line and column of the character that contains the byte at `offset`. An offset
+    /// beyond the text maps to the end of the text.
     pub(crate) fn position(&self, offset: usize) -> TextPosition {
         let mut offset = offset.min(self.text.len());
         while !self.text.is_char_boundary(offset) {
@@ -40,14 +40,14 @@ impl<'a> LineIndex<'a> {
         TextPosition { line: small(line), column: small(column) }
     }
 
-    /// The number of characters before an offset.
+    /// Returns the number of characters before a byte offset.
     fn before(&self, offset: usize) -> usize {
         let chunk = offset / STRIDE;
         self.counts[chunk] + characters(&self.text.as_bytes()[chunk * STRIDE..offset])
     }
 }
 
-/// How many characters begin in these bytes of a text.
+/// Returns the number of UTF-8 characters that begin in these bytes.
 fn characters(bytes: &[u8]) -> usize {
     let continues = |byte: u8| byte & 0b1100_0000 == 0b1000_0000;
     bytes.iter().filter(|byte| !continues(**byte)).count()
@@ -62,7 +62,7 @@ mod tests {
         let index = LineIndex::new("é<a>\r\n\t<b/>");
         let at = |offset| (index.position(offset).line, index.position(offset).column);
         assert_eq!(at(0), (1, 1));
-        assert_eq!(at(1), (1, 1), "the middle of a character is that character");
+        assert_eq!(at(1), (1, 1), "an offset inside a character maps to that character");
         assert_eq!(at(2), (1, 2));
         assert_eq!(at(7), (2, 1));
         assert_eq!(at(8), (2, 2));
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_of_long_lines_are_those_of_counting() {
+    fn columns_in_long_lines_match_a_plain_character_count() {
         let text = "a\n".to_owned() + &"é<€x".repeat(300) + "\nb";
         let index = LineIndex::new(&text);
         for (offset, _) in text.char_indices().chain([(text.len(), ' ')]) {

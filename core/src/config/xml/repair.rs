@@ -1,22 +1,24 @@
-//! Makes a text with the usual typing errors readable, and reports each of them.
+//! Reports common typing errors in XML tags, and repairs them so that the XML reader can continue.
 //!
-//! An XML reader stops at the first quote out of place and hides every later error. This pass
-//! goes over the tags first. It reports typographic, doubled, missing and absent quotes and tags
-//! without `>`, and hands the reader a text in which they are repaired, together with the map
-//! back to the places of the original. A repaired file stays refused: the findings are errors.
+//! An XML reader stops at the first misplaced quote, which hides all later errors. This pass
+//! therefore scans the tags first. It reports typographic, doubled and unclosed quotes, unquoted
+//! values, and tags without `>`. It returns the repaired text together with a map back to the
+//! positions in the original. A repaired file is still rejected, because every repair is reported
+//! as an error.
 
 use crate::config::{error::DiagnosticReport, xml::position::LineIndex};
 
-/// A readable text, and where each part of it was in the original.
+/// A repaired text, with a map from its offsets to the offsets in the original.
 #[derive(Debug)]
 pub(crate) struct RepairedText {
     pub(crate) text: String,
-    /// (offset here, offset in the original): valid from the former up to the next entry.
+    /// Pairs of (offset in the repaired text, offset in the original). Between one pair and the
+    /// next, the two texts advance in step.
     anchors: Vec<(usize, usize)>,
 }
 
 impl RepairedText {
-    /// The offset in the original of an offset in the repaired text.
+    /// Converts an offset in the repaired text into the offset in the original.
     pub(crate) fn original(&self, offset: usize) -> usize {
         let after = self.anchors.partition_point(|&(here, _)| here <= offset);
         let (here, there) = self.anchors[after.saturating_sub(1)];
@@ -34,7 +36,7 @@ pub(crate) fn repair(
     let mut pass = RepairPass { text, at: 0, output, index, report };
     while pass.at < text.len() {
         if pass.report.is_full() {
-            // The report is full: it would drop every further finding.
+            // Stop, because a full report would drop all further diagnostics.
             pass.report.note_damage();
             break;
         }
@@ -51,10 +53,11 @@ struct RepairPass<'a, 'r, 'f> {
     report: &'r mut DiagnosticReport<'f>,
 }
 
-/// How far ahead the closing quote of a value is searched: one further away closes another value.
+/// How many characters ahead to search for a value's closing quote. A quote that is further away is
+/// assumed to belong to another value.
 const VALUE_CHARS_MAX: usize = 1_000;
 
-/// Characters that a word processor puts in the place of `"` and `'`.
+/// Returns whether `c` is one of the characters that a word processor substitutes for `"` and `'`.
 const fn is_typographic(c: char) -> bool {
     matches!(
         c,
@@ -66,7 +69,7 @@ const fn is_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | ':') || !c.is_ascii()
 }
 
-/// Whether a tag may go on with `rest` after the closing quote of a value.
+/// Returns whether `rest` can validly follow the closing quote of a value.
 fn ends_value(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with(|c: char| c.is_whitespace() || matches!(c, '/' | '>'))
 }
@@ -83,13 +86,13 @@ impl RepairPass<'_, '_, '_> {
         self.at = end;
     }
 
-    /// Copies up to and including `end`, or everything.
+    /// Copies up to and including `end`, or to the end of the text if `end` does not occur.
     fn copy_through(&mut self, end: &str) {
         let length = self.rest().find(end).map_or(self.rest().len(), |found| found + end.len());
         self.copy(length);
     }
 
-    /// Writes `replacement` in the place of the next `length` bytes.
+    /// Writes `replacement` instead of the next `length` bytes.
     fn replace(&mut self, length: usize, replacement: &str) {
         self.output.text.push_str(replacement);
         self.at += length;
@@ -100,7 +103,7 @@ impl RepairPass<'_, '_, '_> {
         self.report.error(self.index.position(offset), message, remedy);
     }
 
-    /// One comment, section, instruction, tag or stretch of text.
+    /// Processes the next comment, CDATA section, processing instruction, tag or run of text.
     fn markup(&mut self) {
         let rest = self.rest();
         if rest.starts_with("<!--") {
@@ -168,10 +171,10 @@ impl RepairPass<'_, '_, '_> {
         self.replace(0, ">");
     }
 
-    /// Something that is neither an attribute nor the end of a tag.
+    /// Reports and skips a character in a tag that neither starts an attribute nor ends the tag.
     fn stray(&mut self) {
         let c = self.rest().chars().next().expect("the caller has seen that the rest is not empty");
-        let message = format!("\"{c}\" has no place here inside a tag");
+        let message = format!("unexpected \"{c}\" inside a tag");
         self.error(self.at, message, "write attributes as name=\"value\"");
         self.replace(c.len_utf8(), " ");
     }
@@ -181,7 +184,8 @@ impl RepairPass<'_, '_, '_> {
         self.copy(length);
     }
 
-    /// `= value` after an attribute's name. Without `=`, the reader reports the attribute.
+    /// Processes the `= value` after an attribute name. If there is no `=`, the XML reader reports
+    /// the attribute later.
     fn equals_and_value(&mut self) {
         let next = self.rest().trim_start();
         if !next.starts_with('=') {
@@ -201,7 +205,7 @@ impl RepairPass<'_, '_, '_> {
     }
 
     fn unquoted(&mut self) {
-        let message = "an attribute's value stands without quotes".to_owned();
+        let message = "an attribute's value is not in quotes".to_owned();
         self.error(self.at, message, "write the value between straight quotes \"...\"");
         let rest = self.rest();
         let stop = |c: char| c.is_whitespace() || matches!(c, '>' | '<' | '"' | '\'');
@@ -210,7 +214,7 @@ impl RepairPass<'_, '_, '_> {
         self.replace(0, "\"");
         self.copy(length);
         self.replace(0, "\"");
-        // A closing quote alone, as in `port=80"`.
+        // Drop a closing quote that has no opening quote, as in `port=80"`.
         if self.rest().starts_with(['"', '\'']) {
             self.replace(1, "");
         }
@@ -242,7 +246,7 @@ impl RepairPass<'_, '_, '_> {
 
     fn quoted(&mut self, quote: char) {
         let doubled = self.rest()[1..].starts_with(quote) && !ends_value(&self.rest()[2..]);
-        // `a=""b="c"`: an empty value, and a blank missing behind it.
+        // `a=""b="c"` is not a doubled quote, but an empty value followed by a missing space.
         let doubled = doubled && !glued_attribute(&self.rest()[2..]);
         if doubled {
             let message = format!("the opening quote {quote} is doubled");
@@ -260,8 +264,8 @@ impl RepairPass<'_, '_, '_> {
                 if again {
                     self.replace(1, "");
                 } else if !ends_value(self.rest()) {
-                    let message = "no blank between two attributes".to_owned();
-                    self.error(self.at, message, "put a blank before the next attribute");
+                    let message = "no space between two attributes".to_owned();
+                    self.error(self.at, message, "put a space before the next attribute");
                     self.replace(0, " ");
                 }
             }
@@ -274,7 +278,8 @@ impl RepairPass<'_, '_, '_> {
         }
     }
 
-    /// A value of `length` bytes with a "<" in it, which XML does not allow.
+    /// Handles a value of `length` bytes that contains `<`, which XML does not allow. Reports the
+    /// error and escapes each `<`.
     fn value_with_brackets(&mut self, length: usize) {
         let end = self.at + length;
         let message = "a \"<\" inside a value".to_owned();
@@ -286,7 +291,7 @@ impl RepairPass<'_, '_, '_> {
         self.copy(end - self.at);
     }
 
-    /// A value whose closing quote is missing or of another kind.
+    /// Repairs a value whose closing quote is missing or typographic.
     fn unclosed_value(&mut self, body: &str) {
         let begin = self.at;
         self.copy(1);
@@ -305,7 +310,7 @@ impl RepairPass<'_, '_, '_> {
         self.close_at_first_break();
     }
 
-    /// Ends a value where its tag or word ends.
+    /// Inserts a closing quote at the next white space or at the end of the tag.
     fn close_at_first_break(&mut self) {
         let rest = self.rest();
         let stop = |c: char| c.is_whitespace() || matches!(c, '>' | '<');
@@ -317,20 +322,22 @@ impl RepairPass<'_, '_, '_> {
     }
 }
 
-/// Whether a value ends like the beginning of another attribute: its closing quote is missing.
+/// Returns whether a value ends with ` name=`. If so, its closing quote is missing and it has run
+/// into the next attribute.
 fn swallows_attribute(value: &str) -> bool {
     let Some(before) = value.trim_end().strip_suffix('=') else { return false };
     let name = before.trim_end().rsplit(char::is_whitespace).next().unwrap_or("");
     name.len() < before.trim_end().len() && !name.is_empty() && name.chars().all(is_name)
 }
 
-/// Whether a value has a "<" that belongs to it, rather than to the next tag.
+/// Returns whether a value contains a `<` that seems to belong to the value, rather than to start
+/// the next tag.
 fn has_stray_brackets(value: &str) -> bool {
     let next_tag = value.contains("/>") || value.contains("><") || value.contains('\n');
     value.contains('<') && !next_tag && !swallows_attribute(value)
 }
 
-/// Whether `rest` begins with `name=` and a quote.
+/// Returns whether `rest` begins with `name=` and a quote.
 fn glued_attribute(rest: &str) -> bool {
     let after = rest.trim_start_matches(is_name);
     after.len() < rest.len()

@@ -1,10 +1,10 @@
-//! Repairs and places, on small texts.
+//! Tests of repairs and error positions, using small XML texts.
 
 use std::path::Path;
 
 use super::*;
 
-/// The findings of a text as `line:column message`, and its tree in brackets.
+/// Returns the diagnostics of a text as `line:column message`, and its tree in a bracket notation.
 fn reading(text: &str) -> (Vec<String>, String) {
     let mut report = DiagnosticReport::new(Path::new("x"));
     let tops = read(text, &mut report);
@@ -64,12 +64,12 @@ fn attributes_without_value_or_twice_are_reported_and_the_others_kept() {
 }
 
 #[test]
-fn tags_that_do_not_match_are_told_once() {
+fn mismatched_tags_are_reported_once() {
     let (found, tree) = reading("<a>\n<b>\n</a></b>");
     assert_eq!(found, ["3:1 <b> of line 2 is not closed before </a>"]);
     assert_eq!(tree, "(a(b))");
     let (found, _) = reading("<a><b/></b></a>");
-    assert_eq!(found, ["1:8 </b> closes nothing: <b> of line 1 is closed"]);
+    assert_eq!(found, ["1:8 </b> closes nothing: <b> of line 1 is already closed"]);
     let (found, _) = reading("<a>\n<b></b>");
     assert_eq!(found, ["1:1 <a> is never closed"]);
     let (found, tree) = reading("<a><b>\n<c/>\n<b>\n<d/></a>");
@@ -80,7 +80,7 @@ fn tags_that_do_not_match_are_told_once() {
 }
 
 #[test]
-fn places_behind_repairs_are_those_of_the_original() {
+fn positions_after_a_repair_refer_to_the_original_text() {
     let text = "<a x=”é” y=\"\"2\"/>\n<b z=1 w=“2” q=\"3\"/>";
     let mut report = DiagnosticReport::new(Path::new("x"));
     let tops = read(text, &mut report);
@@ -91,7 +91,7 @@ fn places_behind_repairs_are_those_of_the_original() {
 }
 
 #[test]
-fn places_in_a_text_stay_what_they_are_behind_markup_in_between() {
+fn positions_in_a_text_are_not_shifted_by_embedded_markup() {
     let text = "<a>\nx <b/> y<!-- \n --> z\n&amp;&amp; w</a>";
     let mut report = DiagnosticReport::new(Path::new("x"));
     let tops = read(text, &mut report);
@@ -101,7 +101,7 @@ fn places_in_a_text_stay_what_they_are_behind_markup_in_between() {
 }
 
 #[test]
-fn what_cannot_be_repaired_ends_the_reading_with_its_place() {
+fn an_error_that_cannot_be_repaired_is_reported_with_its_position() {
     let (found, _) = reading("<a>\n<!-- never closed");
     assert!(found[0].starts_with("2:1 "), "{found:?}");
     let (found, _) = reading("word <a/>");

@@ -1,4 +1,4 @@
-//! Properties of the distribution of buckets.
+//! Tests of how buckets are distributed over the nodes of a farm.
 
 use proptest::prelude::*;
 
@@ -18,13 +18,13 @@ fn spread(plan: &BucketPlan, sharing: MemberSet) -> u32 {
     most.copied().unwrap_or(0) - least.copied().unwrap_or(0)
 }
 
-/// Every set of the first `nodes` members, except none.
+/// Returns every non-empty subset of the first `nodes` members.
 fn sets(nodes: u8) -> impl Iterator<Item = MemberSet> {
     (1..1u64 << nodes).map(MemberSet)
 }
 
 #[test]
-fn equal_powers_differ_by_at_most_one_bucket_whoever_is_lost() {
+fn equal_powers_differ_by_at_most_one_bucket_whichever_nodes_are_lost() {
     for nodes in 1..=7 {
         let plan = equal(nodes);
         for sharing in sets(nodes) {
@@ -34,7 +34,7 @@ fn equal_powers_differ_by_at_most_one_bucket_whoever_is_lost() {
 }
 
 #[test]
-fn large_farms_are_level_while_one_node_is_lost_and_nearly_level_while_two_are() {
+fn large_farms_are_balanced_with_one_node_lost_and_nearly_balanced_with_two() {
     for nodes in [8, 12, 16, 32] {
         let plan = equal(nodes);
         let all: MemberSet = (0..nodes).map(MemberSlot).collect();
@@ -56,10 +56,11 @@ fn shares_follow_the_powers_of_the_reference() {
     assert_eq!(of(&[1, 1, 1], all), [86, 85, 85]);
     assert_eq!(of(&[3, 1, 1], all), [154, 51, 51]);
     assert_eq!(of(&[0, 1, 1], all), [0, 128, 128]);
-    // Exactly 162.9 and four times 23.3: Sainte-Laguë's method alone would give 164.
+    // The exact shares are 162.9 and four times 23.3. The Sainte-Laguë method alone would give the
+    // first node 164.
     let five = (0..5).map(MemberSlot).collect();
     assert_eq!(of(&[7, 1, 1, 1, 1], five), [163, 24, 23, 23, 23]);
-    // A strict chain: a deputy gets nothing while its principal shares.
+    // A strict failover chain: a standby gets nothing while a stronger node shares the load.
     let chain = [1, 64, 4096];
     assert_eq!(of(&chain, all), [0, 0, 256]);
     assert_eq!(of(&chain, all.without(MemberSlot(2))), [0, 256]);
@@ -67,7 +68,7 @@ fn shares_follow_the_powers_of_the_reference() {
 }
 
 #[test]
-fn a_group_whose_nodes_have_no_power_belongs_to_nobody() {
+fn buckets_have_no_owner_if_no_sharing_node_has_power() {
     let plan = BucketPlan::new(&[0, 0]);
     assert_eq!(plan.owners(MemberSet(0b11)), [None; BUCKETS]);
     assert_eq!(equal(2).owners(MemberSet::EMPTY), [None; BUCKETS]);
@@ -109,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn a_return_moves_buckets_to_the_returning_node_only((powers, sharing, back) in farm()) {
+    fn a_rejoin_moves_buckets_only_to_the_rejoining_node((powers, sharing, back) in farm()) {
         let plan = BucketPlan::new(&powers);
         let before = plan.owners(sharing.without(back));
         let after = plan.owners(sharing.with(back));
@@ -122,7 +123,7 @@ proptest! {
     fn the_map_does_not_depend_on_how_the_membership_came_about(
         (powers, sharing, lost) in farm(), losses in prop::collection::vec(0u8..12, 0..6)
     ) {
-        // Another node of the farm has its own plan and another history of the same view.
+        // Another node computes its own plan and reaches the same view through a different history.
         let (one, other) = (BucketPlan::new(&powers), BucketPlan::new(&powers));
         let mut view = sharing.with(lost);
         for slot in losses {

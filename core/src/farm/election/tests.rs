@@ -1,4 +1,4 @@
-//! Examples and properties of the election.
+//! Example-based and property tests of the farm's leader election.
 
 use proptest::prelude::*;
 
@@ -47,7 +47,7 @@ fn the_lowest_candidate_leads_and_the_others_wait_for_it() {
 }
 
 #[test]
-fn a_returning_node_follows_the_leader_that_is_there() {
+fn a_rejoining_node_follows_the_existing_leader() {
     let leader =
         RemoteMember { leader: Some(MemberSlot(1)), sharing: MemberSet(0b110), ..other(1) };
     assert_eq!(elect(own(0), &[leader, other(2)]), led_by(1, 0b110));
@@ -64,7 +64,7 @@ fn of_two_leaders_that_meet_the_higher_yields() {
 }
 
 #[test]
-fn what_a_silent_leader_said_stands_until_its_time_is_up() {
+fn the_last_decision_of_an_unresponsive_leader_is_kept_until_the_timeout() {
     let held = LocalMember {
         leader: Some(MemberSlot(0)),
         sharing: MemberSet(0b111),
@@ -76,17 +76,17 @@ fn what_a_silent_leader_said_stands_until_its_time_is_up() {
 }
 
 #[test]
-fn one_that_the_leader_does_not_hear_takes_nothing_while_others_follow_it() {
+fn a_node_cut_off_from_the_leader_accepts_nothing_while_others_follow_that_leader() {
     let follower =
         RemoteMember { leader: Some(MemberSlot(0)), sharing: MemberSet(0b110), ..other(2) };
     assert_eq!(elect(own(1), &[follower]), FarmView::default());
-    // The follower has lost it too: the lowest of those left leads.
+    // When the follower has lost the leader too, the remaining member with the lowest slot leads.
     let lost = RemoteMember { hears: MemberSet(0b110), ..follower };
     assert_eq!(elect(own(1), &[lost]), led_by(1, 0b110));
 }
 
 #[test]
-fn heartbeats_in_one_direction_are_an_isolation() {
+fn one_way_heartbeats_count_as_no_contact() {
     let deaf = RemoteMember { hears: MemberSet(0b1), leader: Some(MemberSlot(0)), ..other(0) };
     assert_eq!(elect(own(1), &[deaf]), led_by(1, 0b10));
 }
@@ -95,19 +95,21 @@ fn heartbeats_in_one_direction_are_an_isolation() {
 fn a_node_that_still_listens_is_not_counted() {
     let listening = RemoteMember { listening: true, ..other(1) };
     assert_eq!(elect(own(0), &[listening]), led_by(0, 0b1));
-    // The others wait for it to lead nevertheless.
+    // Member 0 is still listening for heartbeats, but it has the lower slot. Member 1 therefore
+    // waits for it to become leader.
     let listening = RemoteMember { listening: true, ..other(0) };
     assert_eq!(elect(own(1), &[listening]), FarmView::default());
 }
 
 #[test]
-fn a_draining_node_leads_only_if_nobody_else_can() {
+fn a_draining_node_leads_only_if_no_other_node_can() {
     let draining = LocalMember { draining: true, ..own(0) };
     assert_eq!(elect(draining, &[other(1)]), FarmView::default());
     assert_eq!(elect(draining, &[]), led_by(0, 0));
 }
 
-/// A farm in which everybody hears everybody, in any state a history may have left behind.
+/// Generates a farm in which all members receive each other's heartbeats. The members start in
+/// arbitrary states.
 fn farm() -> impl Strategy<Value = Vec<LocalMember>> {
     let member = (any::<[bool; 2]>(), proptest::option::of(0u8..6));
     prop::collection::vec(member, 1..6).prop_map(|members| {
@@ -144,7 +146,7 @@ fn round(farm: &[LocalMember]) -> Vec<LocalMember> {
 
 proptest! {
     #[test]
-    fn members_that_hear_each_other_agree_after_a_few_rounds(farm in farm()) {
+    fn connected_members_agree_after_a_few_rounds(farm in farm()) {
         let mut now = farm;
         for _ in 0..4 {
             now = round(&now);
@@ -156,6 +158,6 @@ proptest! {
             prop_assert_eq!(own.leader, ready[0].leader, "{:?}", now);
             prop_assert_eq!(own.sharing, expected, "{:?}", now);
         }
-        prop_assert_eq!(&round(&now), &now, "an agreement stands");
+        prop_assert_eq!(&round(&now), &now, "the agreement is stable");
     }
 }

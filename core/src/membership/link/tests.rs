@@ -9,7 +9,7 @@ fn at(ms: u64) -> Instant {
     Instant::from_millis(ms)
 }
 
-/// An answer to a heartbeat of this run of ours.
+/// Returns an acknowledgement of a heartbeat from the local node's current run.
 fn own(number: u64) -> Option<(Incarnation, u64)> {
     Some((OURS, number))
 }
@@ -20,7 +20,7 @@ fn repeated_and_reordered_heartbeats_are_stale() {
     assert!(matches!(c.receive(LAN, Incarnation(9), 2, own(1)), HeartbeatOutcome::Fresh { .. }));
     assert_eq!(c.receive(LAN, Incarnation(9), 2, own(1)), HeartbeatOutcome::Stale);
     assert_eq!(c.receive(LAN, Incarnation(9), 1, own(1)), HeartbeatOutcome::Stale);
-    // The same number on another network is news about that network, not about the peer.
+    // The same number on another network shows that the network works, but its content is not new.
     assert_eq!(
         c.receive(LinkId(1), Incarnation(9), 2, own(1)),
         HeartbeatOutcome::Fresh { restarted: false, latest: false, echo: None }
@@ -28,7 +28,7 @@ fn repeated_and_reordered_heartbeats_are_stale() {
 }
 
 #[test]
-fn what_was_recorded_before_our_start_is_never_believed() {
+fn a_replay_from_before_the_local_start_is_never_accepted() {
     let mut c = HeartbeatSession::new(OURS);
     let peer = Incarnation(9);
     let earlier = |number| Some((Incarnation(0), number));
@@ -36,7 +36,8 @@ fn what_was_recorded_before_our_start_is_never_believed() {
         assert_eq!(c.receive(LAN, peer, number, earlier(500)), HeartbeatOutcome::Unproven);
         assert!(!c.believes(peer));
     }
-    // The peer must know that it was heard, or it could prove nothing.
+    // The heartbeats must still be acknowledged, because the peer needs acknowledgements for its
+    // own proof.
     assert_eq!(c.heard(), Some((peer, 99)));
     let sent = c.sending(at(10));
     assert!(matches!(
@@ -44,7 +45,8 @@ fn what_was_recorded_before_our_start_is_never_believed() {
         HeartbeatOutcome::Fresh { latest: true, .. }
     ));
     assert!(c.believes(peer) && !c.believes(Incarnation(8)));
-    // It lives: that it hears us no more is news.
+    // The peer has proven that it is live, so its heartbeats count even without a valid
+    // acknowledgement.
     assert!(matches!(
         c.receive(LAN, peer, 101, earlier(501)),
         HeartbeatOutcome::Fresh { echo: None, .. }
@@ -52,12 +54,12 @@ fn what_was_recorded_before_our_start_is_never_believed() {
 }
 
 #[test]
-fn a_new_run_of_the_peer_is_told_once_it_has_proven_itself() {
+fn a_restart_of_the_peer_is_reported_once_the_new_run_is_proven() {
     let mut c = HeartbeatSession::new(OURS);
     let sent = c.sending(at(10));
     c.receive(LAN, Incarnation(9), 5, own(sent));
     assert_eq!(c.receive(LAN, Incarnation(10), 1, None), HeartbeatOutcome::Unproven);
-    assert!(!c.proven(), "the run before it has ended");
+    assert!(!c.proven(), "the new run is not proven yet");
     assert!(matches!(
         c.receive(LAN, Incarnation(10), 2, own(sent)),
         HeartbeatOutcome::Fresh { restarted: true, latest: true, .. }
@@ -66,17 +68,17 @@ fn a_new_run_of_the_peer_is_told_once_it_has_proven_itself() {
 }
 
 #[test]
-fn a_run_that_was_taken_for_ended_lives_if_it_answers_what_was_sent_since() {
+fn a_retired_run_is_restored_if_it_acknowledges_a_later_heartbeat() {
     let mut c = HeartbeatSession::new(OURS);
     let (present, earlier) = (Incarnation(10), Incarnation(9));
     let before = c.sending(at(10));
     c.receive(LAN, present, 1, own(before));
-    // The network kept this one back: the run that it belongs to ended long ago.
+    // A delayed datagram arrives from a run that ended long ago.
     c.receive(LAN, earlier, 7, None);
     assert_eq!(
         c.receive(LAN, present, 2, own(before)),
         HeartbeatOutcome::Stale,
-        "it may be old too"
+        "this heartbeat could also be delayed"
     );
     let since = c.sending(at(20));
     assert_eq!(c.receive(LAN, present, 3, Some((Incarnation(2), since))), HeartbeatOutcome::Stale);
@@ -86,17 +88,17 @@ fn a_run_that_was_taken_for_ended_lives_if_it_answers_what_was_sent_since() {
 }
 
 #[test]
-fn an_echo_names_the_moment_of_sending() {
+fn an_echo_carries_the_send_time() {
     let mut c = HeartbeatSession::new(OURS);
     let one = c.sending(at(10));
     c.sending(at(20));
     let HeartbeatOutcome::Fresh { echo: Some(echo), .. } =
         c.receive(LAN, Incarnation(9), 1, own(one))
     else {
-        panic!("the echo of our own run is found");
+        panic!("the heartbeat acknowledges one from the local run");
     };
     assert_eq!(echo.sent, at(10));
-    // An echo of an earlier run of ours promises nothing to this one.
+    // An acknowledgement for an earlier local run is not a promise to the current run.
     assert!(matches!(
         c.receive(LAN, Incarnation(9), 2, Some((Incarnation(0), one))),
         HeartbeatOutcome::Fresh { echo: None, .. }

@@ -4,7 +4,8 @@ use proptest::prelude::*;
 
 use super::{RunAdmission::*, *};
 
-/// The last bytes of addresses. `cluster.xml` gives the member those below 20.
+/// The last byte of each test address. Addresses whose last byte is below 20 count as configured in
+/// `cluster.xml`.
 const HOME: u8 = 11;
 const SECOND_HOME: u8 = 12;
 const AWAY: u8 = 50;
@@ -33,8 +34,8 @@ impl Receiver {
         self.now_ms += u64::try_from(span.as_millis()).expect("a short span");
     }
 
-    /// Both runs send for two seconds, and the first stays believed. Returns the last verdict on
-    /// the second.
+    /// Lets both runs send for two seconds, and asserts that the first run stays believed. Returns
+    /// the last decision on the second run.
     #[track_caller]
     fn hears_both(&mut self, believed: (u64, u8), other: (u64, u8)) -> RunAdmission {
         let mut verdict = Undecided;
@@ -55,7 +56,7 @@ fn believing(run: u64, at: u8) -> Receiver {
 }
 
 #[test]
-fn a_restarted_daemon_is_believed_at_once() {
+fn a_restarted_daemon_is_accepted_immediately() {
     for at in [HOME, AWAY] {
         let mut receiver = believing(1, at);
         for run in 2..20 {
@@ -106,7 +107,7 @@ fn a_node_with_a_new_address_is_believed_after_its_old_run_has_fallen_silent() {
 }
 
 #[test]
-fn behind_one_translated_address_the_first_machine_returns_and_stays() {
+fn behind_nat_the_first_machine_displaces_its_clone_permanently() {
     let mut receiver = believing(1, AWAY);
     assert_eq!(receiver.hears(100, AWAY), Believed, "it looks like a restart");
     assert_eq!(receiver.hears(1, AWAY), Renumber { above: 100 });
@@ -120,7 +121,7 @@ fn behind_one_translated_address_the_first_machine_returns_and_stays() {
 }
 
 #[test]
-fn a_run_that_withdraws_is_replaced_at_once() {
+fn a_run_that_withdraws_is_replaced_immediately() {
     let mut receiver = believing(100, AWAY);
     receiver.hears_both((100, AWAY), (101, FAR_AWAY));
     receiver.runs.withdraw(100);
@@ -155,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn a_node_at_its_address_is_let_in_once_all_others_are_silent(sightings in sightings()) {
+    fn a_configured_node_is_accepted_once_other_runs_stop_sending(sightings in sightings()) {
         let mut receiver = Receiver::default();
         for (run, at, pause_ms) in sightings {
             receiver.now_ms += pause_ms;

@@ -1,4 +1,4 @@
-//! Connects a farm with its checks: what they must know of it, and what they ask of it.
+//! Connects a farm to its checks: reports the farm's state to them and carries out their requests.
 
 use super::{FarmMode, FarmModule};
 use crate::{
@@ -19,7 +19,7 @@ impl CheckedModule for FarmModule {
         ModuleFacts {
             classes: self.classes(),
             running: self.shown().0 == State::Up,
-            // A farm has no role to hand over.
+            // A farm has no primary, so a switchover is impossible.
             refused: RefusedRepairs { restart: false, swap: true },
             disk_stalls: false,
             peer_heard: self.roster.peers.iter().any(|peer| self.roster.is_alive(peer.slot)),
@@ -36,7 +36,7 @@ impl CheckedModule for FarmModule {
             ChecksRequest::Held(reason) => {
                 self.runner.held = reason;
             }
-            // A farm has no failover that could be switched.
+            // A farm has no failover to enable or disable.
             ChecksRequest::Failover(_) => {}
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
@@ -45,7 +45,8 @@ impl CheckedModule for FarmModule {
 }
 
 impl FarmModule {
-    /// Which classes of checkers run: those whose start scripts have ended.
+    /// Returns which classes of checkers should run. A checker's class says in which phase of the
+    /// module the checker runs. Each class begins to run when its start script has finished.
     fn classes(&self) -> RunningClasses {
         let goal = self.runner.sequence.as_ref().map(|sequence| &sequence.goal);
         match self.mode {

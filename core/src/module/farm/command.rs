@@ -1,4 +1,5 @@
-//! Orders of administrators: start, stop, restart, stopstart, forcestop, drain, undrain.
+//! Handles an administrator's commands to a farm: `start`, `stop`, `restart`, `stopstart`,
+//! `forcestop`, `drain` and `undrain`.
 
 use super::{FarmMode, FarmModule, procedure};
 use crate::{
@@ -56,7 +57,7 @@ impl FarmModule {
         out: &mut Out<Effect>,
     ) {
         if self.busy() && command != ModuleCommand::ForceStop {
-            return self.put_off(now, command, by);
+            return self.defer_command(now, command, by);
         }
         self.runner.grace_period =
             self.runner.grace_period.filter(|_| self.runner.pending.is_some());
@@ -68,7 +69,7 @@ impl FarmModule {
             ModuleCommand::StopStart => ModuleAction::StopStart,
             ModuleCommand::Drain { .. } => ModuleAction::Drain,
             ModuleCommand::Undrain => ModuleAction::Undrain,
-            // Start: orders that a farm does not know are refused before.
+            // Only `Start` remains, because the commands for mirrors were refused earlier.
             _ => ModuleAction::Start,
         };
         self.runner.ending = StateReason::StoppedBy(by.clone());
@@ -100,11 +101,11 @@ impl FarmModule {
         if self.mode != FarmMode::Stopped || self.settings.own.is_none() {
             return;
         }
-        // Stay in WAIT until the checks have looked.
+        // Stay in WAIT until the checks have evaluated their rules.
         self.runner.held = self.runner.holds.then_some(WaitReason::Transition);
         self.runner.services = None;
         self.transition(now, FarmMode::Starting, StateReason::Start, out);
-        // The first step of the start carries this change.
+        // The first step of the start procedure writes this change to the record.
         self.runner.application_change(false);
         self.begin(now, procedure::start(), out);
     }

@@ -1,4 +1,4 @@
-//! The modes of a farm module on one node, and which may follow which.
+//! The modes of a farm module on one node, and the allowed transitions between them.
 
 use crate::status::WaitReason;
 
@@ -7,14 +7,14 @@ pub(super) enum FarmMode {
     Stopped,
     Starting,
     Waiting(WaitReason),
-    /// The application is being started: shown as UP, and not ready.
+    /// The application is starting. The module is shown as UP Transient.
     Rising,
     Up,
     Restarting,
     Stopping,
 }
 
-/// Kinds of mode, for the table of transitions; the diagram is in `farm.rs`.
+/// The modes without their data, for the table of transitions. `module/farm.rs` has a diagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum FarmModeKind {
     Stopped,
@@ -26,7 +26,7 @@ enum FarmModeKind {
     Stopping,
 }
 
-/// Every transition that can happen; any other is a bug of ours.
+/// The allowed transitions. Any other transition is a bug in Havre.
 const TRANSITIONS: &[(FarmModeKind, &[FarmModeKind])] = {
     use FarmModeKind::{Restarting, Rising, Starting, Stopped, Stopping, Up, Waiting};
     &[
@@ -41,7 +41,7 @@ const TRANSITIONS: &[(FarmModeKind, &[FarmModeKind])] = {
 };
 
 impl FarmMode {
-    /// Whether another mode may follow this one.
+    /// Returns whether the transition from this mode to `to` is allowed.
     pub(super) fn may_become(&self, to: &Self) -> bool {
         TRANSITIONS.iter().any(|(from, next)| *from == self.kind() && next.contains(&to.kind()))
     }

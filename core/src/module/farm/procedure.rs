@@ -1,5 +1,5 @@
-//! The steps of each transition of a farm, in order, as data; [`runner`](crate::module::runner)
-//! carries them out.
+//! The procedures of a farm. A procedure is the list of steps for one state transition, and the
+//! [`runner`](crate::module::runner) carries the steps out in order.
 
 use crate::{
     effect::{
@@ -16,18 +16,21 @@ use crate::{
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FarmProcedureOptions {
-    /// Traffic is open while the scripts run, not only between them.
+    /// Whether traffic is also accepted while the start and stop scripts run. If not, traffic is
+    /// accepted only after the start script and before the stop script.
     pub(super) script_control: bool,
 }
 
 impl FarmProcedureOptions {
-    /// The application starts; traffic opens once it runs.
+    /// Returns the steps that start the application and then accept traffic. If `script_control` is
+    /// set, the order is reversed.
     fn begin(self) -> [ProcedureStep; 2] {
         let steps = [ProcedureStep::Script(StartBoth), ProcedureStep::Open];
         if self.script_control { reversed(steps) } else { steps }
     }
 
-    /// Traffic closes, then the application stops.
+    /// Returns the steps that block traffic and then stop the application. If `script_control` is
+    /// set, the order is reversed.
     fn end(self) -> [ProcedureStep; 2] {
         let steps = [ProcedureStep::Close, ProcedureStep::Script(StopBoth)];
         if self.script_control { reversed(steps) } else { steps }
@@ -38,13 +41,13 @@ fn reversed([first, second]: [ProcedureStep; 2]) -> [ProcedureStep; 2] {
     [second, first]
 }
 
-/// Removes what an earlier run of the daemon may have left.
+/// Returns the procedure that removes whatever an earlier run of the daemon may have left behind.
 pub(super) fn clean() -> RunningProcedure {
     let steps = vec![ProcedureStep::AddressRemove, ProcedureStep::FilterClear, ProcedureStep::Kill];
     RunningProcedure::new(Goal::Stopped, State::Stop, State::Stop, ScriptAction::Stop, steps)
 }
 
-/// STOP to WAIT.
+/// Returns the procedure from STOP to WAIT.
 pub(super) fn start() -> RunningProcedure {
     let steps = vec![
         ProcedureStep::Record(vec![RecordChange::Started(true), CHANGING]),
@@ -54,7 +57,8 @@ pub(super) fn start() -> RunningProcedure {
     RunningProcedure::new(Goal::Started, State::Stop, State::Wait, ScriptAction::Start, steps)
 }
 
-/// WAIT to UP. The packet filter is in place, and lets nobody in, before the address is set.
+/// Returns the procedure from WAIT to UP. The packet filter is installed before the virtual IP
+/// address is added, and at first rejects all clients.
 pub(super) fn up(procedure_options: FarmProcedureOptions) -> RunningProcedure {
     let mut steps =
         vec![ProcedureStep::Script(Transition), ProcedureStep::Filter, ProcedureStep::AddressAdd];
@@ -62,19 +66,20 @@ pub(super) fn up(procedure_options: FarmProcedureOptions) -> RunningProcedure {
     RunningProcedure::new(Goal::Promoted, State::Wait, State::Up, ScriptAction::Start, steps)
 }
 
-/// UP after a restart of the daemon alone: the application never stopped.
+/// Returns the procedure that brings the module back to UP after a restart of the daemon. The
+/// application has kept running in the meantime.
 pub(super) fn resume() -> RunningProcedure {
     let steps = vec![ProcedureStep::Filter, ProcedureStep::AddressAdd, ProcedureStep::Open];
     RunningProcedure::new(Goal::Promoted, State::Up, State::Up, ScriptAction::Start, steps)
 }
 
-/// Stops and starts the application in place.
+/// Returns the procedure that stops the application and starts it again on the same node.
 pub(super) fn restart(procedure_options: FarmProcedureOptions) -> RunningProcedure {
     let steps = procedure_options.end().into_iter().chain(procedure_options.begin()).collect();
     RunningProcedure::new(Goal::Restarted, State::Up, State::Up, ScriptAction::Start, steps)
 }
 
-/// Stops whatever runs.
+/// Returns the procedure that stops everything that is running.
 pub(super) fn stop(
     procedure_options: FarmProcedureOptions,
     from: State,
@@ -111,7 +116,7 @@ pub(super) fn stop(
     RunningProcedure::new(goal, from, to, action, steps)
 }
 
-/// Stops without asking scripts first.
+/// Returns the procedure that kills the application before it runs the stop scripts.
 pub(super) fn force_stop(from: State) -> RunningProcedure {
     let steps = vec![
         ProcedureStep::Close,

@@ -1,4 +1,5 @@
-//! The other members of a farm: who is heard, and what each said last.
+//! Tracks the other members of a farm: which members are alive, and the latest summary that each
+//! member sent in a heartbeat.
 
 use crate::{
     event::EventKind,
@@ -19,20 +20,23 @@ pub(super) struct FarmPeer {
     pub(super) slot: MemberSlot,
     pub(super) node: NodeId,
     membership: Membership,
-    /// What it said last; `None`: nothing yet, or nothing since the daemon of this node paused.
+    /// The member's latest summary. `None` until the first summary arrives. A pause of the local
+    /// daemon resets this field to `None`.
     pub(super) summary: Option<FarmSummary>,
-    /// When this node sent the heartbeat that `beat` acknowledges.
+    /// `summary` acknowledges one of this node's heartbeats. This is the time at which that
+    /// heartbeat was sent.
     answered: Option<Instant>,
-    /// Digest of a differing configuration that was reported already.
+    /// The digest of the member's configuration, if it differs and the mismatch was already logged.
     refused: Option<u64>,
-    /// Until this moment it counts as present under another key.
+    /// Until this time, the member is assumed to be running with a different key.
     foreign_until: Option<Instant>,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct Roster {
     signature: u64,
-    /// Heartbeats sent from this moment on name the members that share by this node's present view.
+    /// When the set of sharing members (the members that serve clients) last changed. Heartbeats
+    /// sent from this time onwards carry the current set.
     asks_since: Instant,
     pub(super) peers: Vec<FarmPeer>,
     link_names: Vec<(LinkId, String)>,
@@ -60,14 +64,17 @@ impl Roster {
         }
     }
 
-    /// Takes a heartbeat of another member. `said`: its content, and when this node sent the
-    /// heartbeat that it acknowledges; `None` if a newer one was heard before. Says whether
-    /// anything changed on which the table of the packet filter depends.
+    /// Processes a heartbeat from another member. Returns whether the table of the packet filter
+    /// must be recomputed.
+    ///
+    /// `content` holds the member's summary, and the send time of the local heartbeat that the
+    /// member acknowledges. `content` is `None` if a newer heartbeat from that member has already
+    /// arrived.
     pub(super) fn heard(
         &mut self,
         now: Instant,
         (from, link): (NodeId, LinkId),
-        said: Option<(FarmSummary, Option<Instant>)>,
+        content: Option<(FarmSummary, Option<Instant>)>,
         events: &mut Vec<EventKind>,
     ) -> bool {
         let Some(peer) = self.peers.iter_mut().find(|peer| peer.node == from) else {
@@ -77,7 +84,7 @@ impl Roster {
         peer.membership.handle(now, membership::MembershipInput::Heard(link), &mut actions);
         let woken = report(peer.node, &self.link_names, &mut actions, events);
         peer.foreign_until = None;
-        let Some((summary, answered)) = said else { return woken };
+        let Some((summary, answered)) = content else { return woken };
         let before = peer.has_answered(self.asks_since);
         peer.answered = answered;
         let woken = woken || peer.has_answered(self.asks_since) != before;
@@ -116,8 +123,9 @@ impl Roster {
         earliest(members, foreign)
     }
 
-    /// Notes that a member seems to be there under another key. Ignored for a member that is heard
-    /// under this cluster's key: the datagram came from somebody else.
+    /// Records that a member appears to be running with a different key. Does nothing if valid
+    /// heartbeats still arrive from that member, because the datagram with the other key must then
+    /// have come from another sender.
     pub(super) fn foreign(&mut self, node: NodeId, until: Instant) {
         let peer = self.peers.iter_mut().find(|peer| peer.node == node);
         if let Some(peer) = peer.filter(|peer| !peer.alive()) {
@@ -125,11 +133,13 @@ impl Roster {
         }
     }
 
-    /// The lowest member under another key, if its side is the one that may serve.
+    /// Checks whether the members with a different key have priority over this node's side. If so,
+    /// returns the lowest slot among those members.
     ///
-    /// Sides with different keys cannot agree, so both must come to the same result alone: the side
-    /// with more members serves, or of two equal ones that with the lowest member. This node cannot
-    /// know whether the other side serves, but both must not.
+    /// Sides with different keys cannot communicate, so each side must reach the same result
+    /// independently. The side with more members serves. If the sides are equal in size, the side
+    /// with the lowest slot serves. This node cannot know whether the other side is really serving,
+    /// but the two sides must never serve at the same time.
     pub(super) fn yields_to_foreign(&self, own: MemberSlot) -> Option<MemberSlot> {
         let slots = |foreign: bool| {
             let side = move |peer: &&FarmPeer| {
@@ -145,28 +155,28 @@ impl Roster {
         (!serves).then_some(lowest)
     }
 
-    /// Heartbeats sent from `at` on name another set of sharing members: only their
-    /// acknowledgements count.
+    /// Records that heartbeats sent from `at` onwards carry a new set of sharing members.
+    /// Acknowledgements of earlier heartbeats no longer count.
     pub(super) fn asks_since(&mut self, at: Instant) {
         self.asks_since = at;
     }
 
-    /// Whether `beat` names other sharing members, or another state, than the last one did: its
-    /// sender waits for an acknowledgement.
+    /// Returns whether the sender's state or its set of sharing members has changed since its
+    /// previous summary. In that case the sender is waiting for an acknowledgement.
     pub(super) fn owes_answer(&self, from: NodeId, summary: &FarmSummary) -> bool {
         let peer = self.peers.iter().find(|peer| peer.node == from);
         let known = peer.and_then(|peer| peer.summary.as_ref());
         known.is_none_or(|known| known.sharing != summary.sharing || known.state != summary.state)
     }
 
-    /// The members that have acknowledged the present set of sharing members.
+    /// Returns the members that have acknowledged the current set of sharing members.
     pub(super) fn answered(&self) -> MemberSet {
         let answered = self.peers.iter().filter(|peer| peer.has_answered(self.asks_since));
         answered.map(|peer| peer.slot).collect()
     }
 
-    /// Whether a member with another configuration takes clients, or may begin to: of two nodes
-    /// that begin at once the lower one does.
+    /// Returns whether a member with a different configuration accepts clients or may be about to.
+    /// If two nodes start at the same time, the node with the lower slot has priority.
     pub(super) fn outsider_in_the_way(&self, own: MemberSlot) -> bool {
         self.outsiders().any(|peer| {
             let Some(summary) = peer.summary.as_ref().filter(|summary| summary.hears.contains(own))
@@ -178,22 +188,23 @@ impl Roster {
         })
     }
 
-    /// Forgets what the members said: it is out of date after a pause of this daemon.
+    /// Discards the summaries of all members, because they are outdated after the local daemon was
+    /// paused.
     pub(super) fn forget(&mut self) {
         self.peers.iter_mut().for_each(|peer| (peer.summary, peer.answered) = (None, None));
     }
 
-    /// Whether a member's heartbeats arrive.
+    /// Returns whether heartbeats arrive from the member in `slot`.
     pub(super) fn is_alive(&self, slot: MemberSlot) -> bool {
         self.peers.iter().any(|peer| peer.slot == slot && peer.membership.alive())
     }
 
-    /// The members whose heartbeats arrive.
+    /// Returns the members from which heartbeats arrive.
     pub(super) fn hears(&self) -> MemberSet {
         self.peers.iter().filter(|peer| peer.membership.alive()).map(|peer| peer.slot).collect()
     }
 
-    /// Members that are heard, with the same configuration, and what they said last.
+    /// Returns the live members that have the same configuration, each with its latest summary.
     pub(super) fn counted(&self) -> impl Iterator<Item = (MemberSlot, &FarmSummary)> {
         let foreign = crate::mutant::active(crate::mutant::Mutant::FarmCountsAnyConfiguration);
         self.peers.iter().filter(|peer| peer.membership.alive()).filter_map(move |peer| {
@@ -202,7 +213,7 @@ impl Roster {
         })
     }
 
-    /// What the election must know of the others.
+    /// Returns the facts about the other members that the election needs.
     pub(super) fn candidates(&self) -> Vec<election::RemoteMember> {
         let other = |(slot, summary): (MemberSlot, &FarmSummary)| election::RemoteMember {
             slot,
@@ -216,31 +227,33 @@ impl Roster {
         self.counted().map(other).collect()
     }
 
-    /// Members that are heard, with another configuration.
+    /// Returns the live members that have a different configuration.
     fn outsiders(&self) -> impl Iterator<Item = &FarmPeer> {
         let counted = crate::mutant::active(crate::mutant::Mutant::FarmCountsAnyConfiguration);
         self.peers.iter().filter(move |peer| {
-            let strange = |summary: &FarmSummary| summary.signature != self.signature;
-            !counted && peer.membership.alive() && peer.summary.as_ref().is_some_and(strange)
+            let differs = |summary: &FarmSummary| summary.signature != self.signature;
+            !counted && peer.membership.alive() && peer.summary.as_ref().is_some_and(differs)
         })
     }
 
-    /// Members with another configuration that may have connections. Their groups and buckets may
-    /// be numbered otherwise, so these connections may be in any bucket of this one.
+    /// Returns the members that have a different configuration and may have connections. Those
+    /// members may number their groups and buckets differently, so their connections may belong to
+    /// any local bucket.
     pub(super) fn outsiders_with_clients(&self) -> MemberSet {
         let has = |summary: &FarmSummary| !summary.held.is_empty() || !summary.claims.is_empty();
         let outsiders = self.outsiders().filter(|peer| peer.summary.as_ref().is_some_and(has));
         outsiders.map(|peer| peer.slot).collect()
     }
 
-    /// Nodes that are UP with another configuration, in order: which, that configuration, and
-    /// whether any node with it takes clients.
+    /// Returns, in slot order, the nodes that are UP with a different configuration. Each item
+    /// holds the node, the digest of its configuration, and whether any node with that
+    /// configuration accepts clients.
     pub(super) fn outsiders_up(&self) -> impl Iterator<Item = (NodeId, u64, bool)> {
-        let beats =
+        let summaries =
             || self.outsiders().filter_map(|peer| Some((peer.node, peer.summary.as_ref()?)));
-        beats().filter(|(_, summary)| summary.state == State::Up).map(move |(node, summary)| {
+        summaries().filter(|(_, summary)| summary.state == State::Up).map(move |(node, summary)| {
             let alike = |other: &FarmSummary| other.signature == summary.signature;
-            let takes = beats().any(|(_, other)| alike(other) && !other.claims.is_empty());
+            let takes = summaries().any(|(_, other)| alike(other) && !other.claims.is_empty());
             (node, summary.signature, takes)
         })
     }
@@ -260,7 +273,8 @@ impl FarmPeer {
     }
 }
 
-/// Turns actions of the membership into events. Returns whether the member came or went.
+/// Converts the actions of a membership state machine into events. Returns whether the member
+/// became alive or was lost.
 fn report(
     peer: NodeId,
     names: &[(LinkId, String)],

@@ -1,4 +1,4 @@
-//! What a farm must know of the configuration, and how it is read.
+//! The settings that a farm module needs, and the code that extracts them from the configuration.
 
 use std::time::Duration;
 
@@ -20,28 +20,28 @@ use crate::{
 pub struct FarmSettings {
     pub module: ModuleId,
     pub name: String,
-    /// This node's position among the members; `None`: it is on none of the farm's networks.
+    /// This node's position among the members, or `None` if it is on none of the farm's networks.
     pub own: Option<MemberSlot>,
-    /// The members; [`MemberSlot`] is a position here.
+    /// The members. A [`MemberSlot`] is an index into this list.
     pub members: Vec<FilterMember>,
-    /// Digest of the configuration.
+    /// The digest of the configuration.
     pub signature: u64,
     pub scripts: ScriptSettings,
-    /// The networks by which members watch each other.
+    /// The networks over which the members exchange heartbeats.
     pub links: Vec<(LinkId, String, LinkTiming)>,
-    /// Period of heartbeats.
+    /// The interval between heartbeats.
     pub pulse: Duration,
-    /// Silence after which a follower counts as lost.
+    /// If no heartbeat arrives from a follower for this long, the follower counts as lost.
     pub follower_timeout: Duration,
-    /// Silence after which the leader counts as lost.
+    /// If no heartbeat arrives from the leader for this long, the leader counts as lost.
     pub leader_timeout: Duration,
-    /// Traffic is open while the scripts run, not only between them (`scriptcontrol`).
+    /// Whether traffic is also accepted while the start and stop scripts run (`scriptcontrol`).
     pub script_control: bool,
-    /// The network cards with virtual addresses.
+    /// The network interfaces that have virtual IP addresses.
     pub interfaces: Vec<FilterInterface>,
-    /// The rules of all groups; the first one that matches decides.
+    /// The rules of all load-balancing groups. The first matching rule applies.
     pub rules: Vec<FilterRule>,
-    /// The groups and how their buckets are dealt.
+    /// The name of each load-balancing group, with the plan that assigns its buckets to members.
     pub groups: Vec<(String, BucketPlan)>,
 }
 
@@ -92,17 +92,18 @@ impl FarmSettings {
         }
     }
 
-    /// Whether clients come through a packet filter of this node.
+    /// Returns whether client traffic passes through a packet filter on this node.
     pub fn filtered(&self) -> bool {
         !self.groups.is_empty()
     }
 
-    /// Every virtual address.
+    /// Returns all virtual IP addresses.
     pub fn addresses(&self) -> Vec<VirtualIp> {
         self.interfaces.iter().flat_map(|interface| interface.addresses.clone()).collect()
     }
 
-    /// Whether one node answers for the addresses and passes packets on.
+    /// Returns whether a single node receives the traffic for the virtual IPs and forwards it to
+    /// the other members.
     pub fn directed(&self) -> bool {
         self.interfaces.iter().any(|interface| interface.kind == InterfaceKind::VmacDirected)
     }
@@ -118,7 +119,8 @@ impl FarmSettings {
 }
 
 impl FarmModule {
-    /// Takes settings that differ only in what may change while the module runs.
+    /// Applies new settings. They may differ from the old settings only in values that can change
+    /// while the module runs.
     pub fn configure(
         &mut self,
         NumberedModule { id, setup }: NumberedModule<'_>,
@@ -156,8 +158,8 @@ fn interfaces(setup: &ModuleSetup) -> Vec<FilterInterface> {
     setup.config.interfaces.iter().map(interface).collect()
 }
 
-/// The rules of all groups, the most specific first: those that name an address, then those that
-/// name a port.
+/// Returns the rules of all groups, with the most specific rules first. Rules that name an address
+/// come first, followed by rules that name a port.
 fn rules(groups: &[GroupConfig]) -> Vec<FilterRule> {
     let rank = |rule: &RuleConfig| (rule.addr.is_none(), rule.port.is_none());
     let lines = (0..).zip(groups).flat_map(|(group, config)| {

@@ -1,21 +1,24 @@
-//! Decides which clients this node takes: from the members that share to the table of the packet
-//! filter.
+//! Builds the table of the packet filter, which determines the clients that this node accepts.
 //!
-//! A bucket changes its owner in two steps, so that no client is taken by two nodes: the old
-//! owner's heartbeats say when its filter has let the bucket go, and the new owner waits for that.
-//! What a node may be taking is described by its *claims*: the sets of sharing members by whose
-//! maps its filter judges, both the one in force and those on their way to the filter. A lost node
-//! claims nothing.
+//! Clients are divided into 256 *buckets*. The *sharing members* are the members that serve
+//! clients, and each possible set of sharing members has a fixed map from buckets to owners.
 //!
-//! Heartbeats with a claim may be delayed, and the sharing members may change twice meanwhile. So a
-//! bucket is taken only once every member that is heard has acknowledged a heartbeat that names
-//! this node's set of sharing members, and those that share name the same set. Of two members that
-//! do this at the same time, at least one learns the other's set with the acknowledgement, and lets
-//! it go first or agrees.
+//! A bucket changes owner in two steps, so that two nodes never accept the same client. First the
+//! old owner releases the bucket in its packet filter and reports the release in its heartbeats.
+//! Then the new owner takes the bucket. For this purpose, heartbeats carry a node's *claims*. A
+//! claim is the set of sharing members in one table. A node has a claim for the filter's current
+//! table, and a claim for each table that is still being installed. A lost node has no claims.
 //!
-//! Connections stay on the node where they began. A bucket that was given away is *held* until the
-//! operating system finds no connection in it. Heartbeats name the held buckets, so that the new
-//! owner does not reset connections that it does not know.
+//! A heartbeat with a claim may be delayed, and the sharing members may change twice in the
+//! meantime. A node therefore takes a bucket only when two conditions hold. First, every live
+//! member must have acknowledged a heartbeat that carries this node's set of sharing members.
+//! Second, every sharing member must report the same set. If two members try to take a bucket at
+//! the same time, at least one member learns the other member's set from the acknowledgement. That
+//! member then either agrees with the set or waits.
+//!
+//! A connection stays on the node where it was established. After a node has released a bucket, the
+//! node *holds* the bucket until the operating system finds no more connections in it. Heartbeats
+//! list the held buckets, because the new owner would otherwise reset these connections as unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -31,30 +34,33 @@ use crate::{
 
 use super::{roster::Roster, settings::FarmSettings};
 
-/// State of the packet filter: the table in force, those on their way, and the held buckets.
+/// The state of the packet filter: the table in force, the tables being installed, and the held
+/// buckets.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct FilterState {
-    /// The last table that was ordered.
+    /// The last table that was sent to the packet filter.
     table: Option<Box<FilterTable>>,
     number: u64,
-    /// The sharing members by whose map the filter takes new connections now; empty: it takes none.
-    standing: MemberSet,
-    /// Tables on their way to the filter, oldest first, each with its set of sharing members.
-    flights: VecDeque<(OpId, MemberSet)>,
-    /// Group by group: buckets of others in which this node may have connections.
+    /// The sharing members of the table in force. Empty if the filter accepts no new connections.
+    in_force: MemberSet,
+    /// The commands that are still installing a table, oldest first. Each entry includes the
+    /// sharing members of its table.
+    in_flight: VecDeque<(OpId, MemberSet)>,
+    /// For each group, the released buckets in which this node may still have connections.
     held: Vec<BucketSet>,
 }
 
-/// What a table is made of besides the view.
+/// The inputs of a table, other than the view of the farm.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FilterConditions {
-    /// New clients may be taken.
+    /// Whether new clients may be accepted.
     pub(super) open: bool,
-    /// This node has listened long enough: members that it has not heard take no clients.
+    /// Whether this node has finished waiting for the first heartbeats of the other members. After
+    /// that wait, a member that sends no heartbeats is assumed to accept no clients.
     pub(super) listened: bool,
-    /// An administrator drains this node.
+    /// Whether an administrator is draining this node.
     pub(super) draining: bool,
-    /// When the others count this node as lost.
+    /// The time at which the other members will count this node as lost.
     pub(super) until: Option<Instant>,
 }
 
@@ -67,69 +73,73 @@ struct GroupPlan<'a> {
 /// This node's slot in the farm, and the conditions for its packet filter.
 struct OwnSlot {
     own: MemberSlot,
-    terms: FilterConditions,
+    conditions: FilterConditions,
 }
 
 impl FilterState {
-    /// No table is in force; the first one gets the number behind `last`.
+    /// Creates the state without a table. The first table gets the number `last + 1`.
     pub(super) fn new(settings: &FarmSettings, last: u64) -> Self {
         Self {
             table: None,
             number: last,
-            standing: MemberSet::EMPTY,
-            flights: VecDeque::new(),
+            in_force: MemberSet::EMPTY,
+            in_flight: VecDeque::new(),
             held: vec![BucketSet::EMPTY; settings.groups.len()],
         }
     }
 
-    /// Holds every bucket, because an earlier run of the daemon may have left connections in any.
+    /// Holds every bucket, because connections from an earlier run of the daemon may exist in any
+    /// bucket.
     pub(super) fn hold_everything(&mut self) {
         self.held.iter_mut().for_each(|held| *held = buckets().collect());
     }
 
-    /// The sets by whose maps new connections may be taken here.
+    /// Returns this node's claims. Each claim is a set of sharing members, and this node may be
+    /// accepting new connections in the buckets that the set assigns to it.
     pub(super) fn claims(&self) -> Vec<MemberSet> {
-        let all = std::iter::once(self.standing).chain(self.flights.iter().map(|(_, set)| *set));
+        let all = std::iter::once(self.in_force).chain(self.in_flight.iter().map(|(_, set)| *set));
         let mut claims: Vec<_> = all.filter(|set| !set.is_empty()).collect();
         claims.dedup();
         claims
     }
 
-    /// Whether new connections are taken here now.
+    /// Returns whether this node currently accepts new connections.
     pub(super) fn takes(&self) -> bool {
-        !self.standing.is_empty()
+        !self.in_force.is_empty()
     }
 
     pub(super) fn busy(&self) -> bool {
-        !self.flights.is_empty()
+        !self.in_flight.is_empty()
     }
 
-    /// The last order that is on its way.
+    /// Returns the most recent command to the packet filter that has not completed yet.
     pub(super) fn last_command(&self) -> Option<OpId> {
-        self.flights.back().map(|(op, _)| *op)
+        self.in_flight.back().map(|(op, _)| *op)
     }
 
-    /// Buckets of others in which there may be connections; empty if there are none.
+    /// Returns, for each group, the released buckets that may still have connections. Returns an
+    /// empty list if no bucket is held.
     pub(super) fn held(&self) -> Vec<BucketSet> {
         if self.held.iter().all(BucketSet::is_empty) { Vec::new() } else { self.held.clone() }
     }
 
-    /// The last table that was ordered.
+    /// Returns the last table that was sent to the packet filter.
     pub(super) fn table(&self) -> Option<&FilterTable> {
         self.table.as_deref()
     }
 
-    /// The table that this view makes, if it differs from the last one ordered.
+    /// Returns the table for `view`, or `None` if it equals the last table sent to the packet
+    /// filter.
     pub(super) fn due(
         &mut self,
         settings: &FarmSettings,
         view: FarmView,
         roster: &Roster,
-        terms: FilterConditions,
+        conditions: FilterConditions,
     ) -> Option<Box<FilterTable>> {
         let own = settings.own?;
-        self.let_go(settings, own, view, terms);
-        let table = self.compose(settings, own, view, roster, terms);
+        self.hold_released(settings, own, view, conditions);
+        let table = self.compose(settings, own, view, roster, conditions);
         let settled = self.table.as_ref().is_some_and(|last| {
             let same = FilterTable { number: last.number, until: last.until, ..table.clone() };
             **last == same
@@ -137,7 +147,7 @@ impl FilterState {
         (!settled).then(|| Box::new(table))
     }
 
-    /// Notes that a table was ordered.
+    /// Numbers a table and records that it is being sent to the packet filter.
     pub(super) fn commanded(
         &mut self,
         op: OpId,
@@ -146,39 +156,41 @@ impl FilterState {
     ) -> Box<FilterTable> {
         self.number += 1;
         table.number = self.number;
-        // Buckets that this node takes again need not be held; those that it may not take yet still
-        // are.
+        // A bucket that this node takes back no longer needs to be held. A bucket that this node
+        // may not take yet stays held.
         for (index, held) in self.held.iter_mut().enumerate() {
             table.own(index).iter().for_each(|bucket| held.remove(bucket));
         }
         let takes = (0..table.groups.len()).any(|group| !table.own(group).is_empty());
         let claim = if takes { view.sharing } else { MemberSet::EMPTY };
-        self.flights.push_back((op, claim));
+        self.in_flight.push_back((op, claim));
         self.table = Some(table.clone());
         table
     }
 
-    /// Notes that an order has ended. Returns whether it was one to the filter.
+    /// Records that the command `op` has completed. Returns whether `op` was a command to the
+    /// packet filter.
     pub(super) fn completed(&mut self, op: OpId) -> bool {
-        let Some(index) = self.flights.iter().position(|(flight, _)| *flight == op) else {
+        let Some(index) = self.in_flight.iter().position(|(flight, _)| *flight == op) else {
             return false;
         };
-        for (_, set) in self.flights.drain(..=index) {
-            self.standing = set;
+        for (_, set) in self.in_flight.drain(..=index) {
+            self.in_force = set;
         }
         true
     }
 
-    /// The filter is gone.
+    /// Records that the packet filter was removed.
     pub(super) fn cleared(&mut self) {
         self.table = None;
-        self.standing = MemberSet::EMPTY;
-        self.flights.clear();
+        self.in_force = MemberSet::EMPTY;
+        self.in_flight.clear();
         self.held.iter_mut().for_each(|held| *held = BucketSet::EMPTY);
     }
 
-    /// Takes what the operating system found: buckets that are not in `foreign` have no
-    /// connections, and are not held any more. Returns whether that changed anything.
+    /// Processes a report from the operating system. `foreign` lists the buckets that still have
+    /// connections, and all other buckets are no longer held. Returns whether the held buckets
+    /// changed.
     pub(super) fn looked(&mut self, table: u64, foreign: &[BucketSet]) -> bool {
         if table != self.number || self.busy() {
             return false;
@@ -190,18 +202,18 @@ impl FilterState {
         before != self.held
     }
 
-    /// Holds the buckets that this node gives away by the new view.
-    fn let_go(
+    /// Holds the buckets that this node releases under the new view.
+    fn hold_released(
         &mut self,
         settings: &FarmSettings,
         own: MemberSlot,
         view: FarmView,
-        terms: FilterConditions,
+        conditions: FilterConditions,
     ) {
         let Some(last) = &self.table else { return };
         for (index, (_, plan)) in settings.groups.iter().enumerate() {
             let before = last.own(index);
-            let after = own_of(plan, own, view.sharing, terms.open);
+            let after = own_of(plan, own, view.sharing, conditions.open);
             let held = &mut self.held[index];
             before.iter().filter(|b| !after.contains(*b)).for_each(|b| held.insert(b));
         }
@@ -213,7 +225,7 @@ impl FilterState {
         own: MemberSlot,
         view: FarmView,
         roster: &Roster,
-        terms: FilterConditions,
+        conditions: FilterConditions,
     ) -> FilterTable {
         let live = roster.hears().with(own);
         let mut members = settings.members.clone();
@@ -225,7 +237,7 @@ impl FilterState {
             name: name.clone(),
             buckets: self.buckets_of(
                 GroupPlan { index, plan },
-                OwnSlot { own, terms },
+                OwnSlot { own, conditions },
                 view,
                 roster,
                 &others,
@@ -240,15 +252,15 @@ impl FilterState {
             rules: settings.rules.clone(),
             groups: settings.groups.iter().enumerate().map(group).collect(),
             keep_established: true,
-            draining: terms.draining,
-            until: terms.until,
+            draining: conditions.draining,
+            until: conditions.until,
         }
     }
 
     fn buckets_of(
         &self,
         GroupPlan { index, plan }: GroupPlan<'_>,
-        OwnSlot { own, terms }: OwnSlot,
+        OwnSlot { own, conditions }: OwnSlot,
         view: FarmView,
         roster: &Roster,
         others: &[(MemberSlot, &FarmSummary)],
@@ -256,7 +268,7 @@ impl FilterState {
         let taken = self.table.as_ref().map_or(BucketSet::EMPTY, |last| last.own(index));
         let claimed = claimed(plan, own, others);
         let outsiders = roster.outsiders_with_clients();
-        // Which members may have connections in each bucket, by their own heartbeats.
+        // For each bucket, find the members whose heartbeats report possible connections in it.
         let mut holders = [MemberSet::EMPTY; BUCKETS];
         for (slot, summary) in others {
             for bucket in summary.held.get(index).into_iter().flat_map(BucketSet::iter) {
@@ -267,7 +279,7 @@ impl FilterState {
         let forgetful = mutant::active(Mutant::FarmForgetsHolders);
         let hearing = others.iter().filter(|(_, summary)| summary.hears.contains(own));
         let known: MemberSet = hearing.map(|(slot, _)| *slot).collect();
-        let certain = terms.listened || view.sharing.without(own).minus(known).is_empty();
+        let certain = conditions.listened || view.sharing.without(own).minus(known).is_empty();
         let agreed = agreed(own, view, roster, others);
         let rivals = rivals(plan, own, view, others);
         let owners = plan.owners(view.sharing);
@@ -276,7 +288,7 @@ impl FilterState {
             let owner = owners[at];
             let unclaimed = claimed[at].is_empty() && !rivals.contains(bucket);
             let free = taken.contains(bucket) || unclaimed && certain && agreed || hasty;
-            let takes = owner.filter(|owner| *owner != own || terms.open && free);
+            let takes = owner.filter(|owner| *owner != own || conditions.open && free);
             let here = if self.held[index].contains(bucket) {
                 MemberSet::only(own)
             } else {
@@ -293,8 +305,9 @@ impl FilterState {
     }
 }
 
-/// Whether no delayed heartbeat can contradict the present view: all members that hear this node
-/// have acknowledged it, and those that share have the same.
+/// Returns whether the current view is safe from delayed heartbeats. Every member that receives
+/// this node's heartbeats must have acknowledged the view. If such a member is a sharing member, it
+/// must also report the same view.
 fn agreed(
     own: MemberSlot,
     view: FarmView,
@@ -310,8 +323,9 @@ fn agreed(
     all && !roster.outsider_in_the_way(own)
 }
 
-/// Buckets that a member with a lower position would take by its own view, although it does not
-/// share by the view of this node.
+/// Returns the buckets that rivals would take, according to their own views. A member is a rival if
+/// it is ready, has a lower slot than this node, and is missing from this node's set of sharing
+/// members.
 fn rivals(
     plan: &BucketPlan,
     own: MemberSlot,
@@ -327,15 +341,16 @@ fn rivals(
         .collect()
 }
 
-/// Which members may be taking each bucket, by their own claims. Most members claim by the same
-/// set, whose map is made once.
+/// Returns, for each bucket, the members whose claims cover the bucket. Most members claim the same
+/// set of sharing members, so the bucket map of each set is computed only once.
 fn claimed(
     plan: &BucketPlan,
     own: MemberSlot,
     others: &[(MemberSlot, &FarmSummary)],
 ) -> [MemberSet; BUCKETS] {
     let mut claimants: BTreeMap<MemberSet, MemberSet> = BTreeMap::new();
-    // A member that cannot hear us is partitioned: its claims must not block ours.
+    // A member that does not receive this node's heartbeats is partitioned, so its claims must not
+    // block this node.
     for (slot, summary) in others.iter().filter(|(_, summary)| summary.hears.contains(own)) {
         for set in &summary.claims {
             let known = claimants.entry(*set).or_default();
@@ -353,7 +368,7 @@ fn claimed(
     claimed
 }
 
-/// The buckets that this node is to take by a view.
+/// Returns the buckets that this node should own when the members in `sharing` share the clients.
 fn own_of(plan: &BucketPlan, own: MemberSlot, sharing: MemberSet, open: bool) -> BucketSet {
     if open { plan.own(own, sharing) } else { BucketSet::EMPTY }
 }

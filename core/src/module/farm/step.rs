@@ -1,4 +1,5 @@
-//! The steps that only farms have, and what follows when a sequence of steps has ended.
+//! Carries out the procedure steps that are specific to farms, and changes the mode when a
+//! procedure ends.
 
 use super::{FarmMode, FarmModule, FarmRecordPurpose, procedure};
 use crate::{
@@ -53,7 +54,7 @@ impl ModuleKind for FarmModule {
     }
 
     fn waits_on(&self, command: ModuleCommand) -> bool {
-        // The order was given while the module was starting, and it is not UP yet.
+        // The command arrived while the module was starting, and the module is not UP yet.
         self.mode == FarmMode::Waiting(WaitReason::Transition)
             && matches!(command, ModuleCommand::Restart | ModuleCommand::Drain { .. })
     }
@@ -144,9 +145,13 @@ impl FarmModule {
     ) {
         let ProcedureRunner { record_writer, ops, .. } = &mut self.runner;
         if let Some(purpose) = record_writer.completed(op, outcome == Outcome::Done, ops, out) {
-            if outcome != Outcome::Done {
-                // A farm keeps no data: what is lost is whether to start it at boot.
-                let text = format!("state directory: {outcome:?}; free space or repair the disk");
+            if let Outcome::Failed(error) = &outcome {
+                // A farm has no replicated data, so a failed write loses only the flag that starts
+                // the module at boot.
+                let text = format!(
+                    "cannot write to the state directory: {error}; free some \
+                    space or repair the disk"
+                );
                 self.notify(EventKind::Failure(text), out);
             }
             if purpose == FarmRecordPurpose::Step {
@@ -169,15 +174,15 @@ impl FarmModule {
         self.refused(now, WaitReason::Address(format!("packet filter: {error}")), out);
     }
 
-    /// The operating system refused an address or the packet filter, without which this node cannot
-    /// serve.
+    /// Handles a failure of the operating system to set up an address or the packet filter. This
+    /// node needs both in order to serve.
     fn refused(&mut self, now: Instant, reason: WaitReason, out: &mut Out<Effect>) {
         self.notify(EventKind::Failure(reason.to_string()), out);
         match self.mode {
             FarmMode::Rising | FarmMode::Up | FarmMode::Restarting => {
                 self.stop_to(now, &StopGoal::Wait(reason), out);
             }
-            // The stop removes the filter anyway.
+            // The stop procedure removes the filter anyway.
             FarmMode::Stopping => {
                 let step = self.runner.sequence.as_mut().and_then(RunningProcedure::abandon);
                 if step.is_some() {
@@ -196,7 +201,7 @@ impl FarmModule {
         self.begin(now, procedure::stop(self.procedure_options(), from, after), out);
     }
 
-    /// A sequence has ended.
+    /// Changes the mode after a procedure has reached its goal.
     fn reached(&mut self, now: Instant, goal: Goal, out: &mut Out<Effect>) {
         if matches!(goal, Goal::Waiting(_) | Goal::StartAgain | Goal::Stopped) {
             self.application = false;
@@ -230,7 +235,7 @@ impl FarmModule {
                     self.obey(now, ModuleCommand::Start, Actor::Boot, out);
                 }
             }
-            // Only for mirrors.
+            // These goals concern only mirrors.
             Goal::Cleaned | Goal::Following | Goal::Notice | Goal::Vacated | Goal::Yielded => {}
         }
     }

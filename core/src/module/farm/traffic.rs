@@ -1,4 +1,4 @@
-//! Keeps the packet filter of a farm up to date, and acts on what it reports.
+//! Keeps the packet filter of a farm up to date, and handles the filter's reports.
 
 use super::{FarmModule, shares::FilterConditions};
 use crate::{
@@ -14,14 +14,15 @@ use crate::{
 };
 
 impl FarmModule {
-    /// Lets the packet filter work on for as long as the other members wait for this node. Each was
-    /// last sent a heartbeat at `first` or later, and none after `last`.
+    /// Extends the validity of the packet filter's table after heartbeats were sent. The table
+    /// stays valid for as long as the other members will count this node as alive. The latest
+    /// heartbeat to each member was sent between `first` and `last`.
     pub fn announced(&mut self, (first, last): (Instant, Instant), out: &mut Out<Effect>) {
-        self.told_last = last;
+        self.last_heartbeat_at = last;
         if self.roster.peers.is_empty() || !self.settings.filtered() || self.lapsed {
             return;
         }
-        // A sixteenth allows for differences between clocks, and for the delay of the filter.
+        // The margin of one sixteenth allows for clock drift and for the delay of the filter.
         let until = first + self.settings.follower_timeout * 15 / 16;
         if self.until.is_some_and(|known| known >= until) {
             return;
@@ -34,7 +35,8 @@ impl FarmModule {
         }
     }
 
-    /// Orders a new table if something has changed, and only after the last one is in force.
+    /// Sends a new table to the packet filter if the table's inputs have changed. Does nothing
+    /// until the previous table is in force.
     pub(super) fn refresh(&mut self, out: &mut Out<Effect>) {
         if !self.stale || self.shares.busy() || self.shares.table().is_none() {
             return;
@@ -44,15 +46,16 @@ impl FarmModule {
         self.command_filter(out);
     }
 
-    /// Orders the table that the present view makes, if it is another one.
+    /// Sends the table for the current view to the packet filter. Returns `None` if the table is
+    /// unchanged.
     pub(super) fn command_filter(&mut self, out: &mut Out<Effect>) -> Option<OpId> {
-        let terms = FilterConditions {
+        let conditions = FilterConditions {
             open: self.open,
             listened: self.listening.is_none(),
             draining: self.drain != DrainState::No,
             until: self.until.filter(|_| !mutant::active(Mutant::FarmNeverExpires)),
         };
-        let table = self.shares.due(&self.settings, self.view, &self.roster, terms)?;
+        let table = self.shares.due(&self.settings, self.view, &self.roster, conditions)?;
         let (op, module) = (self.runner.ops.take(), self.settings.module);
         let request = FilterRequest::Set(self.shares.commanded(op, table, self.view));
         out.push(Effect::Filter { op, module, request });
@@ -78,19 +81,20 @@ impl FarmModule {
         }
     }
 
-    /// Reports a change of this node's shares, and whether it takes clients.
+    /// Logs an event when one of this node's shares changes, and when the node starts or stops
+    /// accepting clients.
     pub(super) fn tell(&mut self, out: &mut Out<Effect>) {
         let shares: Vec<u16> =
             (0..self.settings.groups.len()).map(|group| self.share(group)).collect();
         for (index, share) in shares.iter().enumerate() {
-            if self.told_shares[index] != *share {
+            if self.reported_shares[index] != *share {
                 let group = self.settings.groups[index].0.clone();
                 self.notify(EventKind::ShareChanged { group, share: *share }, out);
             }
         }
-        self.told_shares = shares;
+        self.reported_shares = shares;
         let open = self.takes();
-        if std::mem::replace(&mut self.told_open, open) != open {
+        if std::mem::replace(&mut self.reported_open, open) != open {
             self.notify(EventKind::TrafficChanged { open }, out);
         }
     }

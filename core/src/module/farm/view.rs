@@ -1,4 +1,5 @@
-//! What others see of a farm: heartbeat, status, shares.
+//! Reports the state of a farm: the summary for heartbeats, the status for users, and this node's
+//! shares of the clients.
 
 use super::{FarmMode, FarmModule};
 use crate::{
@@ -22,7 +23,8 @@ impl FarmModule {
             && self.runner.record_writer.pending().next().is_none()
     }
 
-    /// What heartbeats say of this farm; `None` while it is not known what the packet filter does.
+    /// Returns the summary of this farm for heartbeats, or `None` while the state of the packet
+    /// filter is unknown.
     pub fn summary(&self) -> Option<FarmSummary> {
         let (state, phase) = self.shown();
         self.known.then(|| FarmSummary {
@@ -45,12 +47,12 @@ impl FarmModule {
         self.roster.peers.iter().any(|peer| peer.node == node)
     }
 
-    /// The table of the packet filter, for `havre farm explain`.
+    /// Returns the table of the packet filter, for `havre farm explain`.
     pub fn table(&self) -> Option<&FilterTable> {
         self.shares.table()
     }
 
-    /// Buckets of a group that this node owns by the present view, of 256.
+    /// Returns how many of a group's 256 buckets this node owns in the current view.
     pub(super) fn share(&self, group: usize) -> u16 {
         let Some(own) = self.settings.own.filter(|_| self.open) else { return 0 };
         let Some((_, plan)) = self.settings.groups.get(group) else { return 0 };
@@ -58,7 +60,7 @@ impl FarmModule {
         u16::try_from(share).unwrap_or(BUCKETS as u16)
     }
 
-    /// Whether new clients are taken here.
+    /// Returns whether this node accepts new clients.
     pub(super) fn takes(&self) -> bool {
         if self.settings.filtered() { self.shares.takes() } else { self.open }
     }
@@ -96,7 +98,7 @@ impl FarmModule {
                 connections: self.connections,
             }),
             signature: self.settings.signature,
-            // Added by the module's checks.
+            // The module's checks fill in `starts` and `checks`.
             starts: 0,
             checks: Default::default(),
             commands: CommandStatus::all(|command| self.refusal(command)),

@@ -1,4 +1,5 @@
-//! The way to ALONE: asks for the right to run, and starts the application once it is held.
+//! Promotes a node to primary (ALONE). The node asks the quorum for the lease, which is the
+//! permission to run the application. When the lease is granted, the node starts the application.
 
 use super::{
     Mirror, MirrorAction, MirrorMode, RoleSearch, edition::RESTORED, failback::PromotionStage,
@@ -62,7 +63,7 @@ impl Mirror {
             return self.resumed(now, epoch, generation, recorded, out);
         }
         let MirrorMode::Acquiring { from, mut generation, by } = self.mode.clone() else {
-            // This node does not want to become primary any more: give the right back.
+            // This node no longer wants to become primary, so release the lease.
             out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
             return;
         };
@@ -85,17 +86,23 @@ impl Mirror {
             return self.stop_to(now, &StopGoal::Stop, true, out);
         }
         (self.application, self.failback, self.takeover_failure.script) = (true, None, None);
-        let handed =
+        let is_handed_over =
             from == State::Second && self.summary().is_some_and(|summary| !summary.serving);
         let begins = self.plan_generation(generation, &before);
         let generation = procedure::NextGeneration { generation, begins };
-        let sequence =
-            procedure::promote(self.settings.procedure_options, from, before, generation, handed);
+        let sequence = procedure::promote(
+            self.settings.procedure_options,
+            from,
+            before,
+            generation,
+            is_handed_over,
+        );
         self.begin(now, sequence, out);
     }
 
-    /// Whether the witness has both nodes in sync on a generation that this node has never heard
-    /// of: this node was restored from an earlier snapshot.
+    /// Returns whether the witness's record shows that this node was restored from an earlier
+    /// snapshot. That is the case if the record lists both nodes as in sync, but this node does not
+    /// know the recorded generation.
     fn misses_shared_generation(
         &self,
         recorded: Option<RecordedGeneration>,
@@ -108,7 +115,8 @@ impl Mirror {
             && recorded.is_some_and(missed)
     }
 
-    /// What must be recorded together with a new generation, once the right is held.
+    /// Prepares a promotion after the lease was granted. Returns the changes that must be written
+    /// to the record together with the new generation.
     pub(super) fn prepared(
         &mut self,
         epoch: Option<Epoch>,
@@ -121,7 +129,8 @@ impl Mirror {
         let unforced = (generation.origin != Origin::Forced).then(|| record.lineage.clone());
         self.promotion = PromotionStage::Opening { before: unforced };
         let mut before = Vec::new();
-        // A generation that this node had the witness record, but died before beginning it.
+        // The witness recorded a generation for this node, but this node crashed before it began
+        // that generation.
         if let Some(RecordedGeneration { generation: recorded, .. }) = recorded
             && record.lineage.current != Some(recorded)
             && !record.lineage.ancestors.contains(&recorded)
@@ -131,7 +140,8 @@ impl Mirror {
             generation.number = generation.number.max(recorded.number + 1);
         }
         if self.holds_foreign_data() {
-            // Whoever follows keeps what it has aside, as after a split brain.
+            // Drop the recorded history. The secondary then quarantines its differing files, just
+            // as it would after a split brain.
             before.push(RecordChange::Renounced);
         }
         before.extend(epoch.map(RecordChange::Epoch));
@@ -149,16 +159,17 @@ impl Mirror {
             return self.fence(now, out);
         }
         let MirrorMode::Acquiring { from, .. } = self.mode else { return };
-        // The other node may be serving, so the order must not strike when that one goes away. A
-        // new module has nothing to lose while its witness is not set up yet.
+        // Cancel a pending `prim`. The other node may be serving, and the command must not take
+        // effect later, when that node fails. A new module is an exception if its witness does not
+        // reply: the witness may not be set up yet, and the module has no data to lose.
         let is_new = self.runner.record_writer.durable().lineage.current.is_none();
         if matches!(self.search.requested, RequestedRole::Prim { .. })
             && (matches!(refusal, QuorumRefusal::Held(_))
                 || refusal == QuorumRefusal::NoAnswer && !is_new)
         {
             self.search.requested = RequestedRole::None;
-            let text = "`prim` is dropped, because the witness has not granted it: give it again \
-                        once the other node has stopped and the witness answers";
+            let text = "`prim` is cancelled because the witness did not grant the lease; run the \
+                command again once the other node has stopped and the witness is reachable";
             self.notify(EventKind::Warning(text.to_owned()), out);
         }
         let reason = match refusal {
@@ -175,7 +186,7 @@ impl Mirror {
         self.give_up(now, from, reason, out);
     }
 
-    /// Ends an attempt to become primary.
+    /// Abandons an attempt to become primary.
     pub(super) fn give_up(
         &mut self,
         now: Instant,
@@ -191,7 +202,8 @@ impl Mirror {
         }
     }
 
-    /// The peer is heard while this node asks for the right: it may be the primary after all.
+    /// Handles a heartbeat that arrives while this node is asking for the lease. The heartbeat may
+    /// show that the peer is primary after all.
     pub(super) fn reconsider_acquiring(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Acquiring { from, by, .. } = &self.mode else { return };
         let (from, by) = (*from, by.clone());
@@ -213,9 +225,10 @@ impl Mirror {
         }
     }
 
-    /// Gives up a promotion that waits for consent if another primary is heard, which will never
-    /// consent. Of two nodes that both wait for consent, the one with the lower id goes on. Under a
-    /// lease the witness has decided already.
+    /// Handles a heartbeat that arrives while a promotion is waiting for the peer's consent. If the
+    /// peer turns out to be primary, the promotion is abandoned, because a primary never consents.
+    /// If both nodes are waiting for consent, the node with the lower id continues. Under the
+    /// policy `lease` this function does nothing, because the witness has already decided.
     pub(super) fn reconsider_promoting(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let step = self.runner.sequence.as_ref().and_then(RunningProcedure::current);
         if self.settings.policy == PolicyKind::Lease
@@ -231,10 +244,10 @@ impl Mirror {
         }
     }
 
-    /// The application runs.
+    /// Completes a promotion after the application has started.
     pub(super) fn promoted(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.search = RoleSearch::default();
-        // What kept this node from following the former primary is over.
+        // Replication errors from this node's time as secondary no longer apply.
         self.forget_trouble();
         self.takeover_failure.data_path = None;
         self.outdated = false;
@@ -243,7 +256,8 @@ impl Mirror {
             self.promotion = PromotionStage::None;
         }
         let reason = self.runner.reason.clone();
-        // The start may have broken a disk, and then the secondary must keep its copy whole.
+        // The application's start may have broken a local disk. In that case the secondary's copy
+        // must not be overwritten, so probe the disks again.
         self.storage.demand_proof();
         let link = self.need_generation(now);
         self.transition(now, MirrorMode::Primary { link }, reason, out);

@@ -1,4 +1,5 @@
-//! Connects a mirror with its checks: what they must know of it, and what they ask of it.
+//! Connects a mirror to its checks: reports the mirror's state to them and carries out their
+//! requests.
 
 use super::{Mirror, MirrorAction, MirrorMode, SecondaryProgress};
 use crate::{
@@ -29,7 +30,8 @@ impl Mirror {
         }
     }
 
-    /// Which classes of checkers run: those whose start scripts have ended.
+    /// Returns which classes of checkers should run. A checker's class says in which role or phase
+    /// of the module the checker runs. Each class begins to run when its start script has finished.
     fn classes(&self) -> RunningClasses {
         let goal = self.runner.sequence.as_ref().map(|sequence| &sequence.goal);
         match self.mode {
@@ -55,8 +57,8 @@ impl Mirror {
         }
     }
 
-    /// Whether a rule, a disk or the network interface keeps this module from running the
-    /// application: the peer need not wait for it.
+    /// Returns whether a failover rule, a disk or a network interface prevents this node from
+    /// running the application. If so, the peer does not need to wait for this node.
     pub(super) fn kept_waiting(&self) -> bool {
         self.runner.held.as_ref().is_some_and(|reason| *reason != WaitReason::Transition)
             || !self.is_healthy()
@@ -68,7 +70,7 @@ impl Mirror {
             ChecksRequest::Called(call) => self.called(now, call, out),
             ChecksRequest::Held(reason) => self.hold(now, reason, out),
             ChecksRequest::Failover(on) => {
-                // From here on it looks for its role like a node that has just started.
+                // When failover is enabled, this node chooses its role as if it had just started.
                 self.search.failover_off &= !on;
                 self.settings.failover = on;
             }

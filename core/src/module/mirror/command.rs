@@ -1,4 +1,5 @@
-//! Orders of administrators: start, prim, second, stop, restart, stopstart, swap, forcestop.
+//! Handles an administrator's commands to a mirror: `start`, `prim`, `second`, `stop`, `restart`,
+//! `stopstart`, `swap` and `forcestop`.
 
 use super::{
     FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, RoleSearch,
@@ -23,7 +24,8 @@ use crate::{
     time::Instant,
 };
 
-/// Silence, in pulses, after which a peer that was never heard counts as absent at start.
+/// A starting module waits this many heartbeat intervals for the peer's first heartbeat. After that
+/// time, the peer counts as absent.
 const DISCOVERY_PULSES: u32 = 4;
 
 impl Mirror {
@@ -56,7 +58,8 @@ impl Mirror {
     }
 
     fn refusal_to_start(&self, command: ModuleCommand, stopped: bool) -> Option<CommandRefusal> {
-        // Carried out after the stop that is under way, or in its place.
+        // Accept the command. If a stop is in progress, the command runs afterwards. If a stop is
+        // delayed, the command cancels that stop.
         let leaves = self.leaving.is_some() && !matches!(command, ModuleCommand::Prim { .. });
         if self.is_stopping() || leaves {
             return None;
@@ -69,7 +72,8 @@ impl Mirror {
             ModuleCommand::Start if started && self.mode.runs() => {
                 Some(CommandRefusal::Started(state, phase))
             }
-            // A module that was started with `second` may be told to choose its role itself.
+            // If the module was started with `second`, `start` is accepted and lets the module
+            // choose its own role.
             ModuleCommand::Start if started && self.search.requested != RequestedRole::Second => {
                 Some(CommandRefusal::StartedAndWaits)
             }
@@ -83,7 +87,8 @@ impl Mirror {
             ModuleCommand::Prim { force: false, .. } if copy == CopyState::Inconsistent => {
                 Some(CommandRefusal::InconsistentCopy)
             }
-            // A peer that is starting, or is not heard, may still become primary.
+            // Refuse only if the peer is known to be stopped. A peer that is starting or not
+            // responding may still become primary.
             ModuleCommand::Second { .. }
                 if self.summary().is_some_and(|b| !b.serving && b.state == State::Stop) =>
             {
@@ -93,14 +98,16 @@ impl Mirror {
         }
     }
 
-    /// A primary with a sick disk lets no secondary in, but is primary all the same.
+    /// Returns whether the peer is primary. The peer also counts as primary if its disk is
+    /// unhealthy and it therefore admits no secondary.
     fn peer_is_primary(&self) -> bool {
         self.summary()
             .is_some_and(|summary| summary.open || summary.serving && summary.phase == Phase::Ready)
     }
 
-    /// A `prim` that was given before the primary was heard must not strike when that one reboots.
-    pub(super) fn drop_overtaken_command(&mut self, out: &mut Out<MirrorAction>) {
+    /// Cancels a pending `prim` if the peer turns out to be primary. Otherwise the command would
+    /// take effect later, when the peer reboots.
+    pub(super) fn cancel_obsolete_prim(&mut self, out: &mut Out<MirrorAction>) {
         if matches!(self.search.requested, RequestedRole::Prim { .. })
             && matches!(self.mode, MirrorMode::Starting | MirrorMode::Waiting(_))
             && self.peer_is_primary()
@@ -111,7 +118,7 @@ impl Mirror {
         }
     }
 
-    /// Whether a stop is under way that ends in STOP.
+    /// Returns whether the module is on its way to the state STOP.
     fn is_stopping(&self) -> bool {
         let stops = |sequence: &RunningProcedure| sequence.goal == Goal::Stopped;
         matches!(self.mode, MirrorMode::Stopping { .. })
@@ -132,7 +139,8 @@ impl Mirror {
         if let (MirrorMode::Fencing { .. }, Some(start), true) =
             (&self.mode, &mut self.runner.start_after_cleaning, stops)
         {
-            // Cleaning up after an earlier run goes on, and now ends in STOP.
+            // The module is still cleaning up after an earlier run of the daemon. Let the cleanup
+            // continue, but make it end in STOP.
             *start = false;
             self.runner.pending = None;
             return self.persist(
@@ -144,7 +152,7 @@ impl Mirror {
         if matches!(command, ModuleCommand::Start | ModuleCommand::Second { .. })
             && self.leaving.take().is_some()
         {
-            let text = "start is ordered: this node stays".to_owned();
+            let text = "a start was requested, so the pending stop is cancelled".to_owned();
             return self.notify(EventKind::Message(text), out);
         }
         if matches!(command, ModuleCommand::Stop | ModuleCommand::ForceStop) {
@@ -155,14 +163,14 @@ impl Mirror {
             if script::is_stopped_by(command) && self.promotion == PromotionStage::Starting {
                 self.promotion = PromotionStage::StopRequested;
             }
-            return self.put_off(now, command, by);
+            return self.defer_command(now, command, by);
         }
         if !self.stays(now, command, &by, out) {
             self.obey_now(now, command, by, out);
         }
     }
 
-    /// Carries out an order at once.
+    /// Carries out a command immediately.
     pub(super) fn obey_now(
         &mut self,
         now: Instant,
@@ -179,13 +187,14 @@ impl Mirror {
             self.takeover_failure.script = self.runner.halted.map(str::to_owned);
         }
         match command {
-            // The daemon has been restarted, and goes on where it was.
+            // The module was already started before the daemon restarted, so keep any pending
+            // failback.
             ModuleCommand::Start if was_started && by == Actor::Administrator => {}
             ModuleCommand::Start | ModuleCommand::Prim { .. } | ModuleCommand::Second { .. } => {
-                self.start_anew(&by);
+                self.cancel_failback(&by);
             }
             ModuleCommand::StopStart if by == Actor::Administrator && !is_promoting => {
-                self.start_anew(&by);
+                self.cancel_failback(&by);
             }
             ModuleCommand::Shutdown => {
                 self.failback = self.failback.take().filter(|f| f.then == StopGoal::Stop);
@@ -222,14 +231,15 @@ impl Mirror {
                     self.following.swap_until = Some(now + SWAP_LIMIT);
                 }
             },
-            // Refused above: a mirror has nothing to share.
+            // `refusal` has already refused these commands, because they apply only to farms.
             ModuleCommand::Drain { .. } | ModuleCommand::Undrain => {}
         }
     }
 
-    /// The application is tried again, in place of a failback. An administrator who orders that has
-    /// looked at the failure.
-    pub(super) fn start_anew(&mut self, by: &Actor) {
+    /// Cancels a pending failback, because this node will try to start the application again. If an
+    /// administrator requested the start, the recorded failure is also cleared, because the
+    /// administrator has presumably dealt with it.
+    pub(super) fn cancel_failback(&mut self, by: &Actor) {
         self.is_second_attempt = self.failback.take().is_some();
         if *by == Actor::Administrator {
             self.takeover_failure = Default::default();
@@ -252,7 +262,7 @@ impl Mirror {
         self.search = RoleSearch {
             requested,
             discovering_until: now + self.settings.pulse * DISCOVERY_PULSES,
-            heir: self.search.heir,
+            lost_primary_in_sync: self.search.lost_primary_in_sync,
             ..RoleSearch::default()
         };
         self.no_address = None;
@@ -261,10 +271,10 @@ impl Mirror {
         if matches!(self.mode, MirrorMode::Waiting(_)) {
             return self.evaluate(now, out);
         }
-        // Stay in WAIT until the checks have looked.
+        // Stay in WAIT until the checks have evaluated their rules.
         self.runner.held = self.runner.holds.then_some(WaitReason::Transition);
         self.transition(now, MirrorMode::Starting, StateReason::Start, out);
-        // The first step of the start carries this change.
+        // The first step of the start procedure writes this change to the record.
         self.runner.application_change(false);
         self.begin(now, self.start_procedure(), out);
     }
@@ -312,7 +322,8 @@ impl Mirror {
                 let hands_over = clean && self.settings.procedure_options.replicated;
                 hands_over.then_some(StoppingSecondary { link, ends: None })
             }
-            // The stop scripts may need barriers.
+            // The stop scripts may issue barriers (such as `fsync`). A barrier cannot complete
+            // until the deferred generation is recorded.
             MirrorMode::Promoting { .. } if self.deferred.is_some() => {
                 Some(StoppingSecondary { link: self.need_generation(now), ends: None })
             }
@@ -339,7 +350,8 @@ impl Mirror {
             out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
         }
         if matches!(self.mode, MirrorMode::Fencing { .. }) {
-            // Fencing kills everything already: only end in STOP.
+            // Fencing already kills everything. It is enough to make the module go to STOP
+            // afterwards.
             self.runner.pending =
                 Some(DeferredRequest::Command(ModuleCommand::Stop, Actor::Administrator));
             return;
@@ -370,7 +382,7 @@ impl Mirror {
         self.begin(now, procedure::restart(state), out);
     }
 
-    /// A sequence that stopped everything has ended.
+    /// Enters WAIT after a procedure has stopped everything.
     pub(super) fn stopped_to_wait(
         &mut self,
         now: Instant,

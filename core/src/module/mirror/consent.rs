@@ -1,4 +1,7 @@
-//! Consent: what this node answers a peer that wants to begin a generation without it.
+//! Replies to the peer's claims.
+//!
+//! A *claim* is the peer's request to begin a new generation of the data without this node. Before
+//! this node *consents*, it durably records that its own copy is outdated.
 
 use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose};
 use crate::{
@@ -16,23 +19,23 @@ use crate::{
 impl Mirror {
     pub(super) fn claimed(&mut self, now: Instant, claim: &Claim, out: &mut Out<MirrorAction>) {
         let nonce = claim.nonce;
-        // The peer may have given up a claim that the network delayed: believe it only if the
-        // peer's heartbeats agree, and otherwise keep it for the next heartbeat. The peer repeats a
-        // claim until it is answered or given up.
+        // A claim may arrive so late that the peer has already abandoned it. Therefore accept a
+        // claim only if the peer's heartbeats confirm it. Otherwise keep the claim until the next
+        // heartbeat. The peer repeats a claim until it receives a reply or abandons the claim.
         let summary = self.peer.summary.as_ref();
-        // A claim whose generation was begun, or passed over, needs no answer any more: this copy
-        // may follow that very generation by now.
+        // Ignore the claim if the peer has already begun the claimed generation or a later one.
+        // This node may even be replicating that generation by now.
         let reached = summary.and_then(|b| b.lineage.current).map_or(0, |current| current.number);
         if claim.generation.number <= reached {
             return;
         }
-        let stands = summary.is_some_and(|b| b.wanting || b.serving);
-        if !stands {
+        let is_confirmed = summary.is_some_and(|b| b.wanting || b.serving);
+        if !is_confirmed {
             self.peer.early = Some(claim.clone());
             return;
         }
-        // While this copy moves on to another generation it cannot be compared: wait for the
-        // repetition.
+        // The copies cannot be compared while the local record is advancing to another generation.
+        // Wait until the peer repeats the claim.
         if claim.promote && !claim.forced && self.runner.record_writer.advances() {
             return;
         }
@@ -42,7 +45,8 @@ impl Mirror {
             return;
         }
         if let MirrorMode::Acquiring { from, .. } = self.mode {
-            // Both nodes ask at once: the one with the lower id goes first.
+            // Both nodes are trying to become primary, and the peer has priority (normally because
+            // its id is lower).
             out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
             self.give_up(now, from, WaitReason::PeerNotReady, out);
         }
@@ -55,7 +59,7 @@ impl Mirror {
             self.transition(
                 now,
                 MirrorMode::Secondary { data },
-                StateReason::PrimaryGoesOnAlone,
+                StateReason::PrimaryContinuesAlone,
                 out,
             );
         }
@@ -65,15 +69,17 @@ impl Mirror {
             .record_writer
             .pending()
             .any(|p| matches!(p, MirrorRecordPurpose::Consent { .. }));
-        let settled = !self.record_changes() && !consistent;
-        // Without a witness the peer goes on beside a silent node, whose record is not changed
-        // either. A node that cannot write its record must not hold the peer for longer.
-        let unable = self.settings.policy != PolicyKind::Lease
+        let is_recorded = !self.record_changes() && !consistent;
+        // If this node cannot write its record and there is no witness, it consents without the
+        // write. This adds no risk: if this node were dead, the peer would continue anyway, and the
+        // record would be unchanged too. A broken state disk must not delay the peer for longer
+        // than a dead node would.
+        let cannot_record = self.settings.policy != PolicyKind::Lease
             && self.storage.health_of(StorageTarget::StateDisk) != StorageHealth::Healthy;
-        if mutant::active(Mutant::ConsentBeforeDurable) || settled || unable {
+        if mutant::active(Mutant::ConsentBeforeDurable) || is_recorded || cannot_record {
             out.push(MirrorAction::ClaimAnswer { nonce, verdict });
         }
-        if !settled && !pending {
+        if !is_recorded && !pending {
             self.persist(vec![RecordChange::Outdated], MirrorRecordPurpose::Consent { nonce }, out);
         }
     }
@@ -107,10 +113,10 @@ impl Mirror {
             Relation::Same if behind => ClaimDecision::RefusedLineage,
             Relation::Same | Relation::RemoteNewer => ClaimDecision::Granted,
             _ if !self.settings.procedure_options.replicated => ClaimDecision::Granted,
-            // Writes that only this node holds cannot be read now: only an administrator may give
-            // them up.
+            // This node may have the only copy of some writes, although that copy is unavailable
+            // now. Only an administrator may discard those writes.
             _ if self.misses_its_data() => ClaimDecision::RefusedLineage,
-            // This copy is not consistent, and the peer's is.
+            // The local copy is not consistent, but the peer's copy is.
             _ if local.copy != CopyState::Consistent
                 && summary.lineage.copy == CopyState::Consistent =>
             {
@@ -120,8 +126,8 @@ impl Mirror {
         }
     }
 
-    /// Answers the claim, now that it is durable that this copy is outdated. Without a witness it
-    /// is answered too if that could not be written.
+    /// Replies to the claim after the local copy has been durably recorded as outdated. Without a
+    /// witness, the reply is also sent if that write failed.
     pub(super) fn consented(&mut self, nonce: u64, out: &mut Out<MirrorAction>) {
         // This node may have been promoted since the claim arrived.
         let verdict =

@@ -1,9 +1,12 @@
-//! Defers the generation of a promotion, so that a peer with equal data can still take over if the
-//! application's start breaks this node's disk.
+//! Delays the start of a new generation when this node is promoted. A new generation makes the
+//! peer's copy outdated, so that the peer can no longer take over. The delay matters if the
+//! application's start breaks this node's disk, because a peer with the same data can then still
+//! take over.
 //!
-//! The data path opens with its barriers held. The generation is put on record at the first
-//! barrier, or when the start ends, in the same way as after the loss of a secondary: only after
-//! new probes have succeeded. Until then the peer holds every acknowledged write.
+//! The data path opens with its barriers (such as `fsync`) blocked, so the peer still holds every
+//! acknowledged write. The generation is recorded at the first barrier or when the application has
+//! started, whichever comes first. Before that, new probes of the local disks must succeed. The
+//! same probes are required after the loss of a secondary.
 //!
 //! Source: docs/adr/0017-storage-health.md
 
@@ -15,17 +18,18 @@ use crate::{
     time::Instant,
 };
 
-/// The generation of a promotion that is not on record yet.
+/// The state of a new generation that a promotion has deferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum DeferredGeneration {
-    /// Nothing waits for it.
+    /// Nothing is waiting for the generation yet.
     Unneeded(Generation),
-    /// It is being put on record.
+    /// The generation is being recorded.
     Needed,
 }
 
 impl Mirror {
-    /// Decides when the generation of a promotion begins. `before` must be recorded with it.
+    /// Decides whether the generation of a promotion begins immediately or is deferred. `before`
+    /// holds the changes that must be recorded together with the generation.
     pub(super) fn plan_generation(
         &mut self,
         generation: Generation,
@@ -41,8 +45,9 @@ impl Mirror {
         if defers { GenerationStart::Deferred } else { GenerationStart::AtOnce }
     }
 
-    /// Whether the peer is available and has the whole of this node's generation. Its copy may be
-    /// outdated, because it has consented to this promotion.
+    /// Returns whether the peer is available and has all data of this node's generation. This can
+    /// be true even if the peer's copy is recorded as outdated, because the peer records that state
+    /// when it consents to this promotion.
     fn peer_has_equal_copy(&self) -> bool {
         let own = &self.runner.record_writer.durable().lineage;
         let is_equal = |theirs: &Lineage| {
@@ -52,7 +57,8 @@ impl Mirror {
         self.peer_is_available() && self.summary().is_some_and(|summary| is_equal(&summary.lineage))
     }
 
-    /// Whether the peer can take over because nothing has been acknowledged since the promotion.
+    /// Returns whether the peer can still take over. That requires that no write has been
+    /// acknowledged since the promotion.
     pub(super) fn peer_can_take_back(&self) -> bool {
         let untouched = match self.deferred {
             Some(DeferredGeneration::Unneeded(_)) => true,
@@ -62,7 +68,7 @@ impl Mirror {
         untouched && self.peer_has_equal_copy()
     }
 
-    /// Whether barriers of the application wait for a new generation.
+    /// Returns whether the application's barriers are blocked until a new generation is recorded.
     pub(super) fn awaits_generation(&self) -> bool {
         match self.mode {
             MirrorMode::Promoting { .. } => self.deferred == Some(DeferredGeneration::Needed),
@@ -70,8 +76,8 @@ impl Mirror {
         }
     }
 
-    /// Begins a deferred generation. Returns how far the secondary is for the mode that follows the
-    /// promotion.
+    /// Starts to record the deferred generation, if there is one. Returns the secondary's state,
+    /// which the caller stores in the next mode.
     pub(super) fn need_generation(&mut self, now: Instant) -> SecondaryProgress {
         if let Some(DeferredGeneration::Unneeded(generation)) = self.deferred {
             self.deferred = Some(DeferredGeneration::Needed);

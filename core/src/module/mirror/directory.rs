@@ -1,9 +1,10 @@
-//! What is known of the replicated directories before a data path opens them.
+//! Tracks whether the replicated directories are usable, before the data path opens them.
 //!
-//! A refusal holds until its cause is gone: while it stands this node becomes neither primary nor
-//! secondary, whatever else it waits for, and it looks again every few seconds.
+//! While the directories are unusable, this node becomes neither primary nor secondary, whatever
+//! its role would otherwise be. The node checks the directories again every few seconds, until the
+//! cause is gone.
 
-use super::{Mirror, MirrorAction, trouble::PATIENT_PERIOD};
+use super::{Mirror, MirrorAction, trouble::SLOW_RETRY_PERIOD};
 use crate::{
     effect::Outcome,
     generation::{CopyState, Lineage},
@@ -13,25 +14,27 @@ use crate::{
     time::Instant,
 };
 
-/// What the last check found.
+/// The result of the last check of the replicated directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum DirectoryCheck {
-    /// They can be used.
+    /// The directories are usable.
     #[default]
     Usable,
-    /// They cannot be used: why, and what to do.
+    /// The directories are not usable. The text gives the reason and the remedy.
     Refused(String),
-    /// They do not hold the copy that the record tells of, but another, an older or an empty one:
-    /// fit to be overwritten by the other node, and for nothing else without an administrator.
+    /// The directories do not hold the copy that the record describes. They hold a different or
+    /// older copy, or are empty. The peer may overwrite their content, but any other use needs an
+    /// administrator.
     Foreign(String),
-    /// The start has failed before it came to `prestart` and to the directories, for this reason.
+    /// The start failed early, so `prestart` did not run and the directories were not checked. The
+    /// text gives the reason.
     Unreached(String),
 }
 
 impl Mirror {
-    /// Notes the result of a check. Returns whether it must be acted on: the directories can be
-    /// used, or the reason against it is a new one.
-    pub(super) fn directory_looked_at(&mut self, outcome: &Outcome) -> bool {
+    /// Stores the result of a check. Returns whether the caller must act. The result is `false`
+    /// only if the directories are still unusable for the same reason as before.
+    pub(super) fn directory_checked(&mut self, outcome: &Outcome) -> bool {
         let found = match outcome {
             Outcome::Failed(error) => DirectoryCheck::Refused(error.clone()),
             Outcome::Foreign(text) => DirectoryCheck::Foreign(text.clone()),
@@ -42,10 +45,10 @@ impl Mirror {
         changed
     }
 
-    /// Checks unusable directories or missing network interfaces again, if that is due. Returns
-    /// whether it does.
-    pub(super) fn looks_again(&mut self, now: Instant, out: &mut Out<MirrorAction>) -> bool {
-        let again = self.runner.since.max(self.prepare_at) + PATIENT_PERIOD;
+    /// If the directories were unusable or a network interface was missing, starts a new check when
+    /// one is due. Returns whether a check was started.
+    pub(super) fn recheck_if_due(&mut self, now: Instant, out: &mut Out<MirrorAction>) -> bool {
+        let again = self.runner.since.max(self.prepare_at) + SLOW_RETRY_PERIOD;
         let usable = self.directory == DirectoryCheck::Usable;
         if usable && self.no_address.is_none() || now < again || !self.is_healthy() {
             return false;
@@ -60,9 +63,9 @@ impl Mirror {
         true
     }
 
-    /// Turns a decision that the directories or network interfaces do not allow into waiting, and
-    /// names them as the reason.
-    pub(super) fn as_far_as_possible(&self, decision: Decision) -> Decision {
+    /// Returns `decision` if the disks, the directories and the network interfaces allow it.
+    /// Otherwise returns a decision to wait, which names the obstacle.
+    pub(super) fn limit_to_possible(&self, decision: Decision) -> Decision {
         if let Some(reason) = self.storage_wait() {
             return Decision::Wait(reason);
         }
@@ -72,7 +75,7 @@ impl Mirror {
         {
             return Decision::Wait(WaitReason::Address(error.clone()));
         }
-        let decision = self.minding_snapshots(decision);
+        let decision = self.adjust_for_snapshots(decision);
         match (&self.directory, decision) {
             (DirectoryCheck::Refused(error) | DirectoryCheck::Unreached(error), _) => {
                 Decision::Wait(WaitReason::Volume(error.clone()))
@@ -85,7 +88,8 @@ impl Mirror {
         }
     }
 
-    /// History of this copy: the durable record, corrected by what this run of the daemon knows.
+    /// Returns the history of the local copy. The history comes from the durable record, and is
+    /// corrected with facts that the daemon has only in memory.
     pub(super) fn lineage(&self) -> Lineage {
         let record = self.runner.record_writer.durable();
         let mut lineage = record.lineage.clone();
@@ -101,12 +105,13 @@ impl Mirror {
         lineage
     }
 
-    /// Whether the directories hold another copy than the record tells of.
+    /// Returns whether the content of the directories is not the copy that the record describes.
     pub(super) fn holds_foreign_data(&self) -> bool {
         matches!(self.directory, DirectoryCheck::Foreign(_))
     }
 
-    /// Whether the record tells of a whole copy that the directories do not hold.
+    /// Returns whether the record describes a complete copy, but that copy is not available in the
+    /// directories.
     pub(super) fn misses_its_data(&self) -> bool {
         self.copy_is_out_of_reach() && self.runner.record_writer.durable().lineage.copy.is_whole()
     }
@@ -116,8 +121,8 @@ impl Mirror {
         self.directory != DirectoryCheck::Usable || lost || self.is_restored()
     }
 
-    /// Whether everything that this node received as secondary is still there, on disk or in
-    /// memory.
+    /// Returns whether this node still has everything that it received as secondary, either on disk
+    /// or in memory.
     fn follows_live(&self) -> bool {
         use super::MirrorMode::{Acquiring, Joining, Promoting, Secondary, Stopping};
         match self.mode {

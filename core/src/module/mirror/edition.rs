@@ -1,10 +1,13 @@
-//! Recognises a node that was restored from a snapshot of the whole machine.
+//! Detects a node that was restored from a snapshot of the whole machine.
 //!
-//! Such a node has an older copy together with the records that fit it, so nothing on the node
-//! itself tells. Its peer does: each node has an *edition* in its record, which it raises while
-//! data change, and the peer remembers the highest one that it has heard. A node raises its edition
-//! only after the peer has echoed it, so a restored node never catches up by itself. Its edition
-//! jumps ahead only when a resync has compared everything.
+//! A restored node has an old copy of the data together with matching old records, so the node
+//! cannot detect the restore alone. Its peer can. Each node's record contains a counter called the
+//! *edition*, which the node increments while the data change. The peer remembers the highest
+//! edition that it has received, and echoes that edition in heartbeats.
+//!
+//! A node increments its edition only after the peer has echoed the current value, so the edition
+//! of a restored node never catches up automatically. The restored node's edition jumps ahead only
+//! after a resync has compared all data.
 
 use std::time::Duration;
 
@@ -28,38 +31,42 @@ use crate::{
     time::Instant,
 };
 
-/// Least time between two editions while data change. It is shorter than the time for which a
-/// dirty region is kept, so an edition follows each change before its region is forgotten.
+/// The minimum time between two editions while the data change. A dirty region is kept for longer
+/// than this time. After every change, a new edition is therefore created before the change's
+/// region is cleared.
 const EDITION_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) const RESTORED: &str = "this node was restored from a snapshot or backup and has old \
-    data: it is resynchronised once the other node runs (if that one waits too: `havre prim -m AM` \
-    there; only if no other copy is left: `havre prim --force -m AM` here)";
+    data; it will be resynchronised once the other node is primary. If the other node is \
+    waiting too, run `havre prim -m NAME` on the other node. Only if no other copy is left, \
+    run `havre prim --force -m NAME` on this node";
 
-/// What a node knows of editions beyond its record.
+/// The state of the editions that is kept only in memory.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct EditionWatch {
-    /// The highest edition that was heard of the peer in this run.
+    /// The highest edition that the peer has reported for itself in this run.
     heard: u64,
     /// The highest edition of this node that the peer has echoed in this run.
     echoed: u64,
-    /// The role and the stream position at the last edition of a primary, and its time.
+    /// The situation in which this primary created its last edition: its mode, the state of its
+    /// secondary, and the stream position. `last_at` holds the time of that edition.
     last: Option<(MirrorModeKind, SecondaryProgress, Seq)>,
     last_at: Instant,
-    /// Before this moment a write that has failed is not tried again.
+    /// The earliest time at which a failed write of the editions is retried.
     retry_at: Instant,
-    /// The resync under way compares everything.
+    /// Whether the running resync compares all data.
     pub(super) compares_all: bool,
 }
 
 impl Mirror {
-    /// What heartbeats say.
+    /// Returns the editions to send in heartbeats.
     pub(super) fn editions(&self) -> Editions {
         let durable = self.runner.record_writer.durable().editions;
         Editions { own: durable.own, peer: durable.peer.max(self.edition.heard) }
     }
 
-    /// Whether the peer has heard a later edition of this node than its record has.
+    /// Returns whether this node was restored from a snapshot. That is the case if the peer echoes
+    /// an edition that is later than the edition in the local record.
     pub(super) fn is_restored(&self) -> bool {
         let record = self.runner.record_writer.durable();
         self.edition.echoed > record.editions.own
@@ -67,24 +74,28 @@ impl Mirror {
             && !mutant::active(Mutant::SnapshotNotNoticed)
     }
 
-    /// Whether the peer tells an earlier edition than it has told before.
+    /// Returns whether the peer was restored from a snapshot. That is the case if the edition that
+    /// the peer reports for itself has decreased.
     pub(super) fn peer_is_restored(&self) -> bool {
-        let told = self.summary().map(|summary| summary.editions.map_or(0, |told| told.own));
-        told.is_some_and(|told| told < self.editions().peer)
+        let reported =
+            self.summary().map(|summary| summary.editions.map_or(0, |reported| reported.own));
+        reported.is_some_and(|reported| reported < self.editions().peer)
             && !mutant::active(Mutant::SnapshotNotNoticed)
     }
 
-    /// Whether the dirty regions of the two nodes may not cover every difference.
+    /// Returns whether a resync must compare all data, because the dirty regions of the two nodes
+    /// may not cover every difference.
     pub(super) fn must_compare_all(&self) -> bool {
         self.is_restored() || self.peer_is_restored()
     }
 
-    /// Corrects the decision of a waiting node if one of the two nodes was restored.
-    pub(super) fn minding_snapshots(&self, decision: Decision) -> Decision {
+    /// Corrects the decision of a waiting node if either node was restored from a snapshot.
+    pub(super) fn adjust_for_snapshots(&self, decision: Decision) -> Decision {
         let own = &self.runner.record_writer.durable().lineage;
-        let speaks = self.summary().is_some_and(|summary| summary.editions.is_some());
-        // This copy has writes that the peer has lost.
-        let is_ahead = speaks && self.peer_is_restored() && own.copy != CopyState::Inconsistent;
+        let peer_has_editions = self.summary().is_some_and(|summary| summary.editions.is_some());
+        // The local copy has writes that the peer has lost.
+        let is_ahead =
+            peer_has_editions && self.peer_is_restored() && own.copy != CopyState::Inconsistent;
         let peer_has_served = self.summary().is_some_and(|summary| {
             !summary.serving
                 && !summary.wanting
@@ -94,8 +105,9 @@ impl Mirror {
             Decision::Wait(WaitReason::InconsistentCopy) if self.is_restored() => {
                 Decision::Wait(WaitReason::Volume(RESTORED.to_owned()))
             }
-            // The primary runs on old data. Only an administrator may give this copy up: by
-            // `second` here, or by having forced the primary.
+            // The primary is running on old data. Only an administrator may discard the newer local
+            // copy. The administrator must have run `second` on this node, or have forced the peer
+            // to be primary.
             Decision::Follow { generation, quarantine_as } if is_ahead => {
                 if quarantine_as.is_some() || self.search.requested == RequestedRole::Second {
                     Decision::Follow { generation, quarantine_as: own.current.or(quarantine_as) }
@@ -110,7 +122,8 @@ impl Mirror {
         }
     }
 
-    /// The editions of a pair whose copies have just become equal.
+    /// Returns the change that updates the recorded editions after the two copies have become
+    /// equal.
     pub(super) fn editions_in_sync(&mut self) -> RecordChange {
         if self.summary().is_some_and(|summary| summary.editions.is_none()) {
             (self.edition.heard, self.edition.echoed) = (0, 0);
@@ -120,14 +133,14 @@ impl Mirror {
         RecordChange::Editions(Editions { own, ..self.editions() })
     }
 
-    /// Takes the editions of the peer's latest heartbeat.
+    /// Processes the editions in the peer's latest heartbeat.
     pub(super) fn editions_heard(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let Some(told) = self.peer.summary.as_ref().and_then(|summary| summary.editions) else {
+        let Some(reported) = self.peer.summary.as_ref().and_then(|summary| summary.editions) else {
             return;
         };
         let known = self.is_restored();
-        self.edition.heard = self.edition.heard.max(told.own);
-        self.edition.echoed = self.edition.echoed.max(told.peer);
+        self.edition.heard = self.edition.heard.max(reported.own);
+        self.edition.echoed = self.edition.echoed.max(reported.peer);
         if known || !self.is_restored() {
             return;
         }
@@ -148,7 +161,8 @@ impl Mirror {
                 out.push(MirrorAction::Quorum(crate::quorum::QuorumInput::Release));
                 self.give_up(now, from, reason, out);
             }
-            // The snapshot included memory, and the peer has later writes of this generation.
+            // This node is running as primary although the peer has later writes of the same
+            // generation. The snapshot must have included the machine's memory.
             _ if same == Some(Relation::Same) && !forced && self.link().is_some() => {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
@@ -156,12 +170,13 @@ impl Mirror {
         }
     }
 
-    /// Follows every input and every time-out: writes new editions down when that is due.
+    /// Writes new editions to the record when they are due. This function is called after every
+    /// input and every timeout.
     pub(super) fn note_editions(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let idle = self.runner.record_writer.pending().next().is_none();
-        let speaks = self.summary().is_some_and(|summary| summary.editions.is_some());
+        let peer_has_editions = self.summary().is_some_and(|summary| summary.editions.is_some());
         let runs = self.mode.follows() || self.link().is_some();
-        if !(idle && speaks && runs && self.settings.procedure_options.replicated)
+        if !(idle && peer_has_editions && runs && self.settings.procedure_options.replicated)
             || now < self.edition.retry_at
         {
             return;
@@ -170,7 +185,8 @@ impl Mirror {
             (self.runner.record_writer.durable().editions, self.editions());
         let role = self.link().map(|link| (self.mode.kind(), link, self.activity.position));
         let due = match (role, self.edition.last) {
-            // A secondary keeps step with its primary, which knows when data change.
+            // A secondary creates an edition only when its primary does, because the primary knows
+            // when the data change.
             (None, _) => editions.peer > durable.peer,
             (Some(role), Some(last)) if (role.0, role.1) == (last.0, last.1) => {
                 role != last && now >= self.edition.last_at + EDITION_PERIOD
@@ -188,8 +204,8 @@ impl Mirror {
         }
     }
 
-    /// A record of editions could not be written.
-    pub(super) fn editions_not_noted(&mut self, now: Instant) {
+    /// Schedules a retry after the editions could not be written to the record.
+    pub(super) fn editions_write_failed(&mut self, now: Instant) {
         self.edition.last = None;
         self.edition.retry_at = now + EDITION_PERIOD;
     }

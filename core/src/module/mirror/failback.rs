@@ -1,14 +1,15 @@
-//! Failback after a failed start: a node that cannot run the application gives the role back.
+//! Failback after a failed start: a node that cannot run the application returns the primary role
+//! to its peer.
 //!
-//! A promotion outdates the peer before the application starts, and a start script that fails may
-//! have changed data. So the node stops the application, stays the source of the data until the
-//! peer is in sync, and only then stops.
+//! The node cannot simply stop. A promotion makes the peer's copy outdated before the application
+//! starts, and a failed start script may have changed the data. The node therefore stops the
+//! application, resynchronises the peer, and stops the module only when the peer is in sync.
 //!
 //! ```text
-//!   Promoting -- start fails --> Returning -- peer in sync, lost or stuck --> Stopping
+//!   Promoting -- start fails --> FailingBack -- peer in sync, lost or stuck --> Stopping
 //! ```
-//! If the data path itself cannot be opened, nothing was written in the new generation. The node
-//! then retracts that generation, which makes the peer's copy count as complete again.
+//! If the data path could not even be opened, nothing was written in the new generation. The node
+//! then retracts that generation, so that the peer's copy counts as up to date again.
 
 use std::time::Duration;
 
@@ -32,20 +33,21 @@ use crate::{
     time::Instant,
 };
 
-/// How long a failback waits for a peer that makes no progress.
+/// If a resync makes no progress for this long, the failback stops waiting for it.
 const STUCK_LIMIT: Duration = RESYNC_STALL.saturating_mul(2);
 
-/// How far the last promotion has come.
+/// The stage that the last promotion has reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum PromotionStage {
     #[default]
     None,
-    /// The data path is not open yet. `before` is the history without the new generation; a forced
-    /// promotion has none to return to.
+    /// The data path is not open yet. `before` is the lineage without the new generation. It is
+    /// `None` for a forced promotion, which cannot be retracted.
     Opening { before: Option<Lineage> },
     /// The data path is open, and the application is being started.
     Starting,
-    /// The same, and a stop was ordered meanwhile, as by `safekit stop` in a start script.
+    /// The application is being started, and a stop was requested in the meantime, for example by
+    /// `safekit stop` in a start script.
     StopRequested,
 }
 
@@ -55,24 +57,25 @@ impl PromotionStage {
     }
 }
 
-/// A failback that is under way, or that is owed to a peer which was not available.
+/// A failback that is in progress, or that is pending because the peer was not available.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct Failback {
-    /// What this node does afterwards.
+    /// What this node does after the failback.
     pub(super) then: StopGoal,
     /// When the failback began.
     since: Instant,
 }
 
 impl Failback {
-    /// One that ends in STOP.
+    /// Creates a pending failback that ends in STOP.
     pub(super) fn owed(since: Instant) -> Self {
         Self { then: StopGoal::Stop, since }
     }
 }
 
 impl Mirror {
-    /// Whether the peer is started and healthy, and has this node's configuration.
+    /// Returns whether the peer is started and healthy, and has the same configuration as this
+    /// node.
     pub(super) fn peer_is_available(&self) -> bool {
         self.summary()
             .is_some_and(|summary| summary.started && summary.signature == self.settings.signature)
@@ -85,8 +88,8 @@ impl Mirror {
             && !mutant::active(Mutant::NoFailback)
     }
 
-    /// Begins a failback in place of a stop that would leave the peer outdated. Returns whether it
-    /// did.
+    /// Begins a failback instead of a stop if the stop would leave the peer with an outdated copy.
+    /// Returns whether a failback replaces the stop.
     pub(super) fn fails_back(
         &mut self,
         now: Instant,
@@ -99,7 +102,8 @@ impl Mirror {
             && matches!(self.promotion, PromotionStage::Starting | PromotionStage::StopRequested);
         let link = match self.mode {
             MirrorMode::FailingBack { .. } if detected => return true,
-            // The stop follows the failback, without which no node could run the application.
+            // Finish the failback before stopping, because otherwise neither node could run the
+            // application.
             MirrorMode::FailingBack { .. } if *then == StopGoal::Stop => {
                 self.failback = Some(Failback::owed(now));
                 return true;
@@ -127,7 +131,8 @@ impl Mirror {
         true
     }
 
-    /// A stop ends a start that has not opened the data path yet, as in `prestart`.
+    /// Makes a failback pending if the module is stopped while it is starting and the data path is
+    /// not open yet. This can happen during `prestart`, for example.
     pub(super) fn owe_failback_if_starting(&mut self, now: Instant) {
         let is_starting = match self.mode {
             MirrorMode::Starting => true,
@@ -139,7 +144,8 @@ impl Mirror {
         }
     }
 
-    /// A forced stop cannot wait for a failback, so that follows the stop.
+    /// Makes a failback pending if a forced stop interrupts a promotion or a failback. A forced
+    /// stop cannot wait, so the failback runs after the stop.
     pub(super) fn owe_failback_if_promoting(&mut self, now: Instant) {
         let takes_over = matches!(self.mode, MirrorMode::Promoting { .. });
         let is_owed =
@@ -148,7 +154,7 @@ impl Mirror {
         self.promotion = PromotionStage::None;
     }
 
-    /// Whether a stopped node is started only to hand its data over.
+    /// Returns whether this node starts only to resynchronise the peer, and stops again afterwards.
     pub(super) fn starts_for_failback(&self) -> bool {
         self.failback.as_ref().is_some_and(|failback| failback.then == StopGoal::Stop)
     }
@@ -169,7 +175,7 @@ impl Mirror {
         self.transition(now, MirrorMode::FailingBack { link }, StateReason::Failback, out);
     }
 
-    /// Whether the peer waits for data that only this node has.
+    /// Returns whether the peer is waiting for data that only this node has.
     fn peer_waits_for_data(&self) -> bool {
         let own = &self.runner.record_writer.durable().lineage;
         self.summary().is_some_and(|summary| {
@@ -183,14 +189,16 @@ impl Mirror {
         })
     }
 
-    /// Lets a waiting node that cannot set the virtual address become the source for its peer.
+    /// Makes a failback pending if the peer is waiting for this node's data. This node can then
+    /// resynchronise the peer, even though it cannot add the virtual IP address.
     pub(super) fn offers_data(&mut self, now: Instant, then: StopGoal) {
         if self.failback.is_none() && self.can_fail_back() && self.peer_waits_for_data() {
             self.failback = Some(Failback { then, since: now });
         }
     }
 
-    /// Follows every input and every time-out.
+    /// Starts, ends or cancels the failback, depending on the current state. This function is
+    /// called after every input and every timeout.
     pub(super) fn pursue_failback(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.is_second_attempt &=
             !matches!(self.mode, MirrorMode::Joining | MirrorMode::Primary { .. });
@@ -203,11 +211,13 @@ impl Mirror {
             }
             MirrorMode::FailingBack { link } if idle => {
                 let moved = self.resync_advanced_at().unwrap_or(failback.since).max(failback.since);
-                // A node that would only stop has nothing better to do than to wait.
+                // If this node is going to STOP after the failback anyway, it waits for the resync
+                // without a time limit.
                 let stuck = now.since(moved) >= STUCK_LIMIT && failback.then != StopGoal::Stop;
                 if link == SecondaryProgress::InSync || stuck || !self.peer_is_started() {
                     let then = failback.then.clone();
-                    // A peer that was lost meanwhile gets the data when it returns.
+                    // If the peer was lost in the meantime, the failback stays pending until the
+                    // peer returns.
                     let owed = !self.peer_is_started() && then == StopGoal::Stop;
                     self.failback = self.failback.take().filter(|_| owed);
                     self.hands_back = link == SecondaryProgress::InSync;
@@ -219,10 +229,11 @@ impl Mirror {
         }
     }
 
-    /// Follows every input and every time-out.
+    /// Writes failed takeovers and unfinished work to the record, for the next run of the daemon.
+    /// This function is called after every input and every timeout.
     pub(super) fn note_reminders(&mut self, out: &mut Out<MirrorAction>) {
         if matches!(self.mode, MirrorMode::Primary { .. }) {
-            // Under `onstartfailure="ignore"` a node is primary although its start has failed.
+            // With `onstartfailure="ignore"`, a node is primary even if its start script failed.
             self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
         }
         let unfinished =
@@ -236,12 +247,13 @@ impl Mirror {
         self.summary().is_some_and(|summary| summary.state != State::Stop)
     }
 
-    /// Restarts the time limit when a node has become primary only for a failback.
+    /// Restarts the time limit of the failback. This function is called when this node has become
+    /// primary only to resynchronise the peer.
     pub(super) fn failback_begins(&mut self, now: Instant) {
         self.failback.iter_mut().for_each(|failback| failback.since = now);
     }
 
-    /// Takes back the generation of a promotion whose data path never opened.
+    /// Retracts the new generation if the promotion failed before the data path was open.
     pub(super) fn retract(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let PromotionStage::Opening { before: Some(before) } = std::mem::take(&mut self.promotion)
         else {
@@ -252,7 +264,8 @@ impl Mirror {
         }
         self.persist(vec![RecordChange::Retract(before)], MirrorRecordPurpose::Note, out);
         if self.peer.alive {
-            // The peer has promised this node to wait, and needs time to take the role after that.
+            // Delay the next attempt, so that the peer has time to take over. The peer cannot do so
+            // immediately, because it promised to wait for this node.
             self.prepare_at = now + self.settings.timeout.max(SWAP_LIMIT / 4) * 2;
         }
     }

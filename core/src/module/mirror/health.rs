@@ -1,14 +1,18 @@
-//! Acts on storage health: what a node with a failed or hanging disk gives up, and what it must
-//! not begin.
+//! Reacts to the health of the local storage. A node with a failed or hanging disk gives up its
+//! role, or does not take a role.
 //!
-//! | role | stalled | hung or failed |
+//! | role | storage is stalled | storage is hung or has failed |
 //! |---|---|---|
-//! | primary, and the secondary can take over | the verdict changes | it is fenced |
-//! | primary otherwise | the verdict changes; no resync begins | the same |
-//! | secondary | it leaves the pair, so that commits go on | the same; a failed copy is closed |
-//! | waiting | it takes no role | the same, and its peer may go first |
+//! | primary whose secondary can take over | only the verdict changes | the node is fenced |
+//! | any other primary | the verdict changes, and no resync begins | same as stalled |
+//! | secondary | it detaches, so that writes continue | it detaches, and closes a failed copy |
+//! | waiting | it takes no role | it takes no role, and the peer may take priority |
 //!
-//! A node begins a generation, which outdates its peer, only after new probes have succeeded.
+//! The *verdict* tells users whether the application is protected. A secondary *detaches* by
+//! leaving replication.
+//!
+//! A new generation makes the peer's copy outdated. A node therefore begins a generation only after
+//! new probes of its disks have succeeded. The code calls such probes a *proof*.
 
 use std::time::Duration;
 
@@ -31,21 +35,22 @@ use crate::{
     wire::message::MirrorSummary,
 };
 
-/// Time without progress after which a resync counts as stalled.
+/// If a resync makes no progress for this long, it counts as stalled.
 pub(super) const RESYNC_STALL: Duration = Duration::from_secs(30);
-/// Progress in the first moments of a repeated resync counts only if it exceeds the earlier ones.
+/// When a resync restarts, it repeats earlier work. For this long, it therefore counts as making
+/// progress only if it gets further than the earlier attempts.
 const RESYNC_RESTART: Duration = Duration::from_secs(5);
 
-/// What is asked of the quorum once the disks have proved themselves.
+/// A request that will be sent to the quorum when new probes of the disks have succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum AwaitedProof {
-    /// The lease, in order to become primary.
+    /// Request the lease, in order to become primary.
     Promotion { generation: Generation, forced: bool },
-    /// A generation without the secondary.
+    /// Ask for permission to begin a generation without the secondary.
     Standalone(Generation),
 }
 
-/// When a resync last made progress.
+/// Tracks when a resync last made progress.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub(super) struct ResyncWatch {
     advanced_at: Instant,
@@ -53,15 +58,16 @@ pub(super) struct ResyncWatch {
 }
 
 impl Mirror {
-    /// Follows every input and every time-out: probes, and draws the conclusions.
+    /// Acts on the health of the storage and sends the probes that are due. This function is called
+    /// after every input and every timeout.
     pub(super) fn watch_storage(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let limits = self.settings.storage;
         for (target, health) in self.storage.judge(now, &limits) {
             self.report_health(target, health, out);
         }
         self.act_on_health(now, out);
-        self.go_on_after_note(now, out);
-        self.close_without_sick_secondary(now, out);
+        self.continue_after_note(now, out);
+        self.close_without_unhealthy_secondary(now, out);
         self.use_proof(out);
         self.watch_resync(now);
         if self.probes() {
@@ -74,8 +80,9 @@ impl Mirror {
         }
     }
 
-    /// A stopped module leaves its disks alone, so that they can be unmounted. It counts as stopped
-    /// while a new daemon cleans up.
+    /// Returns whether the disks should be probed. A stopped module does not touch its disks, so
+    /// that they can be unmounted. The module also counts as stopped while a restarted daemon is
+    /// cleaning up after its previous run.
     fn probes(&self) -> bool {
         !matches!(self.mode, MirrorMode::Stopped | MirrorMode::Fencing { from: State::Stop })
     }
@@ -89,20 +96,21 @@ impl Mirror {
         self.storage.health() == StorageHealth::Healthy
     }
 
-    /// Whether this node's storage has failed, or has not answered within `disktimeout`.
+    /// Returns whether this node's storage has failed or has not responded within `disktimeout`.
     pub(super) fn has_lost_storage(&self) -> bool {
         self.storage.health() >= StorageHealth::Hung
     }
 
-    /// Whether the application probably waits for a disk. One that runs beside a state disk that
-    /// hangs for good must still be watched.
+    /// Returns whether the application is probably blocked on a disk. A hung state disk does not
+    /// count. That disk may hang indefinitely while the application keeps running, and the checkers
+    /// must still watch the application during that time.
     pub(super) fn disk_stalls(&self) -> bool {
         let data = self.storage.health_of(StorageTarget::DataDisk);
         matches!(data, StorageHealth::Stalled | StorageHealth::Hung)
             || self.storage.health_of(StorageTarget::StateDisk) == StorageHealth::Stalled
     }
 
-    /// Why this node takes no role, if its storage is the reason.
+    /// Returns the reason to wait if the storage prevents this node from taking a role.
     pub(super) fn storage_wait(&self) -> Option<WaitReason> {
         self.storage.impediment().map(|found| WaitReason::Volume(found.to_string()))
     }
@@ -121,14 +129,15 @@ impl Mirror {
         self.notify(kind, out);
     }
 
-    /// Asks the quorum for something that outdates the peer, once new probes have succeeded.
+    /// Starts new probes of the disks, and delays a request to the quorum until the probes succeed.
+    /// Such probes are required for every request that makes the peer's copy outdated.
     pub(super) fn after_proof(&mut self, proof: AwaitedProof) {
         self.proof = Some(proof);
         self.storage.demand_proof();
     }
 
     fn use_proof(&mut self, out: &mut Out<MirrorAction>) {
-        let (stands, input) = match self.proof {
+        let (is_still_needed, input) = match self.proof {
             None => return,
             Some(AwaitedProof::Promotion { generation, forced }) => (
                 matches!(self.mode, MirrorMode::Acquiring { .. } | MirrorMode::Resuming { .. }),
@@ -139,10 +148,10 @@ impl Mirror {
             }
         };
         let proven = self.storage.is_proven() || mutant::active(Mutant::OutdatesWithoutProof);
-        if stands && proven {
+        if is_still_needed && proven {
             out.push(MirrorAction::Quorum(input));
         }
-        if !stands || proven {
+        if !is_still_needed || proven {
             self.proof = None;
         }
     }
@@ -170,7 +179,8 @@ impl Mirror {
             {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
-            // The start or the failback cannot succeed, and the disk is the cause to be named.
+            // The start or the failback cannot succeed. Fence now, so that the disk is reported as
+            // the cause.
             MirrorMode::Promoting { .. } | MirrorMode::FailingBack { .. } if data_failed => {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
@@ -184,7 +194,9 @@ impl Mirror {
                 out.push(MirrorAction::Quorum(QuorumInput::Release));
                 self.give_up(now, State::Wait, reason, out);
             }
-            MirrorMode::Secondary { data: FollowingProgress::Ready } if self.disk_is_sick() => {
+            MirrorMode::Secondary { data: FollowingProgress::Ready }
+                if self.disk_is_unhealthy() =>
+            {
                 self.detach(now, &reason.to_string(), out);
             }
             _ => {}
@@ -192,9 +204,10 @@ impl Mirror {
         self.skip_disk_steps(now, out);
     }
 
-    /// A clean end of the stream waits for the secondary's disk. If that secondary has left because
-    /// it is sick, the wait would only keep the application down.
-    fn close_without_sick_secondary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+    /// Abandons a clean close of the replication stream if the secondary is unhealthy and has
+    /// detached. This node is fenced instead. A clean close waits for the secondary's disk, and
+    /// would only prolong the application's downtime.
+    fn close_without_unhealthy_secondary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let step = self.runner.sequence.as_ref().and_then(RunningProcedure::current);
         let has_left = |summary: &MirrorSummary| {
             (summary.state, summary.phase) == (State::Second, Phase::Transient) && !summary.started
@@ -207,18 +220,21 @@ impl Mirror {
         }
     }
 
-    /// A data path that is merely slow to answer does not make a secondary leave: its primary
-    /// notices by itself if commits wait.
-    fn disk_is_sick(&self) -> bool {
+    /// Returns whether the storage is so unhealthy that a secondary must detach. A data path that
+    /// is merely slow does not count, because the primary itself detects that the application's
+    /// writes are blocked.
+    fn disk_is_unhealthy(&self) -> bool {
         let disks = [StorageTarget::DataDisk, StorageTarget::StateDisk];
         self.has_lost_storage()
             || disks.iter().any(|disk| self.storage.health_of(*disk) != StorageHealth::Healthy)
     }
 
-    /// Lets a fence or a stop go on without the steps that wait for a disk which does not answer.
+    /// Skips the steps that are waiting for an unresponsive disk, so that fencing or a stop can
+    /// continue.
     ///
-    /// That is safe: application and address are gone by then, and a source that has a secondary
-    /// completes no barrier without it. The orders stay queued, and a new role waits behind them.
+    /// Skipping these steps is safe. The application and the virtual IP address are already gone,
+    /// and a primary that has a secondary completes no barrier without that secondary. The skipped
+    /// commands stay queued, and the commands for a new role wait behind them.
     fn skip_disk_steps(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let due: Vec<_> = self.blockable.extract_if(.., |_, from| *from <= now).collect();
         due.into_iter().for_each(|(op, _)| self.completed(now, op, Outcome::Done, out));
@@ -234,7 +250,8 @@ impl Mirror {
         while matches!(self.mode, MirrorMode::Stopping { .. })
             && let Some(step) = self.runner.sequence.as_ref().and_then(RunningProcedure::current)
             && waits(step, self)
-            // A disk that fails every request ends the steps of a stop by itself.
+            // A disk that fails every request does not block the steps, so they need not be
+            // skipped.
             && self.storage.has_stalled_probe(now, &self.settings.storage)
         {
             self.runner.sequence.as_mut().and_then(RunningProcedure::abandon);
@@ -246,7 +263,7 @@ impl Mirror {
         }
     }
 
-    /// Whether the peer holds every acknowledged write, and would take over now.
+    /// Returns whether the peer holds every acknowledged write and would take over now.
     fn has_successor(&self) -> bool {
         let not_outdated = match self.link() {
             Some(SecondaryProgress::InSync) => true,
@@ -263,8 +280,9 @@ impl Mirror {
             })
     }
 
-    /// Takes what the data path has answered to a probe. A secondary that takes nothing off the
-    /// stream is given up as soon as a dead one would be.
+    /// Processes the data path's reply to a probe. If the secondary has stopped receiving the
+    /// replication stream, the primary continues without it. The timeout is the same as for a dead
+    /// secondary.
     pub(super) fn source_reported(
         &mut self,
         now: Instant,
@@ -289,7 +307,7 @@ impl Mirror {
         self.resync_watch = copies.then(|| self.resync_watch.unwrap_or(begun));
     }
 
-    /// Notes the progress of a resync.
+    /// Records the progress of a resync.
     pub(super) fn resync_advanced(&mut self, now: Instant, progress: ResyncProgress) {
         let moved = self.progress.is_none_or(|before| before.bytes_done != progress.bytes_done);
         if let Some(watch) = &mut self.resync_watch
@@ -302,12 +320,14 @@ impl Mirror {
         self.progress = Some(progress);
     }
 
-    /// When the resync that this primary runs or attempts last made progress.
+    /// Returns when this primary last made progress in resynchronising its secondary. Failed
+    /// attempts count as part of the same resync.
     pub(super) fn resync_advanced_at(&self) -> Option<Instant> {
         self.resync_watch.map(|watch| watch.advanced_at)
     }
 
-    /// What this node tells the verdict.
+    /// Returns the problem that this node reports, if there is one. The verdict on the module's
+    /// protection takes this problem into account.
     pub(super) fn impediment(&self, now: Instant) -> Option<Impediment> {
         if self.mode == MirrorMode::Stopped {
             return None;

@@ -1,9 +1,10 @@
-//! Puts off the stop of a synchronised secondary whose primary is being stopped, too.
+//! Delays the stop of an in-sync secondary while its primary is also stopping, so that an
+//! administrator may stop the two nodes in either order.
 //!
-//! The secondary stays until the primary has handed over everything. So the application's last
-//! writes need not wait for the time-out of a lost node, both copies are equal, and no takeover
-//! starts an application that is about to be stopped. Administrators may stop the two nodes in any
-//! order.
+//! The secondary keeps running until the primary has sent all its changes. This has three benefits:
+//! - The application's last writes are not blocked until the secondary has timed out.
+//! - Both copies end up equal.
+//! - No failover starts an application that is about to be stopped.
 
 use std::time::Duration;
 
@@ -16,32 +17,34 @@ use crate::{
     time::Instant,
 };
 
-/// The secondary looks for a stop of its primary during this part of a pulse (1/3): a script that
-/// stops both nodes does not reach them at the same moment.
-const FAREWELL_PARTS: u32 = 3;
-/// Longest time to look for a stop of the primary.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
+/// Before it stops, the secondary waits to see whether its primary stops too, because a script that
+/// stops both nodes does not reach them at the same time. The wait lasts for the heartbeat interval
+/// divided by this number.
+const STOP_DELAY_DIVISOR: u32 = 3;
+/// The longest time that the secondary waits to see whether its primary stops too.
+const STOP_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// An order to stop that is carried out a little later.
+/// A stop command whose execution has been delayed.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct DelayedStop {
     command: ModuleCommand,
     by: Actor,
-    /// When it is carried out if the primary goes on.
+    /// If the primary keeps running, the secondary stops at this time.
     at: Instant,
-    /// When it is carried out if the primary is being stopped, and does not come to an end.
+    /// If the primary is stopping too, the secondary waits for it at most until this time.
     last: Instant,
 }
 
 impl Mirror {
-    /// Whether the primary may still have changes for this copy.
+    /// Returns whether the primary may still send changes to this node.
     fn is_needed(&self) -> bool {
         matches!(self.mode, MirrorMode::Secondary { data: FollowingProgress::Ready })
             && self.runner.sequence.is_none()
             && self.summary().is_some_and(|summary| summary.serving)
     }
 
-    /// Puts off an order to stop, if this node is needed. Returns whether it did.
+    /// Delays a stop command if the primary still needs this node. Returns whether the command was
+    /// delayed.
     pub(super) fn stays(
         &mut self,
         now: Instant,
@@ -58,31 +61,31 @@ impl Mirror {
             _ => return false,
         }
         if self.leaving.is_none() {
-            let text = "stop is ordered: looking whether the primary is being stopped, too";
+            let text = "stop requested: checking whether the primary is stopping too";
             self.notify(EventKind::Message(text.to_owned()), out);
         }
-        let at = now + (self.settings.pulse / FAREWELL_PARTS).min(FAREWELL_MAX);
+        let at = now + (self.settings.pulse / STOP_DELAY_DIVISOR).min(STOP_DELAY_MAX);
         let last = at + self.settings.scripts.nice_stop_timeout;
         let by = by.clone();
         self.leaving.get_or_insert(DelayedStop { command, by, at, last });
         true
     }
 
-    /// When the stop that was put off is carried out, as things stand.
+    /// Returns the time at which the delayed stop will run, given the current state of the primary.
     pub(super) fn leaves_at(&self) -> Option<Instant> {
         let leaving = self.leaving.as_ref()?;
         let stopping = self.summary().is_some_and(|summary| !summary.open);
         Some(if self.is_needed() && stopping { leaving.last } else { leaving.at })
     }
 
-    /// Carries out the stop that was put off, if its time has come or the primary does not need
-    /// this node any more. Returns whether it did.
+    /// Runs the delayed stop if its time has come or the primary no longer needs this node. Returns
+    /// whether the stop was run.
     pub(super) fn stop_if_due(&mut self, now: Instant, out: &mut Out<MirrorAction>) -> bool {
         if self.is_needed() && self.leaves_at().is_none_or(|at| now < at) {
             return false;
         }
         let Some(DelayedStop { command, by, .. }) = self.leaving.take() else { return false };
-        // Something else may have begun or ended a stop meanwhile.
+        // Another stop may have begun or finished in the meantime.
         match (self.refusal(command), self.busy()) {
             (Some(_), _) => return false,
             (None, true) => self.obey(now, command, by, out),

@@ -1,8 +1,10 @@
-//! An application that may have outlived its role.
+//! Handles an application that may still be running although this node is no longer primary.
 //!
-//! Havre kills what scripts have started, but a container or a guest ends only by `stop_prim`.
-//! Until that script has succeeded, the application counts as left over. The record says so, each
-//! new daemon, start and return as secondary repeats the call, and the pair is not protected.
+//! Havre can kill the processes that were started by scripts, but only the script `stop_prim` can
+//! stop a container or a virtual machine. Until that script has succeeded, the application counts
+//! as *left over*. The module's record stores this fact, and the mirror is reported as not
+//! protected. The script is run again whenever the daemon starts, the module starts, or the node
+//! rejoins as secondary.
 
 use super::{Mirror, MirrorAction};
 use crate::{
@@ -20,7 +22,8 @@ impl Mirror {
             && !mutant::active(Mutant::FailedStopForgotten)
     }
 
-    /// A new daemon has killed what it can of an earlier one's application.
+    /// Runs `stop_prim` again if necessary. A restarted daemon calls this function after it has
+    /// killed the application processes from its previous run.
     pub(super) fn end_leftovers(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         if self.has_leftovers() {
             return self.begin(now, procedure::end_leftovers(), out);

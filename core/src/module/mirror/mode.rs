@@ -1,4 +1,4 @@
-//! The modes of a mirror module on one node, and which may follow which.
+//! The modes of a mirror module on one node, and the allowed transitions between them.
 
 use crate::{
     checks::RefusedRepairs,
@@ -25,7 +25,7 @@ pub(super) enum MirrorMode {
         by: Actor,
     },
     Promoting {
-        /// What its stop scripts are told.
+        /// The role that is passed to the stop scripts if the promotion is abandoned.
         from: State,
     },
     Primary {
@@ -34,7 +34,8 @@ pub(super) enum MirrorMode {
     Restarting {
         link: SecondaryProgress,
     },
-    /// The source of the data without an application, until the peer is in sync and takes over.
+    /// The application is stopped, but this node resynchronises the peer so that the peer can take
+    /// over.
     FailingBack {
         link: SecondaryProgress,
     },
@@ -42,10 +43,11 @@ pub(super) enum MirrorMode {
     Secondary {
         data: FollowingProgress,
     },
-    /// `parting` is set on a former primary until its data path has handed over everything.
+    /// The module is stopping. On a former primary, `parting` is set until the data path has sent
+    /// all changes to the secondary.
     Stopping {
         parting: Option<StoppingSecondary>,
-        /// The role that is given up.
+        /// The role that this node is giving up.
         from: State,
     },
     Fencing {
@@ -54,43 +56,45 @@ pub(super) enum MirrorMode {
     },
 }
 
-/// What decides which role a module gets, from its start until it has one.
+/// The facts that help a module to choose its role. They are kept from the start of the module
+/// until a role is chosen.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct RoleSearch {
     pub(super) requested: RequestedRole,
-    /// Until then a peer that was not heard yet may only be slow.
+    /// The time until which this node waits for the peer's first heartbeat.
     pub(super) discovering_until: Instant,
-    /// The primary was lost, and `failover="off"` forbids to take over.
+    /// Whether the primary was lost and `failover="off"` forbids a failover.
     pub(super) failover_off: bool,
-    /// Until then the peer may take the role that this node has handed over.
+    /// The time until which this node waits for the peer to take the role in a switchover.
     pub(super) yield_until: Instant,
-    /// Why the last attempt to become primary failed, while attempts go on.
+    /// The reason why the last attempt to become primary failed. It is kept while the attempts
+    /// continue.
     pub(super) refused: Option<WaitReason>,
-    /// The primary was lost while this copy was in sync, and has not been heard since: what kept
-    /// this node from taking over then may be repaired later.
-    pub(super) heir: bool,
+    /// Whether the primary was lost while this copy was in sync, and has sent no heartbeat since.
+    /// If something prevented the failover at that time, this node may still take over later.
+    pub(super) lost_primary_in_sync: bool,
 }
 
-/// A secondary and its primary.
+/// A secondary's timers for reconnecting and for a switchover.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct Following {
-    /// When to connect again.
+    /// The time at which to reconnect to the primary.
     pub(super) again_at: Option<Instant>,
-    /// How long the primary may take to hand its role over.
+    /// The deadline by which the primary must hand over its role in a switchover.
     pub(super) swap_until: Option<Instant>,
 }
 
-/// How a primary lets its secondary in.
+/// The state that a primary keeps in order to admit its secondary to replication.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct Admission {
-    /// Not before this moment.
+    /// The earliest time for the next attempt to admit the secondary.
     pub(super) again_at: Instant,
     pub(super) op: Option<OpId>,
-    /// The order to go on without the secondary.
+    /// The pending command that tells the data path to continue without the secondary.
     pub(super) standalone_op: Option<OpId>,
 }
 
-/// Kinds of mode, for the table of transitions; the diagram is in `mirror.rs`.
+/// The modes without their data, for the table of transitions. `module/mirror.rs` has a diagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum MirrorModeKind {
     Stopped,
@@ -108,7 +112,7 @@ pub(super) enum MirrorModeKind {
     Fencing,
 }
 
-/// Every transition that can happen; any other is a bug of ours.
+/// The allowed transitions. Any other transition is a bug in Havre.
 const TRANSITIONS: &[(MirrorModeKind, &[MirrorModeKind])] = {
     use MirrorModeKind::{
         Acquiring, FailingBack, Fencing, Joining, Primary, Promoting, Restarting, Resuming,
@@ -132,17 +136,17 @@ const TRANSITIONS: &[(MirrorModeKind, &[MirrorModeKind])] = {
 };
 
 impl MirrorMode {
-    /// Whether another mode may follow this one.
+    /// Returns whether the transition from this mode to `to` is allowed.
     pub(super) fn may_become(&self, to: &Self) -> bool {
         TRANSITIONS.iter().any(|(from, next)| *from == self.kind() && next.contains(&to.kind()))
     }
 
-    /// Whether it is neither stopped nor waiting.
+    /// Returns whether the module is neither stopped nor waiting.
     pub(super) fn runs(&self) -> bool {
         !matches!(self, Self::Stopped | Self::Waiting(_))
     }
 
-    /// The role whose stop scripts run when it ends.
+    /// Returns the role whose stop scripts must run if the module stops in this mode.
     pub(super) fn role(&self) -> State {
         match self {
             Self::Stopped => State::Stop,
@@ -157,7 +161,7 @@ impl MirrorMode {
         }
     }
 
-    /// Whether [`Following`] is kept.
+    /// Returns whether this node acts as a secondary, so that its [`Following`] state is kept.
     pub(super) fn follows(&self) -> bool {
         matches!(
             self,
@@ -165,12 +169,13 @@ impl MirrorMode {
         )
     }
 
-    /// Whether [`Admission`] is kept.
+    /// Returns whether this node may have a secondary, so that its [`Admission`] state is kept.
     pub(super) fn admits(&self) -> bool {
         self.source_link().is_some() || matches!(self, Self::Stopping { .. })
     }
 
-    /// How far the secondary is, if this node is a source that lets one in.
+    /// Returns the state of the secondary, or `None` if this node does not admit a secondary in
+    /// this mode.
     pub(super) fn source_link(&self) -> Option<SecondaryProgress> {
         match self {
             Self::Primary { link } | Self::Restarting { link } | Self::FailingBack { link } => {
@@ -180,12 +185,13 @@ impl MirrorMode {
         }
     }
 
-    /// Whether it ends by itself, once another mode is possible.
+    /// Returns whether a timer periodically checks if the module can leave this mode.
     pub(super) fn evaluates(&self) -> bool {
         matches!(self, Self::Waiting(_) | Self::Resuming { .. })
     }
 
-    /// Repairs that make no sense in this mode. All others wait while something is under way.
+    /// Returns which repairs (restart or switchover) the checks may not request in this mode. Any
+    /// other repair waits until the running procedure has finished.
     pub(super) fn refused(&self) -> RefusedRepairs {
         match self {
             Self::Primary { link } => {
@@ -219,57 +225,60 @@ impl MirrorMode {
     }
 }
 
-/// How far the peer's copy is, as the primary sees it.
+/// The state of the secondary's copy, from the point of view of the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum SecondaryProgress {
     /// No secondary is connected.
     Absent,
     /// The secondary is being resynchronised.
     Admitted,
-    /// The secondary holds everything and barriers wait for it; that is not yet on record.
+    /// The secondary has all data and barriers wait for it, but this is not recorded yet.
     CaughtUp,
-    /// It is on record that the secondary holds everything.
+    /// The record shows that the secondary has all data.
     InSync,
-    /// The secondary is lost. Barriers wait until a generation without it is on record.
+    /// The secondary is lost. Barriers are blocked until a generation without the secondary has
+    /// been recorded.
     PeerLost,
 }
 
 impl SecondaryProgress {
-    /// What a primary is called beside such a secondary.
+    /// Returns the state that the primary shows: PRIM if the secondary is in sync, and ALONE
+    /// otherwise.
     pub(super) fn role(self) -> State {
         if self == Self::InSync { State::Prim } else { State::Alone }
     }
 }
 
-/// What a primary that is being stopped knows of its secondary.
+/// The state of the secondary while the primary is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct StoppingSecondary {
     pub(super) link: SecondaryProgress,
-    /// When barriers stop waiting for the secondary, which is lost.
+    /// If the secondary is lost, the time at which barriers stop waiting for it.
     pub(super) ends: Option<Instant>,
 }
 
 impl StoppingSecondary {
-    /// Whether barriers of the application wait for the secondary.
+    /// Returns whether the application's barriers wait for the secondary.
     pub(super) fn binds(self) -> bool {
         matches!(self.link, SecondaryProgress::CaughtUp | SecondaryProgress::InSync)
     }
 
-    /// The secondary is lost: barriers wait for it until `at` at most.
+    /// Makes barriers stop waiting for the lost secondary no later than `at`.
     pub(super) fn ends_by(&mut self, at: Instant) {
         self.ends = Some(self.ends.map_or(at, |ends| ends.min(at)));
     }
 }
 
-/// How far this copy is, as the secondary sees it.
+/// The state of the local copy, from the point of view of the secondary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum FollowingProgress {
     /// This copy is being resynchronised.
     Following,
-    /// This copy equals the primary's, which is being made durable.
+    /// This copy equals the primary's copy, and that fact is being written to the record.
     Adopting,
-    /// This copy is in sync, and may take over.
+    /// This copy is in sync, so this node may take over.
     Ready,
-    /// The data path is cut, but nothing is known to have been acknowledged without this copy.
+    /// The replication stream is disconnected. As far as this node knows, this copy still holds
+    /// every acknowledged write.
     Detached,
 }

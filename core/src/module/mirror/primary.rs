@@ -1,10 +1,12 @@
-//! ALONE and PRIM: letting the secondary in, going on without it, handing over, fencing.
+//! The behaviour of a primary (the states ALONE and PRIM). The primary admits its secondary,
+//! continues standalone when the secondary is lost, and hands over its role in a switchover. It
+//! also fences itself when it may no longer run the application.
 
 use std::time::Duration;
 
 use super::{
     FOLLOW_PERIOD, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, SecondaryProgress,
-    health::AwaitedProof, mode::StoppingSecondary, trouble::PATIENT_PERIOD,
+    health::AwaitedProof, mode::StoppingSecondary, trouble::SLOW_RETRY_PERIOD,
 };
 use crate::{
     effect::{AddressRequest, Effect, ModuleCommand, VolumeRequest},
@@ -24,12 +26,12 @@ use crate::{
     time::Instant,
 };
 
-/// How long barriers of an application that is being stopped wait for a secondary that was stopped
-/// before it.
-const PARTED: Duration = Duration::from_secs(2);
+/// If the secondary stops while the application is still stopping, the application's barriers (such
+/// as `fsync`) wait this long for the secondary.
+const STOPPED_SECONDARY_WAIT: Duration = Duration::from_secs(2);
 
-/// How long a fence or `forcestop` waits for the end of killed processes while a disk hangs. They
-/// cannot end before the disk answers, but they run no more code either.
+/// If a disk hangs, fencing and `forcestop` wait this long for killed processes to exit. Such
+/// processes cannot exit until the disk responds, but they also run no more code.
 pub(super) const KILL_LIMIT: Duration = Duration::from_secs(1);
 
 impl Mirror {
@@ -40,7 +42,8 @@ impl Mirror {
         }
     }
 
-    /// The secondary for which barriers wait while the application is being stopped.
+    /// Returns the state of the secondary if this primary is stopping and barriers still wait for
+    /// the secondary.
     fn parting(&mut self) -> Option<&mut StoppingSecondary> {
         match &mut self.mode {
             MirrorMode::Stopping { parting, .. } => {
@@ -50,7 +53,7 @@ impl Mirror {
         }
     }
 
-    /// When barriers of an application that is being stopped give up a lost secondary.
+    /// Returns the end of the wait for a secondary that was lost while the application is stopping.
     pub(super) fn parts_at(&self) -> Option<Instant> {
         match &self.mode {
             MirrorMode::Stopping { parting, .. } => parting.and_then(|parting| parting.ends),
@@ -83,7 +86,7 @@ impl Mirror {
         }
     }
 
-    /// A heartbeat of the peer arrived while this node is primary.
+    /// Handles a heartbeat from the peer while this node is primary.
     pub(super) fn secondary_heard(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let (Some(link), Some(summary)) = (self.link(), self.summary()) else { return };
         if summary.serving {
@@ -95,18 +98,19 @@ impl Mirror {
             == Relation::Same
             && summary.lineage.copy == CopyState::Consistent
             && summary.lineage.peer_in_sync;
-        // Marks cover every difference only between copies with a common history.
+        // The dirty regions cover every difference only if the copies have a common history.
         let related = matches!(
             compare(&self.runner.record_writer.durable().lineage, &summary.lineage),
             Relation::Same | Relation::LocalNewer
         ) && summary.lineage.current.is_some();
         let full = summary.full_resync || self.full_resync || !related || self.must_compare_all();
         let swap = summary.swap_wanted && !matches!(self.mode, MirrorMode::FailingBack { .. });
-        // The peer says that it left or is sick, so barriers need not wait for a whole time-out.
+        // If the peer reports that it has left or is unhealthy, shorten the time for which barriers
+        // wait for the peer.
         if (matches!(summary.state, State::Stop | State::Wait) || !summary.started)
             && let Some(parting) = self.parting()
         {
-            parting.ends_by(now + PARTED);
+            parting.ends_by(now + STOPPED_SECONDARY_WAIT);
         }
         match link {
             SecondaryProgress::Absent if follows && !ready && now >= self.admission.again_at => {
@@ -142,21 +146,27 @@ impl Mirror {
         if self.trouble.is_none() {
             self.notify(EventKind::ResyncStarted { target: false, full }, out);
         }
-        self.set_link(now, SecondaryProgress::Admitted, StateReason::SecondaryComes, out);
+        self.set_link(now, SecondaryProgress::Admitted, StateReason::SecondaryResyncs, out);
         let peer = self.settings.peer;
         self.admission.op = Some(self.volume(VolumeRequest::Admit { peer, full }, out));
     }
 
-    /// The data path cannot let the secondary in: tried again until it can.
-    pub(super) fn admitted_not(&mut self, now: Instant, error: &str, out: &mut Out<MirrorAction>) {
+    /// Schedules a retry after the data path failed to admit the secondary.
+    pub(super) fn admission_failed(
+        &mut self,
+        now: Instant,
+        error: &str,
+        out: &mut Out<MirrorAction>,
+    ) {
         if self.link() == Some(SecondaryProgress::Admitted) {
             self.trouble(error, out);
             self.set_link(now, SecondaryProgress::Absent, StateReason::Told(error.to_owned()), out);
-            self.admission.again_at = now + PATIENT_PERIOD;
+            self.admission.again_at = now + SLOW_RETRY_PERIOD;
         }
     }
 
-    /// The data path says that the peer holds everything, and that barriers wait for it now.
+    /// Handles the data path's report that the peer has all data, and that barriers now wait for
+    /// the peer.
     pub(super) fn source_caught_up(
         &mut self,
         now: Instant,
@@ -164,7 +174,8 @@ impl Mirror {
         bytes_copied: u64,
         out: &mut Out<MirrorAction>,
     ) {
-        // After `Standalone` the target may come back before it is admitted anew.
+        // `Absent` is possible too: after `Standalone`, the secondary may reconnect before it is
+        // admitted again.
         if !matches!(self.link(), Some(SecondaryProgress::Admitted | SecondaryProgress::Absent))
             || self.runner.record_writer.durable().lineage.current != Some(generation)
         {
@@ -172,7 +183,7 @@ impl Mirror {
         }
         self.notify(EventKind::ResyncEnded { target: false, bytes_copied }, out);
         self.full_resync = false;
-        self.set_link(now, SecondaryProgress::CaughtUp, StateReason::SecondaryHoldsEverything, out);
+        self.set_link(now, SecondaryProgress::CaughtUp, StateReason::SecondaryCaughtUp, out);
         if self.peer.alive {
             self.secondary_heard(now, out);
         } else {
@@ -180,7 +191,8 @@ impl Mirror {
         }
     }
 
-    /// It is durable here that the peer may be in sync: tell the witness.
+    /// Informs the witness that both nodes are in sync. That fact is already durable in the local
+    /// record.
     pub(super) fn in_sync(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let lineage = &self.runner.record_writer.durable().lineage;
         let (Some(generation), true) = (lineage.current, lineage.peer_in_sync) else { return };
@@ -194,7 +206,7 @@ impl Mirror {
         self.secondary_heard(now, out);
     }
 
-    /// The secondary is gone, or too slow, or left: go on without it.
+    /// Continues without the secondary, because it is not responding, is too slow or has left.
     pub(super) fn lose_secondary(
         &mut self,
         now: Instant,
@@ -207,7 +219,8 @@ impl Mirror {
                 self.admission.again_at = now + FOLLOW_PERIOD;
                 self.set_link(now, SecondaryProgress::Absent, reason, out);
             }
-            // Wait for a while: if the application ends before, the two copies are equal.
+            // If the primary is stopping, it waits before it continues alone. If the application
+            // exits during the wait, the two copies remain equal.
             Some(SecondaryProgress::CaughtUp | SecondaryProgress::InSync) => match self.parting() {
                 Some(parting) => drop(parting.ends.get_or_insert(now + timeout)),
                 None => self.peer_lost(now, reason, out),
@@ -216,8 +229,8 @@ impl Mirror {
         }
     }
 
-    /// Goes on without a secondary that was lost while the application is being stopped: the stop
-    /// may depend on a barrier that waits for it.
+    /// Stops waiting for a secondary that was lost during a stop of the application. The
+    /// application may be unable to exit while one of its barriers waits for the secondary.
     pub(super) fn part(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         if let MirrorMode::Stopping { parting: Some(parting), .. } = &mut self.mode {
             parting.ends = None;
@@ -242,12 +255,13 @@ impl Mirror {
         if mutant::active(Mutant::StandaloneBeforeCommit) {
             return self.committed(now, generation, out);
         }
-        // Barriers may complete without the peer only once the quorum has the new generation on
-        // record. The stream may have ended because this node's own disk has failed.
+        // Barriers may complete without the peer only after the quorum has recorded the new
+        // generation. Probe the disks first, because a failure of the local disk may be the reason
+        // why the stream ended.
         self.after_proof(AwaitedProof::Standalone(generation));
     }
 
-    /// It is on record that this node alone holds the generation.
+    /// Handles the quorum's confirmation that this node alone holds `generation`.
     pub(super) fn committed(
         &mut self,
         now: Instant,
@@ -265,7 +279,8 @@ impl Mirror {
         }
     }
 
-    /// The new generation is durable: barriers of the application need the peer no more.
+    /// Lets the application's barriers complete without the peer, now that the new generation is
+    /// durable.
     pub(super) fn went_standalone(
         &mut self,
         now: Instant,
@@ -286,38 +301,39 @@ impl Mirror {
         }
         if self.link().is_some() {
             let reason =
-                if deferred { self.runner.reason.clone() } else { StateReason::GoesOnAlone };
+                if deferred { self.runner.reason.clone() } else { StateReason::ContinuesAlone };
             self.set_link(now, SecondaryProgress::Absent, reason, out);
         }
         self.deferred = None;
     }
 
-    /// Hands the role to the secondary, which is in sync.
+    /// Starts a switchover to the secondary, which must be in sync.
     pub(super) fn hand_over(&mut self, now: Instant, by: Actor, out: &mut Out<MirrorAction>) {
         if self.runner.sequence.is_some() && self.is_healthy() {
             return;
         }
         self.notify(EventKind::ActionCalled { action: ModuleAction::Swap, by }, out);
         if !self.is_healthy() {
-            // The stop scripts would only wait for the disk.
+            // Fence instead of stopping, because the stop scripts would block on the disk.
             return self.fence_to(now, StopGoal::Yield, out);
         }
         self.stop_to(now, &StopGoal::Yield, true, out);
     }
 
-    /// Another primary is heard. Under a lease, whoever has lost its right is stopping already.
+    /// Resolves a split brain after a heartbeat has shown that the peer is also primary. Under the
+    /// policy `lease`, the node that lost the lease is already stopping.
     fn met_primary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         use crate::quorum::policy::PolicyKind;
         let Some(summary) = self.summary().filter(|b| b.open) else { return };
         let local = &self.runner.record_writer.durable().lineage;
         match compare(local, &summary.lineage) {
-            // The peer has taken over unnoticed: this node may be a virtual machine that was
-            // paused, and its clock with it.
+            // The peer has taken over, and this node did not notice. For example, this node may be
+            // a virtual machine that was paused together with its clock.
             Relation::RemoteNewer => {
                 self.notify(EventKind::SplitBrain { stays: false }, out);
                 return self.fence(now, out);
             }
-            // The peer sees that its generation is the older one, and stops.
+            // The peer will see that its generation is older, and will stop.
             Relation::LocalNewer => return,
             _ => {}
         }
@@ -335,12 +351,14 @@ impl Mirror {
         self.stop_to(now, &StopGoal::Wait(WaitReason::PeerNotReady), false, out);
     }
 
-    /// The right to run is gone: nothing of the application may remain.
+    /// Fences this node because it may no longer run the application. No part of the application
+    /// may keep running.
     pub(super) fn fence(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.fence_to(now, StopGoal::Wait(WaitReason::Fenced), out);
     }
 
-    /// Removes application and address at once, without stop scripts, and goes on to `goal`.
+    /// Immediately removes the application and the virtual IP address, without waiting for the stop
+    /// scripts, and then continues to `goal`.
     pub(super) fn fence_to(&mut self, now: Instant, goal: StopGoal, out: &mut Out<MirrorAction>) {
         if !matches!(
             self.mode,
@@ -386,7 +404,7 @@ impl Mirror {
         self.clean(now, out);
     }
 
-    /// Removes at once whatever serves: data path, address, application.
+    /// Immediately fences the data path, removes the virtual IP and kills the application.
     pub(super) fn clean(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let module = self.settings.module;
         if self.settings.procedure_options.replicated {
@@ -406,8 +424,8 @@ impl Mirror {
         self.fencing.insert(op);
     }
 
-    /// Announces the addresses again after a network came back, to hosts that missed what was
-    /// announced meanwhile.
+    /// Announces the virtual IPs again after a network has recovered, because some hosts may have
+    /// missed the announcements during the outage.
     pub fn announce(&mut self, out: &mut Out<Effect>) {
         if self.runner.address_held && !mutant::active(Mutant::HealNotAnnounced) {
             let op = self.runner.ops.take();
@@ -416,7 +434,7 @@ impl Mirror {
         }
     }
 
-    /// Address and application are gone.
+    /// Continues after fencing has removed the virtual IP and the application.
     pub(super) fn fenced(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.application = false;
         if self.runner.address_held {
@@ -449,7 +467,7 @@ impl Mirror {
     }
 }
 
-/// What is shown while a fence is under way.
+/// Returns the reason that is shown while fencing is in progress.
 fn fence_reason(goal: &StopGoal) -> StateReason {
     match goal {
         StopGoal::Wait(WaitReason::Fenced) => StateReason::LeaseLost,

@@ -1,8 +1,9 @@
-//! Decides whether an application that outlived its daemon may go on.
+//! Decides whether a restarted daemon may adopt an application that is still running.
 //!
-//! If nobody took over meanwhile, the application sees no more than a pause of its files. The
-//! lease is asked for anew; without it, everything is removed as in fencing. The same
-//! holds if the daemon ended while scripts started or stopped the application.
+//! If the peer has not taken over in the meantime, the application notices only a pause in its file
+//! access. The new daemon must acquire the lease again. If the lease is refused, the node is
+//! fenced: the application and the virtual IP address are removed. The node is also fenced if the
+//! old daemon exited while scripts were starting or stopping the application.
 
 use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, health::AwaitedProof};
 use crate::{
@@ -18,11 +19,12 @@ use crate::{
     time::Instant,
 };
 
-/// Silence, in pulses, after which a peer that was not heard since the restart counts as dead.
+/// A restarted daemon waits this many heartbeat intervals for the peer's first heartbeat. After
+/// that time, the peer counts as dead.
 const DISCOVERY_PULSES: u32 = 4;
 
 impl Mirror {
-    /// The daemon started.
+    /// Handles the start of the daemon, by either resuming the application or cleaning up.
     pub(super) fn booted(
         &mut self,
         now: Instant,
@@ -34,7 +36,7 @@ impl Mirror {
         let record = self.runner.record_writer.durable();
         self.is_stop_owed |= record.started && record.was_primary;
         if start && !record.started {
-            // `boot="on"` tries the application again.
+            // With `boot="on"`, drop any pending failback and try to start the application again.
             self.failback = None;
         }
         let whole = record.lineage.copy == CopyState::Consistent
@@ -50,13 +52,15 @@ impl Mirror {
         let by = Actor::Automatic;
         self.notify(EventKind::ActionCalled { action: ModuleAction::Alone, by }, out);
         let reason = StateReason::RestartedBesideApplication;
-        // Asking takes time, and the guard must not act in the middle of a resumption.
+        // Give up shortly before the watchdog's deadline. Acquiring the lease takes time, and the
+        // watchdog must not act while the module is resuming.
         let until = until.before(self.settings.timeout / 16);
         self.transition(now, MirrorMode::Resuming { generation: None, until }, reason, out);
         self.evaluate_at = Some((now + self.settings.pulse * DISCOVERY_PULSES).min(until));
     }
 
-    /// Nothing is left of the earlier daemon's run.
+    /// Enters STOP after everything from the daemon's previous run has been removed. Then starts
+    /// the module if required.
     pub(super) fn cleaned(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let start = self.runner.start_after_cleaning.take();
         self.transition(now, MirrorMode::Stopped, StateReason::DaemonStarted, out);
@@ -65,7 +69,8 @@ impl Mirror {
         }
     }
 
-    /// Follows every change of the mode.
+    /// Writes to the record whether the application is fully started, so that the next daemon knows
+    /// whether it may resume. This function is called after every change of mode.
     pub(super) fn note_application(&mut self, out: &mut Out<MirrorAction>) {
         let is_started = match self.mode {
             MirrorMode::Primary { .. } => true,
@@ -80,8 +85,9 @@ impl Mirror {
         }
     }
 
-    /// Whether stop scripts must wait for that note. A daemon cannot start on a sick state disk, so
-    /// nothing waits for one.
+    /// Returns whether the stop scripts must wait until the state of the application has been
+    /// written to the record. If the state disk is unhealthy, the scripts do not wait, because a
+    /// new daemon could not start on that disk anyway.
     pub(super) fn awaits_note(&self) -> bool {
         self.runner
             .record_writer
@@ -90,13 +96,14 @@ impl Mirror {
             && self.storage.health_of(StorageTarget::StateDisk) == StorageHealth::Healthy
     }
 
-    pub(super) fn go_on_after_note(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+    pub(super) fn continue_after_note(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         if !self.awaits_note() {
             self.awaited(now, Awaited::Note, Outcome::Done, out);
         }
     }
 
-    /// The peer stayed silent, or the time to resume is over.
+    /// Handles the timer of a resuming module. Either the peer has sent no heartbeat, or the
+    /// deadline for resuming has passed.
     pub(super) fn resume_or_end(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         match self.mode {
             MirrorMode::Resuming { until, .. } if now >= until => self.fence(now, out),
@@ -105,7 +112,8 @@ impl Mirror {
         }
     }
 
-    /// The peer was heard, or has been silent long enough.
+    /// Asks for the lease, or fences this node if the peer has taken over. This function is called
+    /// when the peer's first heartbeat arrives or the wait for that heartbeat ends.
     pub(super) fn resume(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Resuming { generation: None, until } = self.mode else { return };
         self.evaluate_at = Some(until);
@@ -120,7 +128,7 @@ impl Mirror {
         self.after_proof(AwaitedProof::Promotion { generation, forced });
     }
 
-    /// The right to run is held again.
+    /// Resumes as primary after the lease has been acquired again.
     pub(super) fn resumed(
         &mut self,
         now: Instant,
@@ -134,7 +142,7 @@ impl Mirror {
         self.transition(
             now,
             MirrorMode::Promoting { from: State::Alone },
-            StateReason::GoesOnAfterRestart,
+            StateReason::ResumesAfterRestart,
             out,
         );
         let sequence = procedure::resume(self.settings.procedure_options, before, generation);

@@ -1,4 +1,6 @@
-//! SECOND: following a primary, and taking over from it.
+//! The behaviour of a secondary (the state SECOND). The secondary *follows* the primary, which
+//! means that it replicates the primary's data. When the primary is lost, the secondary performs a
+//! failover.
 
 use super::{
     FOLLOW_PERIOD, FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose,
@@ -20,7 +22,7 @@ use crate::{
 };
 
 impl Mirror {
-    /// Begins to follow a primary.
+    /// Becomes secondary and starts a resync from the primary.
     pub(super) fn join(
         &mut self,
         now: Instant,
@@ -55,8 +57,10 @@ impl Mirror {
         self.begin(now, sequence, out);
     }
 
-    /// The data path then marks everything before it connects. The heartbeat tells the primary too,
-    /// but the stream may overtake it and be let in on the last admission.
+    /// Returns whether the resync must compare all data. If so, the local data path marks
+    /// everything as dirty before it connects. It is not enough to request a full resync in the
+    /// heartbeat. The connection may reach the primary before the heartbeat does, and the primary
+    /// may then accept it under an earlier `Admit` request.
     fn needs_full_resync(&self) -> bool {
         let has_no_history = self.runner.record_writer.durable().lineage.current.is_none();
         self.full_resync || has_no_history || self.must_compare_all()
@@ -78,7 +82,8 @@ impl Mirror {
         self.recheck_primary(now, out);
     }
 
-    /// Connects again after the data path was cut and the primary went on.
+    /// Reconnects to the primary after the replication stream was lost and the primary continued
+    /// alone.
     pub(super) fn follow_again(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Secondary {
             data: FollowingProgress::Following | FollowingProgress::Detached,
@@ -104,7 +109,7 @@ impl Mirror {
         self.begin(now, sequence, out);
     }
 
-    /// The data path says that the copy equals the source's, durably.
+    /// Handles the data path's report that the local copy is durable and equals the primary's copy.
     pub(super) fn target_caught_up(
         &mut self,
         now: Instant,
@@ -116,9 +121,10 @@ impl Mirror {
             return;
         };
         let current = self.peer.summary.as_ref().and_then(|b| b.lineage.current);
-        // The primary has begun another generation meanwhile: resynchronise again.
-        let too_little = self.must_compare_all() && !self.edition.compares_all;
-        if self.outdated || current != Some(generation) || too_little {
+        // Resynchronise again if the primary has begun another generation in the meantime, or if a
+        // full comparison has become necessary.
+        let needs_full_comparison = self.must_compare_all() && !self.edition.compares_all;
+        if self.outdated || current != Some(generation) || needs_full_comparison {
             self.following.again_at = Some(now + FOLLOW_PERIOD);
             return;
         }
@@ -140,7 +146,7 @@ impl Mirror {
         self.transition(
             now,
             MirrorMode::Secondary { data: FollowingProgress::Adopting },
-            StateReason::MakesCopyDurable,
+            StateReason::FlushingCopy,
             out,
         );
         self.persist(changes, MirrorRecordPurpose::Adopt, out);
@@ -183,14 +189,15 @@ impl Mirror {
         self.recheck_primary(now, out);
     }
 
-    /// The data path was cut, or failed.
+    /// Handles the loss or failure of the replication stream on a secondary.
     pub(super) fn detach(&mut self, now: Instant, reason: &str, out: &mut Out<MirrorAction>) {
         match self.mode {
             MirrorMode::Secondary {
                 data: FollowingProgress::Ready | FollowingProgress::Adopting,
             } => {
-                // Nothing was acknowledged without this copy until the primary says so: it stays
-                // fit to take over, and reconnects once the primary has gone on.
+                // Until the primary reports otherwise, this copy holds every acknowledged write.
+                // This node can therefore still take over. It reconnects after the primary has
+                // become standalone.
                 self.transition(
                     now,
                     MirrorMode::Secondary { data: FollowingProgress::Detached },
@@ -206,15 +213,16 @@ impl Mirror {
         }
     }
 
-    /// The disk of this copy failed: what was received may not have reached it, so that it is not
-    /// fit to take over until it has been resynchronised.
+    /// Handles a failure of the local disk. Received data may not have reached the disk, so this
+    /// node must not take over until it has been resynchronised.
     pub(super) fn copy_failed(&mut self, now: Instant, reason: &str, out: &mut Out<MirrorAction>) {
         self.unfit = true;
         self.record_unfit(now, out);
         self.detach(now, reason, out);
     }
 
-    /// Makes it durable that this copy is not fit to take over; repeated until it is.
+    /// Durably records that the local copy is unfit for a failover. The write is retried until it
+    /// succeeds.
     pub(super) fn record_unfit(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.unfit_at = None;
         if self.unfit && self.runner.record_writer.durable().lineage.copy.is_whole() {
@@ -233,7 +241,7 @@ impl Mirror {
         }
     }
 
-    /// A heartbeat of the primary arrived.
+    /// Handles a heartbeat from the primary.
     pub(super) fn primary_heard(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Secondary { data } = self.mode else { return };
         if self.stop_if_due(now, out) {
@@ -249,7 +257,7 @@ impl Mirror {
         let relation = compare(&self.runner.record_writer.durable().lineage, &summary.lineage);
         let (open, is_counted) = (summary.open, summary.lineage.peer_in_sync);
         match data {
-            // The primary went on without this copy.
+            // The primary has continued without this copy.
             FollowingProgress::Ready | FollowingProgress::Detached
                 if open && relation == Relation::RemoteNewer =>
             {
@@ -257,7 +265,7 @@ impl Mirror {
                     self.transition(
                         now,
                         MirrorMode::Secondary { data: FollowingProgress::Detached },
-                        StateReason::PrimaryWentOnAlone,
+                        StateReason::PrimaryContinuedAlone,
                         out,
                     );
                 }
@@ -265,8 +273,9 @@ impl Mirror {
                     self.following.again_at = Some(now);
                 }
             }
-            // This node left before the primary heard that it was ready, so the primary has no
-            // reason to go on without it.
+            // This node detached before the primary learnt that the copies were in sync. The
+            // primary therefore has no reason to begin a new generation, so do not wait for a new
+            // generation before reconnecting.
             FollowingProgress::Detached if open && relation == Relation::Same && !is_counted => {
                 self.following.again_at.get_or_insert(now + FOLLOW_PERIOD);
             }
@@ -279,7 +288,8 @@ impl Mirror {
         }
     }
 
-    /// The primary is silent, or says that it stopped.
+    /// Handles a primary that has stopped responding or has reported that it stopped. Starts a
+    /// failover if possible. Otherwise the module goes to WAIT.
     pub(super) fn primary_gone(&mut self, now: Instant, by: Actor, out: &mut Out<MirrorAction>) {
         let MirrorMode::Secondary { data } = self.mode else { return };
         if data == FollowingProgress::Adopting || self.stop_if_due(now, out) {
@@ -307,7 +317,7 @@ impl Mirror {
             );
             return self.stop_to(now, &StopGoal::Wait(WaitReason::FailoverOff), true, out);
         }
-        self.search.heir = true;
+        self.search.lost_primary_in_sync = true;
         self.acquire(now, State::Second, Origin::Failover, by, out);
     }
 }

@@ -1,4 +1,4 @@
-//! What a mirror must know of the configuration, and how it is read.
+//! The settings that a mirror module needs, and the code that extracts them from the configuration.
 
 use std::time::Duration;
 
@@ -22,22 +22,22 @@ pub struct MirrorSettings {
     pub node: NodeId,
     pub peer: NodeId,
     pub peer_name: String,
-    /// Digest of the configuration.
+    /// The digest of the configuration.
     pub signature: u64,
     pub procedure_options: MirrorProcedureOptions,
     pub scripts: ScriptSettings,
     pub addresses: Vec<VirtualIp>,
-    /// `failover=`.
+    /// Whether automatic failover is enabled (the attribute `failover`).
     pub failover: bool,
-    /// `defaultprim=`: this node is the preferred one, or resumes its role.
+    /// Whether this node should take the primary role back (the attribute `defaultprim`).
     pub preferred: PreferredPrimary,
-    /// What decides when the peer is silent.
+    /// The quorum policy, which applies when the peer is not responding.
     pub policy: PolicyKind,
-    /// Longest silence of the peer.
+    /// If no heartbeat arrives from the peer for this long, the peer counts as lost.
     pub timeout: Duration,
-    /// Period of heartbeats.
+    /// The interval between heartbeats.
     pub pulse: Duration,
-    /// The times that disks are judged by.
+    /// The time limits after which a disk counts as stalled or hung.
     pub storage: StorageLimits,
     /// The network that carries replication.
     pub flow_name: String,
@@ -46,11 +46,11 @@ pub struct MirrorSettings {
 /// What `defaultprim` means on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum PreferredPrimary {
-    /// Whoever runs stays primary.
+    /// This node never asks for the role, so the current primary stays primary.
     Nobody,
-    /// This node takes the role as soon as it is synchronised.
+    /// This node requests a switchover as soon as it is in sync.
     ThisNode,
-    /// This node takes the role back if it had it when it was stopped.
+    /// This node requests a switchover if it was primary when it stopped.
     Last,
 }
 
@@ -112,11 +112,12 @@ impl MirrorSettings {
         }
     }
 
-    /// How long the peer still counts this node as alive, at least, if no further heartbeat reaches
-    /// it.
+    /// Returns the minimum time until the peer counts this node as lost, if this node's heartbeats
+    /// stop now.
     ///
-    /// The last heartbeat may be as old as the pulse, so this is the time-out less the pulse, or
-    /// half the time-out if that is more.
+    /// The last heartbeat may already be one interval old, so a margin is subtracted from the
+    /// timeout. The margin is one heartbeat interval or an eighth of the timeout, whichever is
+    /// longer. The result is never less than half the timeout.
     pub fn believed(&self) -> Duration {
         let old = self.pulse.max(self.timeout / 8);
         self.timeout.saturating_sub(old).max(self.timeout / 2)
@@ -124,7 +125,8 @@ impl MirrorSettings {
 }
 
 impl Mirror {
-    /// Takes settings that differ only in what may change while the module runs.
+    /// Applies new settings. They may differ from the old settings only in values that can change
+    /// while the module runs.
     pub fn configure(&mut self, settings: MirrorSettings) {
         self.settings = settings;
     }

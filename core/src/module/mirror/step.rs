@@ -1,4 +1,5 @@
-//! The steps that only mirrors have, and what follows when a sequence of steps has ended.
+//! Carries out the procedure steps that are specific to mirrors, and changes the mode when a
+//! procedure ends.
 
 use super::{
     DirectoryCheck, FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose,
@@ -102,7 +103,8 @@ impl ModuleKind for Mirror {
             ProcedureStep::AwaitNote => self.awaits_note().then_some(Awaited::Note),
             ProcedureStep::Release => {
                 out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
-                // Every procedure has taken address and data from the application by now.
+                // In every procedure, the steps before this one have removed the virtual IP address
+                // and the application's access to the data.
                 (self.epoch, self.application) = (None, false);
                 None
             }
@@ -127,15 +129,15 @@ impl ModuleKind for Mirror {
                 }
                 return true;
             }
-            // The module stops even if that cannot be recorded.
+            // The module stops even if the record cannot be written.
             (ProcedureStep::Record(_), _) if matches!(self.mode, MirrorMode::Stopping { .. }) => {
                 return true;
             }
             (ProcedureStep::Record(_), outcome) => {
                 if self.starts() {
-                    self.directory = DirectoryCheck::Unreached(unrecorded(&outcome));
+                    self.directory = DirectoryCheck::Unreached(record_error(&outcome));
                 }
-                WaitReason::Volume(unrecorded(&outcome))
+                WaitReason::Volume(record_error(&outcome))
             }
             (ProcedureStep::AddressLook, Outcome::Failed(error)) => WaitReason::Address(error),
             (ProcedureStep::AddressLook, _) => {
@@ -143,7 +145,7 @@ impl ModuleKind for Mirror {
                 return true;
             }
             (ProcedureStep::Volume(request), outcome) => {
-                match self.volume_did(&request, outcome, out) {
+                match self.volume_step_ended(&request, outcome, out) {
                     Ok(()) => return true,
                     Err(Some(error)) => WaitReason::Volume(error),
                     Err(None) => {
@@ -194,19 +196,19 @@ impl ModuleKind for Mirror {
 }
 
 impl MirrorRecordPurpose {
-    /// Whether no decision about roles depends on the change.
-    pub(super) const fn is_aside(&self) -> bool {
+    /// Returns whether this write of the record is irrelevant to decisions about roles.
+    pub(super) const fn is_irrelevant_to_roles(&self) -> bool {
         matches!(self, Self::Edition | Self::Application)
     }
 }
 
-/// Text for a record that could not be written.
-fn unrecorded(outcome: &Outcome) -> String {
+/// Returns the error message for a record that could not be written.
+fn record_error(outcome: &Outcome) -> String {
     let error = match outcome {
         Outcome::Failed(error) => error.clone(),
         other => format!("{other:?}"),
     };
-    format!("state directory: {error}; free space or repair the disk")
+    format!("cannot write to the state directory: {error}; free some space or repair the disk")
 }
 
 impl Mirror {
@@ -240,7 +242,10 @@ impl Mirror {
         self.blockable.remove(&op);
         if self.fencing.remove(&op) {
             if let Outcome::Failed(error) = &outcome {
-                self.notify(EventKind::Failure(format!("while fencing: {error}")), out);
+                self.notify(
+                    EventKind::Failure(format!("an error occurred while fencing: {error}")),
+                    out,
+                );
             }
             if self.fencing.is_empty() && matches!(self.mode, MirrorMode::Fencing { .. }) {
                 self.fenced(now, out);
@@ -254,14 +259,14 @@ impl Mirror {
         if self.admission.op == Some(op) {
             self.admission.op = None;
             if let Outcome::Failed(error) = &outcome {
-                self.admitted_not(now, error, out);
+                self.admission_failed(now, error, out);
             }
             return;
         }
         self.awaited(now, Awaited::Command(op), outcome, out);
     }
 
-    /// A change of the record is durable, or cannot be.
+    /// Handles the completion or the failure of a write of the record.
     fn recorded(
         &mut self,
         now: Instant,
@@ -270,17 +275,17 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         let ok = outcome == Outcome::Done;
-        if !ok && !purpose.is_aside() {
-            self.notify(EventKind::Failure(unrecorded(&outcome)), out);
+        if !ok && !purpose.is_irrelevant_to_roles() {
+            self.notify(EventKind::Failure(record_error(&outcome)), out);
         }
         match purpose {
             MirrorRecordPurpose::Step => self.awaited(now, Awaited::Record, outcome, out),
-            // A primary that cannot write its record must not go on as if it had.
+            // A primary that cannot record its new generation must not continue.
             MirrorRecordPurpose::Standalone(_) if !ok => self.fence(now, out),
             MirrorRecordPurpose::Standalone(generation) => {
                 self.went_standalone(now, generation, out)
             }
-            MirrorRecordPurpose::Adopt if !ok => self.adopted_not(now, out),
+            MirrorRecordPurpose::Adopt if !ok => self.adoption_failed(now, out),
             MirrorRecordPurpose::Adopt => self.adopted(now, out),
             MirrorRecordPurpose::InSync if ok => self.in_sync(now, out),
             MirrorRecordPurpose::Consent { nonce }
@@ -288,8 +293,8 @@ impl Mirror {
             {
                 self.consented(nonce, out);
             }
-            MirrorRecordPurpose::Application => self.go_on_after_note(now, out),
-            MirrorRecordPurpose::Edition if !ok => self.editions_not_noted(now),
+            MirrorRecordPurpose::Application => self.continue_after_note(now, out),
+            MirrorRecordPurpose::Edition if !ok => self.editions_write_failed(now),
             MirrorRecordPurpose::InSync
             | MirrorRecordPurpose::Consent { .. }
             | MirrorRecordPurpose::Unfit
@@ -298,7 +303,7 @@ impl Mirror {
         }
     }
 
-    fn adopted_not(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+    fn adoption_failed(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         if matches!(self.mode, MirrorMode::Secondary { .. }) {
             let to = MirrorMode::Secondary { data: super::FollowingProgress::Following };
             self.transition(now, to, StateReason::RecordNotWritten, out);
@@ -306,7 +311,7 @@ impl Mirror {
         }
     }
 
-    /// The quorum recorded the generation that a promotion begins.
+    /// Continues a promotion after the quorum has recorded the promotion's generation.
     pub(super) fn step_committed(
         &mut self,
         now: Instant,
@@ -319,9 +324,9 @@ impl Mirror {
         }
     }
 
-    /// Takes the result of a step of the data path. `Err(None)`: a repeated check found nothing
-    /// new.
-    fn volume_did(
+    /// Processes the result of a step that the data path carried out. Returns `Err(None)` if the
+    /// step rechecked the directories and found nothing new.
+    fn volume_step_ended(
         &mut self,
         request: &VolumeRequest,
         outcome: Outcome,
@@ -331,7 +336,7 @@ impl Mirror {
             (VolumeRequest::Close { .. }, outcome) => self.closed(outcome, out),
             (VolumeRequest::Fence, _) => {}
             (VolumeRequest::Prepare, outcome) => {
-                let changed = self.directory_looked_at(&outcome);
+                let changed = self.directory_checked(&outcome);
                 if let Outcome::Failed(error) = outcome {
                     return Err(Some(error));
                 }
@@ -340,7 +345,8 @@ impl Mirror {
                 }
             }
             (VolumeRequest::Settle, Outcome::Done) => self.settled = true,
-            // The data path has just labelled the directories as this copy.
+            // The data path has just written a label into the directories, which identifies them as
+            // this copy.
             (VolumeRequest::Serve { .. } | VolumeRequest::Follow { .. }, Outcome::Done) => {
                 self.directory = DirectoryCheck::Usable;
                 self.activity = Default::default();
@@ -357,7 +363,7 @@ impl Mirror {
         Ok(())
     }
 
-    /// Takes the result of closing the data path.
+    /// Processes the result of closing the data path.
     fn closed(&mut self, outcome: Outcome, out: &mut Out<MirrorAction>) {
         if let MirrorMode::Stopping { parting, .. } = &mut self.mode {
             *parting = None;
@@ -385,7 +391,7 @@ impl Mirror {
         }
     }
 
-    /// A step that the rest depends on failed.
+    /// Abandons the procedure after an essential step has failed.
     fn step_failed(&mut self, now: Instant, reason: WaitReason, out: &mut Out<MirrorAction>) {
         if matches!(&self.mode, MirrorMode::Waiting(known) if *known == reason) {
             // A repeated check found nothing new.
@@ -419,7 +425,7 @@ impl Mirror {
         }
     }
 
-    /// Stops what had begun on the way to a role.
+    /// Stops whatever was started during a failed attempt to take a role.
     fn undo(
         &mut self,
         now: Instant,
@@ -434,7 +440,7 @@ impl Mirror {
         self.begin(now, sequence, out);
     }
 
-    /// A sequence has ended.
+    /// Changes the mode after a procedure has reached its goal.
     fn reached(&mut self, now: Instant, goal: Goal, out: &mut Out<MirrorAction>) {
         let stopped =
             matches!(goal, Goal::Waiting(_) | Goal::Yielded | Goal::StartAgain | Goal::Stopped);

@@ -1,5 +1,5 @@
-//! Acts on news of the data path. What keeps the two copies apart is reported once, and tried
-//! again.
+//! Handles events from the data path. If an error prevents replication, the error is logged once
+//! and replication is retried.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::{
     time::Instant,
 };
 
-/// Attempts to follow that may fail for the same reason before it is reported: a primary that has
-/// just begun refuses for a moment.
-const TURNED_AWAY_MAX: u32 = 5;
-/// Pause before what has failed in the same way is tried again.
-pub(super) const PATIENT_PERIOD: Duration = Duration::from_secs(2);
+/// A reason for a failed connection is logged only after this many consecutive attempts have failed
+/// for that reason. It is normal for a primary to refuse connections briefly after it has started.
+const REFUSALS_MAX: u32 = 5;
+/// The delay before a retry when an operation keeps failing in the same way.
+pub(super) const SLOW_RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 impl Mirror {
     pub(super) fn volume_event(
@@ -30,7 +30,7 @@ impl Mirror {
         match event {
             VolumeEvent::Progress(progress) => {
                 self.resync_advanced(now, progress);
-                // A disk that failed is trusted again only once the whole copy is on it.
+                // After a disk failure, the error is cleared only when the resync has completed.
                 if !self.unfit {
                     self.forget_trouble();
                 }
@@ -48,7 +48,7 @@ impl Mirror {
             }
             VolumeEvent::BarrierHeld => drop(self.need_generation(now)),
             VolumeEvent::Failed { error } => self.volume_failed(now, &error, out),
-            VolumeEvent::QuarantinedFiles(kept) => self.data_kept(kept, out),
+            VolumeEvent::QuarantinedFiles(folders) => self.files_quarantined(folders, out),
             VolumeEvent::Trouble { reason } => {
                 self.trouble(&reason, out);
             }
@@ -61,8 +61,8 @@ impl Mirror {
         }
     }
 
-    /// Notes why replication does not work, and reports a reason that is new. Returns whether it
-    /// is.
+    /// Stores the reason why replication is not working, and logs the reason if it is new. Returns
+    /// whether the reason is new.
     pub(super) fn trouble(&mut self, reason: &str, out: &mut Out<MirrorAction>) -> bool {
         let known = self.trouble.as_deref() == Some(reason);
         if !known {
@@ -72,33 +72,33 @@ impl Mirror {
         !known
     }
 
-    /// Replication works again, or is not tried any more.
+    /// Clears the stored error, because replication works again or is no longer being attempted.
     pub(super) fn forget_trouble(&mut self) {
         self.trouble = None;
-        self.turned_away = None;
+        self.last_refusal = None;
     }
 
-    /// Pause before this copy connects again to a primary that refused it.
+    /// Counts a refused connection to the primary, and returns the delay before the next attempt.
     pub(super) fn pause(&mut self, reason: &str, out: &mut Out<MirrorAction>) -> Duration {
-        let times = match &self.turned_away {
+        let times = match &self.last_refusal {
             Some((known, times)) if known == reason => times.saturating_add(1),
             _ => 1,
         };
-        self.turned_away = Some((reason.to_owned(), times));
-        if times < TURNED_AWAY_MAX {
+        self.last_refusal = Some((reason.to_owned(), times));
+        if times < REFUSALS_MAX {
             return FOLLOW_PERIOD;
         }
         self.trouble(reason, out);
-        PATIENT_PERIOD
+        SLOW_RETRY_PERIOD
     }
 
-    fn data_kept(&mut self, kept: Vec<QuarantinedFiles>, out: &mut Out<MirrorAction>) {
-        for one in &kept {
-            if !self.quarantined_folders.contains(one) {
-                self.notify(EventKind::QuarantinedFiles(one.clone()), out);
+    fn files_quarantined(&mut self, folders: Vec<QuarantinedFiles>, out: &mut Out<MirrorAction>) {
+        for folder in &folders {
+            if !self.quarantined_folders.contains(folder) {
+                self.notify(EventKind::QuarantinedFiles(folder.clone()), out);
             }
         }
-        self.quarantined_folders = kept;
+        self.quarantined_folders = folders;
     }
 
     fn volume_failed(&mut self, now: Instant, error: &str, out: &mut Out<MirrorAction>) {
@@ -110,7 +110,7 @@ impl Mirror {
             self.notify(EventKind::Failure(format!("replicated directory: {error}")), out);
             return self.fence_to(now, StopGoal::Wait(WaitReason::Volume(error.to_owned())), out);
         }
-        let again = if self.trouble(error, out) { FOLLOW_PERIOD } else { PATIENT_PERIOD };
+        let again = if self.trouble(error, out) { FOLLOW_PERIOD } else { SLOW_RETRY_PERIOD };
         match self.mode {
             MirrorMode::Joining | MirrorMode::Secondary { .. } => {
                 self.copy_failed(now, error, out);
@@ -118,7 +118,7 @@ impl Mirror {
                     self.following.again_at = Some(now + again);
                 }
             }
-            // On the way from SECOND to ALONE, or out of SECOND.
+            // This node is leaving the state SECOND, either for a failover or for a stop.
             MirrorMode::Acquiring { from: State::Second, .. } => {
                 self.copy_failed(now, error, out);
                 out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));

@@ -1,4 +1,4 @@
-//! What others see of a mirror: heartbeat, status, colour.
+//! Reports the state of a mirror: the summary for heartbeats, and the status for users.
 
 use super::{FollowingProgress, Mirror, MirrorMode, SecondaryProgress};
 use crate::{
@@ -21,8 +21,8 @@ impl Mirror {
         self.mode == MirrorMode::Stopped && !under_way && !unsaved && self.fencing.is_empty()
     }
 
-    /// Until this moment this node must not become primary by itself: it consented to the claim of
-    /// its peer.
+    /// Returns the earliest time at which this node may become primary automatically. Until then,
+    /// this node is bound by its consent to the peer's claim to run alone.
     pub fn promised_until(&self) -> Instant {
         self.promised_until
     }
@@ -59,7 +59,7 @@ impl Mirror {
         }
     }
 
-    /// Whether the application or the address may be here.
+    /// Returns whether the application or the virtual IP address may be active on this node.
     pub fn serving(&self) -> bool {
         match self.mode {
             MirrorMode::Promoting { .. }
@@ -67,10 +67,10 @@ impl Mirror {
             | MirrorMode::Restarting { .. }
             | MirrorMode::FailingBack { .. }
             | MirrorMode::Resuming { .. } => true,
-            // The peer does not wait for the stop scripts that a new daemon calls.
+            // A new daemon may run the stop scripts again, but the peer need not wait for them.
             MirrorMode::Fencing { .. } => self.runner.sequence.is_none(),
-            // What the application wrote last is on its way to the peer until the data path is
-            // closed.
+            // Until the data path is closed, the application's last writes may still be in transit
+            // to the peer.
             MirrorMode::Stopping { parting, .. } => {
                 self.application || self.runner.address_held || parting.is_some()
             }
@@ -78,8 +78,9 @@ impl Mirror {
         }
     }
 
-    /// What heartbeats say of this module. `wanting`: whether the right to run is being asked for.
-    pub fn beat_of(&self, wanting: bool) -> MirrorSummary {
+    /// Returns the summary of this module for heartbeats. `wanting` is true if this node is asking
+    /// for the lease.
+    pub fn heartbeat_summary(&self, wanting: bool) -> MirrorSummary {
         let (state, phase) = self.shown();
         let record = self.runner.record_writer.durable();
         let serving = self.serving();
@@ -100,20 +101,21 @@ impl Mirror {
                 && matches!(self.mode, MirrorMode::Secondary { data: FollowingProgress::Ready }),
             failover: self.settings.failover && self.is_healthy(),
             full_resync: self.full_resync,
-            // Added by the module's checks.
+            // The module's checks fill in this field.
             resources: Vec::new(),
             editions: Some(self.editions()),
         }
     }
 
-    /// Whether a secondary may come. It gives its copy up for the resync, so it is not invited by a
-    /// primary whose disks are in doubt.
+    /// Returns whether this node accepts a secondary. A resync overwrites the secondary's copy, so
+    /// a primary accepts no new secondary until probes have shown that its own disks work.
     fn is_open(&self) -> bool {
         let sound = self.storage.is_proven() && self.proof.is_none() && self.deferred.is_none();
         self.mode.source_link().is_some_and(|link| sound || link == SecondaryProgress::InSync)
     }
 
-    /// Whether the peer is to take over from this node, by an order.
+    /// Returns whether this node is deliberately handing the primary role to the peer, in a
+    /// switchover or a failback.
     fn yields(&self) -> bool {
         match self.mode {
             _ if self.hands_back => true,
@@ -125,7 +127,7 @@ impl Mirror {
         }
     }
 
-    /// Whether this copy holds every acknowledged write, as far as this node can know.
+    /// Returns whether the local copy holds every acknowledged write, as far as this node can know.
     pub(super) fn up_to_date(&self) -> bool {
         let lineage = &self.lineage();
         let newer_elsewhere = self.peer.summary.as_ref().is_some_and(|b| {
@@ -137,7 +139,8 @@ impl Mirror {
         !self.settings.procedure_options.replicated || whole && !newer_elsewhere
     }
 
-    /// The status of this module, without what quorum and membership know.
+    /// Returns the status of this module. The caller adds the facts from the quorum and the
+    /// membership.
     pub fn status(&self, now: Instant) -> ModuleStatus {
         let (state, phase) = self.shown();
         let lineage = self.lineage().shown(false);
@@ -175,7 +178,7 @@ impl Mirror {
             }],
             farm: None,
             signature: self.settings.signature,
-            // Added by the module's checks.
+            // The module's checks fill in `starts` and `checks`.
             starts: 0,
             checks: Default::default(),
             commands: CommandStatus::all(|command| self.refusal(command)),
@@ -191,9 +194,9 @@ impl Mirror {
                 PolicyKind::Ping => Arbiter::PingedHost,
                 PolicyKind::Lease => Arbiter::Witness,
             },
-            // Added by the node, which knows the cluster.
+            // The node fills in this field from the cluster configuration.
             witness_switched_off: false,
-            // Added from what quorum and membership know.
+            // `module/pair.rs` fills in these two fields from the quorum and the membership.
             witness_behind: false,
             peer_overdue: false,
             replicated: self.settings.procedure_options.replicated,

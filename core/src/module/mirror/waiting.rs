@@ -1,6 +1,7 @@
-//! WAIT: looks at both nodes, and chooses a role.
+//! The behaviour of a mirror in the state WAIT: it examines the state of both nodes and chooses a
+//! role.
 
-use super::{EVALUATE_PERIOD, Mirror, MirrorAction, MirrorMode, trouble::PATIENT_PERIOD};
+use super::{EVALUATE_PERIOD, Mirror, MirrorAction, MirrorMode, trouble::SLOW_RETRY_PERIOD};
 use crate::{
     event::Actor,
     machine::Out,
@@ -13,7 +14,8 @@ use crate::{
     time::Instant,
 };
 
-/// How long a node waits for a peer that goes first, in heartbeat time-outs.
+/// If the peer has priority, a node waits this many heartbeat timeouts for the peer to become
+/// primary.
 const WAIT_LIMIT: u32 = 4;
 
 impl Mirror {
@@ -37,31 +39,31 @@ impl Mirror {
             failover_off: self.search.failover_off,
             yielding: now < self.search.yield_until,
             promised: now < self.promised_until,
-            impatient: self.settings.policy == PolicyKind::Lease
+            waited_too_long: self.settings.policy == PolicyKind::Lease
                 && self.shown() == (State::Wait, Phase::NotReady)
                 && now >= self.runner.since + self.settings.timeout * WAIT_LIMIT,
-            heir: self.search.heir,
+            lost_primary_in_sync: self.search.lost_primary_in_sync,
         });
-        match self.as_far_as_possible(decision) {
-            // The commands in such a text are meant to be copied.
+        match self.limit_to_possible(decision) {
+            // Insert the module's name, so that users can copy the commands in the message.
             Decision::Wait(WaitReason::Volume(text)) => {
                 let option = format!("-m {}", self.settings.name);
-                Decision::Wait(WaitReason::Volume(text.replace("-m AM", &option)))
+                Decision::Wait(WaitReason::Volume(text.replace("-m NAME", &option)))
             }
             decision => decision,
         }
     }
 
-    /// Looks again at what a waiting module should become.
+    /// Re-evaluates which role a waiting module should take.
     pub(super) fn evaluate(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Waiting(present) = &self.mode else { return };
         let present = present.clone();
         self.evaluate_at = Some(now + EVALUATE_PERIOD);
-        // A change of the record that is not durable yet may change the decision.
+        // Wait for pending writes of the record, because they may change the decision.
         if self.record_changes() || self.runner.sequence.is_some() {
             return;
         }
-        if self.looks_again(now, out) {
+        if self.recheck_if_due(now, out) {
             return;
         }
         if let Some(error) = self.no_address.clone() {
@@ -70,7 +72,7 @@ impl Mirror {
         match self.decision(now) {
             Decision::Promote(_) | Decision::Follow { .. } if self.blocked(now, &present) => {}
             Decision::Wait(reason) => {
-                // The same reason again is no transition.
+                // Make a transition only if the reason has changed.
                 if reason != present {
                     self.transition(now, MirrorMode::Waiting(reason.clone()), reason.into(), out);
                 }
@@ -78,7 +80,8 @@ impl Mirror {
             Decision::Promote(origin) => {
                 self.acquire(now, State::Wait, origin, Actor::Automatic, out);
             }
-            // The peer needs no failback any more, and this node was started for nothing else.
+            // This node was started only to resynchronise the peer for a failback. The peer no
+            // longer needs that resync.
             Decision::Follow { .. }
                 if self.starts_for_failback() && self.runner.pending.is_none() =>
             {
@@ -91,15 +94,16 @@ impl Mirror {
         }
     }
 
-    /// Whether a change of the record that matters for decisions is not durable yet.
+    /// Returns whether a pending write of the record may change the choice of role.
     pub(super) fn record_changes(&self) -> bool {
-        self.runner.record_writer.pending().any(|purpose| !purpose.is_aside())
+        self.runner.record_writer.pending().any(|purpose| !purpose.is_irrelevant_to_roles())
     }
 
-    /// Whether an immediate new attempt would only fail like the last one.
+    /// Returns whether it is too early to retry, because a new attempt would fail like the last
+    /// attempt.
     fn blocked(&mut self, now: Instant, present: &WaitReason) -> bool {
         let blocked = matches!(present, WaitReason::Volume(_) | WaitReason::Address(_))
-            && now < self.runner.since + PATIENT_PERIOD;
+            && now < self.runner.since + SLOW_RETRY_PERIOD;
         if blocked {
             self.runner.reason = present.clone().into();
         }

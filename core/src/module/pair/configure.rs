@@ -1,4 +1,5 @@
-//! New settings for a pair that runs: heartbeats, limits, hosts of the quorum.
+//! Applies new settings to a running mirror: heartbeats, time limits and the hosts that the quorum
+//! pings.
 
 use super::{MirrorModule, mirror};
 use crate::{
@@ -8,8 +9,8 @@ use crate::{
 };
 
 impl MirrorModule {
-    /// Takes what may change while the module runs. Under a lease the time-outs stay, so that the
-    /// quorum's promises keep their length.
+    /// Applies the settings that may change while the module runs. Under the policy `lease`, the
+    /// timeouts cannot change, because the length of the quorum's promises depends on them.
     pub fn configure(
         &mut self,
         now: Instant,

@@ -1,4 +1,5 @@
-//! Tests of a restarted witness, which must tell a live holder from delayed repetitions.
+//! Tests of a restarted witness, which must distinguish a live lease holder from delayed duplicates
+//! of its requests.
 
 use super::*;
 use crate::generation::{Generation, Origin};
@@ -12,7 +13,7 @@ fn at(ms: u64) -> Instant {
     Instant::from_millis(ms)
 }
 
-/// A witness that starts at zero and has a holder on record; both nodes are in sync.
+/// A witness that starts at time zero. Its record has a lease holder, and both nodes are in sync.
 struct Restarted {
     witness: Witness<()>,
     nonce: u64,
@@ -33,7 +34,7 @@ impl Restarted {
         Self { witness: Witness::new(at(0), BTreeMap::from([((), record)])), nonce: 0 }
     }
 
-    /// Asks a new question, and returns the answer.
+    /// Sends a new request, and returns the reply.
     fn ask(&mut self, ms: u64, from: NodeId, verb: WitnessVerb) -> Option<WitnessAnswer> {
         self.nonce += 1;
         let request = WitnessRequest { nonce: self.nonce, incarnation: Incarnation(1), verb };
@@ -70,8 +71,8 @@ fn epoch_of(verdict: Option<WitnessAnswer>) -> Option<Epoch> {
     }
 }
 
-/// The moment at which the other node gets the lease while somebody repeats `repeated` as the
-/// holder, which is dead.
+/// Returns the time at which the other node gets the lease, if the holder is dead but the request
+/// `repeated` keeps arriving in its name.
 fn taken_over_at(repeated: &WitnessVerb) -> u64 {
     let mut restarted = Restarted::new();
     for ms in (0..60_000).step_by(100) {
@@ -80,13 +81,13 @@ fn taken_over_at(repeated: &WitnessVerb) -> u64 {
             return ms;
         }
     }
-    panic!("whoever repeats questions holds the lease for ever");
+    panic!("repeated requests kept the lease of a dead holder for ever");
 }
 
 #[test]
-fn repeated_questions_of_a_dead_holder_hold_its_lease_for_a_moment_only() {
-    let nobody = taken_over_at(&renew(Epoch(1)));
-    assert_eq!(nobody, LEASE_MS, "the last lease runs out first");
+fn repeated_requests_keep_the_lease_of_a_dead_holder_only_briefly() {
+    let with_wrong_epoch = taken_over_at(&renew(Epoch(1)));
+    assert_eq!(with_wrong_epoch, LEASE_MS, "the last lease runs out first");
     assert!(taken_over_at(&renew(BEFORE)) <= 2 * LEASE_MS);
     assert!(taken_over_at(&acquire()) <= 2 * LEASE_MS);
     let (epoch, in_sync) = (BEFORE, vec![HOLDER]);
@@ -98,7 +99,7 @@ fn repeated_questions_of_a_dead_holder_hold_its_lease_for_a_moment_only() {
 #[test]
 fn a_holder_that_lives_keeps_its_lease_when_the_witness_is_restarted() {
     let mut restarted = Restarted::new();
-    // The first answers are lost.
+    // The first replies are lost.
     for ms in [100, 200, 300] {
         assert_eq!(epoch_of(restarted.ask(ms, HOLDER, renew(BEFORE))), Some(Epoch(6)));
         assert_eq!(epoch_of(restarted.ask(ms, OTHER, acquire())), None);
@@ -107,19 +108,21 @@ fn a_holder_that_lives_keeps_its_lease_when_the_witness_is_restarted() {
         assert_eq!(epoch_of(restarted.ask(ms, HOLDER, renew(Epoch(6)))), Some(Epoch(6)));
         assert_eq!(epoch_of(restarted.ask(ms, OTHER, acquire())), None);
     }
-    // The holder has shown that it lives, so its old epoch does not count any more.
+    // The holder has proved that it is alive, so its old epoch is no longer accepted.
     let refused = restarted.ask(60_000, HOLDER, renew(BEFORE));
     assert_eq!(refused, Some(WitnessAnswer::RefusedEpoch { epoch: Epoch(6) }));
 }
 
 #[test]
-fn what_is_to_be_recorded_waits_until_the_holder_has_shown_itself() {
+fn a_commit_is_recorded_only_after_the_holder_uses_the_new_epoch() {
     let mut restarted = Restarted::new();
     let generation =
         Generation { number: 4, creator: HOLDER, nonce: 2, origin: Origin::Standalone };
     let commit = |epoch| WitnessVerb::Commit { epoch, generation, in_sync: vec![HOLDER] };
     assert_eq!(epoch_of(restarted.ask(100, HOLDER, commit(BEFORE))), Some(Epoch(6)));
-    let record = |restarted: &Restarted| restarted.witness.record(&()).cloned().expect("there");
+    let record = |restarted: &Restarted| {
+        restarted.witness.record(&()).cloned().expect("the module has a record")
+    };
     assert_eq!(record(&restarted).in_sync, [HOLDER, OTHER]);
     let committed = restarted.ask(200, HOLDER, commit(Epoch(6)));
     assert_eq!(committed, Some(WitnessAnswer::Committed { epoch: Epoch(6) }));

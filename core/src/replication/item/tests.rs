@@ -1,4 +1,5 @@
-//! Items, steps and answers survive the wire, and nothing hostile does.
+//! Tests that items, steps and replies survive encoding and decoding, and that invalid input is
+//! refused.
 
 use proptest::prelude::*;
 
@@ -15,7 +16,7 @@ fn list(entries: Vec<ListedEntry>) -> ResyncStep {
 }
 
 #[test]
-fn steps_items_and_answers_come_back_as_they_were() {
+fn steps_items_and_answers_round_trip() {
     let file = EntryKind::File { size: 5, identity: Some(9), digest: Some([1; 16]) };
     let step =
         list(vec![entry(b"a", file), entry(b"b", EntryKind::Symlink { target: b"x".to_vec() })]);
@@ -34,7 +35,7 @@ fn the_encoding_of_an_item_is_fixed() {
 }
 
 #[test]
-fn names_and_places_that_lead_out_are_refused() {
+fn paths_that_escape_the_directory_are_refused() {
     for name in [&b".."[..], b"a/b", b"", b"a\0"] {
         let step = list(vec![entry(name, EntryKind::Directory)]);
         assert!(ResyncStep::decode(&step.encode()).is_err(), "{}", name.escape_ascii());

@@ -1,10 +1,12 @@
-//! Checkpoints: when marks may be cleared.
+//! Checkpoints, which decide when dirty regions may be cleared.
 //!
-//! A mark is cleared when everything under it is durable on both disks. The local half is one
-//! sync of the whole copy, taken rarely; the target's half is its acknowledgement.
+//! A dirty region is cleared when all its data are durable on both disks. The local data become
+//! durable through an infrequent sync of the whole copy. The target reports in an acknowledgement
+//! that its data are durable.
 //!
-//! A mark stays for at least one period after its last change. By then the labels and editions have
-//! moved on, so a copy that is restored from before that change is recognised.
+//! A region stays dirty for at least one checkpoint period after its last change. By then, the
+//! counters that reveal a restored backup (in labels and editions) have advanced. If a copy is
+//! restored to a state before that change, Havre therefore detects the restore.
 
 use super::{ReplicationSource, SourceAction, SourceState};
 use crate::{
@@ -18,19 +20,20 @@ use crate::{
 pub(super) struct Checkpoint {
     step: CheckpointStep,
     due: Instant,
-    /// The last position of the stream one period ago. A mark that settled before it has not been
-    /// used for a period, and may be cleared.
+    /// The position that the stream had reached one period ago. If a region's last change precedes
+    /// this position, the region has been idle for a whole period and may be cleared.
     cold: Seq,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum CheckpointStep {
     Idle,
-    /// The local disk syncs; `upto` is `None` once nothing may be cleared after it.
+    /// The local disk is syncing. `upto` is `None` if the checkpoint was abandoned. In that case
+    /// nothing may be cleared after the sync.
     Local {
         upto: Option<Seq>,
     },
-    /// The local disk has synced; the target has not.
+    /// The local disk has synced, but the target has not yet.
     Target {
         upto: Seq,
     },
@@ -45,12 +48,14 @@ impl Checkpoint {
         matches!(self.step, CheckpointStep::Local { .. })
     }
 
-    /// Marks that have settled up to here are worth a sync at once.
+    /// Makes a checkpoint due immediately. It covers the regions that were last changed at or
+    /// before `upto`.
     pub(super) const fn hurry(&mut self, now: Instant, upto: Seq) {
         (self.due, self.cold) = (now, upto);
     }
 
-    /// What was shipped is forgotten: nothing may be cleared on its behalf.
+    /// Abandons the checkpoint in progress. The shipped data were discarded, so the target may not
+    /// have them and no region may be cleared.
     pub(super) fn abandon(&mut self) {
         self.step = match self.step {
             CheckpointStep::Local { .. } => CheckpointStep::Local { upto: None },
@@ -102,7 +107,7 @@ impl ReplicationSource {
         self.checkpoint_acknowledged(out);
     }
 
-    /// Clears marks once the target's disk has what the local disk has.
+    /// Clears the checkpoint's regions if their data are now also durable on the target.
     pub(super) fn checkpoint_acknowledged(&mut self, out: &mut Out<SourceAction>) {
         let CheckpointStep::Target { upto } = self.checkpoint.step else { return };
         if self.window.durable() < upto && !active(Mutant::ClearDirtyRegionsEarly) {

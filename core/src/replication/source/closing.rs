@@ -1,5 +1,5 @@
-//! Closes a source: open requests complete, then the target makes everything durable if a clean end
-//! is ordered, then the local disk does.
+//! Closes a source in three steps. First the open requests complete. Then, if a clean close was
+//! requested, the target makes everything durable. Finally the local disk is synced.
 
 use super::{
     GenerationRecord, ReplicationSource, RequestDisposition, SourceAction, SourceHealth,
@@ -33,7 +33,10 @@ impl ReplicationSource {
         if let Some(earlier) = self.closing {
             out.push(SourceAction::Finished {
                 op,
-                outcome: Outcome::Failed(format!("order {} is closing it already", earlier.op)),
+                outcome: Outcome::Failed(format!(
+                    "the data path is already being closed by command {}",
+                    earlier.op
+                )),
             });
             return;
         }
@@ -41,8 +44,9 @@ impl ReplicationSource {
         self.advance_close(now, out);
     }
 
-    /// Lets held changes go on without the target. That is always safe, because each is marked
-    /// first; they were held only for room in the window. Barriers still wait for the order `Standalone`.
+    /// Lets held changes continue without the target. This is always safe: the changes were held
+    /// only because the window of unacknowledged data was full, and each change is marked as dirty
+    /// before it is applied. Barriers still wait for the command `Standalone`.
     pub(super) fn part(&mut self, now: Instant, out: &mut Out<SourceAction>) {
         if self.is_held_up() {
             self.drop_stream(out);
@@ -104,7 +108,7 @@ impl ReplicationSource {
         let outcome = if ok {
             Outcome::Done
         } else {
-            Outcome::Failed("the local disk could not make everything durable".into())
+            Outcome::Failed("the local disk failed to flush all pending writes".into())
         };
         out.push(SourceAction::Finished { op: closing.op, outcome });
     }

@@ -1,4 +1,5 @@
-//! The application's requests: admitted, applied, shipped, completed.
+//! Handles the application's requests on a source. Each request is admitted, applied to the local
+//! copy, shipped to the target and completed.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ use crate::{
     time::Instant,
 };
 
-/// Bytes that may overtake the change that has waited longest.
+/// Later changes may overtake the oldest held change until their total size reaches this limit.
 const OVERTAKING_BYTES_MAX: u32 = 128 << 10;
 
 impl ReplicationSource {
@@ -32,11 +33,11 @@ impl ReplicationSource {
         out: &mut Out<SourceAction>,
     ) {
         let index = ticket.0 as usize;
-        assert!(ticket.0 < TICKETS_MAX, "tickets are small numbers");
+        assert!(ticket.0 < TICKETS_MAX, "a ticket number exceeds the limit");
         if index >= self.tickets.len() {
             self.tickets.resize(index + 1, None);
         }
-        assert!(self.tickets[index].is_none(), "a ticket is free when it is submitted");
+        assert!(self.tickets[index].is_none(), "a ticket was submitted while it was still in use");
         if !self.is_sound() || self.closing.is_some() {
             out.push(SourceAction::Complete { ticket, verdict: self.ending_verdict() });
             return;
@@ -59,7 +60,8 @@ impl ReplicationSource {
         }
     }
 
-    /// A small commit does not wait until a large copy has passed a slow link.
+    /// Returns whether a change may overtake the held changes. Without overtaking, a small write
+    /// such as a database commit would have to wait until a large write has crossed a slow link.
     fn may_overtake(&self, change: SourceRequest) -> bool {
         let commutes = |ticket: &RequestTicket| {
             self.tickets[ticket.0 as usize].is_some_and(|open| open.change.commutes)
@@ -76,12 +78,12 @@ impl ReplicationSource {
             || (active(Mutant::FenceIgnored) && self.health == SourceHealth::Fenced)
     }
 
-    /// What requests are told that end now.
+    /// Returns the result for requests that must be failed now.
     fn ending_verdict(&self) -> RequestDisposition {
         if self.is_sound() { RequestDisposition::Fenced } else { self.health.verdict() }
     }
 
-    /// Whether changes are put into the stream, and barriers wait for the target.
+    /// Returns whether changes are put into the stream and barriers wait for the target.
     pub const fn ships(&self) -> bool {
         matches!(self.mode, SourceState::InSync | SourceState::PeerLost)
     }
@@ -137,8 +139,9 @@ impl ReplicationSource {
         }
     }
 
-    /// Marks parts that changed unseen, and drops the target: neither a resynchronisation that runs
-    /// nor the stream would carry these changes to it.
+    /// Marks regions as dirty because they were changed outside replication, and disconnects the
+    /// target. Neither a running resync nor the stream would deliver those changes, so a new resync
+    /// is needed.
     pub(super) fn marked(
         &mut self,
         now: Instant,
@@ -168,12 +171,13 @@ impl ReplicationSource {
         out: &mut Out<SourceAction>,
     ) {
         if let Err(error) = result {
-            self.poison(format!("the mark log cannot be written: {error}"), out);
+            self.poison(format!("the write-intent log cannot be written: {error}"), out);
             return;
         }
         self.intent.durable(batch);
-        // A change under marks of this batch does not wait behind one of the next batch, or later
-        // changes under the same marks would overtake it.
+        // Release every change that waits for this batch, even if a change of the next batch is
+        // ahead of it in the queue. Otherwise newer changes to the same regions would overtake the
+        // waiting change.
         for _ in 0..self.marking.len() {
             let Some((waits_for, ticket)) = self.marking.pop_front() else { break };
             if waits_for > batch {
@@ -187,6 +191,8 @@ impl ReplicationSource {
         self.pump(now, out);
     }
 
+    /// Decides when a change that was applied locally returns to the application. A plain write
+    /// returns now. Synced writes and write-through mode also wait for the secondary.
     pub(super) fn applied(
         &mut self,
         now: Instant,
@@ -195,7 +201,7 @@ impl ReplicationSource {
         out: &mut Out<SourceAction>,
     ) {
         let open = *self.slot(ticket);
-        assert_eq!(open.stage, RequestStage::Applying, "a change is applied once");
+        assert_eq!(open.stage, RequestStage::Applying, "a change must be applied only once");
         self.admitted -= 1;
         if open.reserved {
             self.window.unreserve(open.change.bytes);
@@ -206,8 +212,8 @@ impl ReplicationSource {
             }
             let verdict = self.fenced_verdict();
             self.complete(ticket, verdict, out);
-            // This frees room in the window, and perhaps no acknowledgement will come that lets
-            // held changes go on.
+            // The refused change has freed space in the window, so admit held changes now. Normally
+            // an acknowledgement triggers this, but no further acknowledgement may arrive.
             self.pump(now, out);
             return;
         }
@@ -261,14 +267,16 @@ impl ReplicationSource {
         self.wait_for_barrier(ticket, upto, out);
     }
 
+    /// Holds a barrier back until the local flush has finished and the secondary has confirmed
+    /// everything up to `upto`.
     fn wait_for_barrier(&mut self, ticket: RequestTicket, upto: Seq, out: &mut Out<SourceAction>) {
         let held_by_peer = match self.config.contract {
             BarrierAcknowledgement::Received => self.window.received(),
             BarrierAcknowledgement::Durable => self.window.durable(),
         };
         let in_sync = matches!(self.mode, SourceState::InSync);
-        // Without a connection even what the target holds is not enough: it may have been
-        // told to take over.
+        // Without a connection, a barrier must wait even if the target already has the data,
+        // because the target may be taking over.
         let peer = !self.barriers_wait()
             || (in_sync && held_by_peer >= upto)
             || active(Mutant::AckBeforeReceipt);
@@ -292,10 +300,13 @@ impl ReplicationSource {
 
     pub(super) fn flushed(&mut self, ticket: RequestTicket, ok: bool, out: &mut Out<SourceAction>) {
         if !ok {
-            self.poison("the local disk could not make a barrier durable".into(), out);
+            self.poison(
+                "the local disk failed to flush data for a barrier (such as fsync)".into(),
+                out,
+            );
         }
         let RequestStage::Waiting { flushed: false, peer } = self.slot(ticket).stage else {
-            unreachable!("a barrier is flushed once");
+            unreachable!("a barrier must be flushed only once");
         };
         if !self.is_sound() {
             let verdict = self.health.verdict();
@@ -307,7 +318,7 @@ impl ReplicationSource {
         }
     }
 
-    /// Completes the requests whose position the target has acknowledged, in the order of the log.
+    /// Completes the requests that the target has acknowledged, in stream order.
     pub(super) fn release_acknowledged(&mut self, out: &mut Out<SourceAction>) {
         let (received, durable) = (self.window.received(), self.window.durable());
         while let Some((seq, ticket)) = self.awaiting_receipt.front().copied() {
@@ -326,7 +337,8 @@ impl ReplicationSource {
         }
     }
 
-    /// Completes every request that waits for the target, because none needs to any more.
+    /// Releases every request that is waiting for the target, because that wait is no longer
+    /// needed.
     pub(super) fn release_from_peer(&mut self, out: &mut Out<SourceAction>) {
         while let Some((_, ticket)) = self.awaiting_receipt.pop_front() {
             self.peer_has(ticket, out);
@@ -338,7 +350,7 @@ impl ReplicationSource {
 
     fn peer_has(&mut self, ticket: RequestTicket, out: &mut Out<SourceAction>) {
         let RequestStage::Waiting { flushed, peer: false } = self.slot(ticket).stage else {
-            unreachable!("whoever waits for the target is waiting");
+            unreachable!("a request that waits for the target must be in the stage Waiting");
         };
         if flushed {
             let verdict = self.fenced_verdict();
@@ -359,7 +371,7 @@ impl ReplicationSource {
         out.push(SourceAction::Complete { ticket, verdict });
     }
 
-    /// Admits held changes as far as they may go on.
+    /// Admits held changes in order, until one of them must keep waiting.
     pub(super) fn pump(&mut self, now: Instant, out: &mut Out<SourceAction>) {
         while let Some(ticket) = self.held.front().copied() {
             let bytes = self.slot(ticket).change.bytes;
@@ -372,7 +384,7 @@ impl ReplicationSource {
         }
     }
 
-    /// The marks of changes that have not been admitted yet.
+    /// Returns the dirty regions of the changes that have not been admitted yet.
     pub(super) fn held_dirty_regions(&self) -> BTreeSet<DirtyRegionId> {
         let held = self.held.iter().filter_map(|ticket| self.tickets[ticket.0 as usize].as_ref());
         held.flat_map(|open| open.change.dirty_regions.as_slice()).copied().collect()
@@ -384,8 +396,8 @@ impl ReplicationSource {
         }
     }
 
-    /// Fails every open request except those that the data path is applying or flushing, which fail
-    /// when it reports.
+    /// Fails the open requests. If the data path is applying or flushing a request, that request
+    /// fails later, when the data path reports its result.
     pub(super) fn fail_waiting(&mut self, out: &mut Out<SourceAction>) {
         let verdict = self.ending_verdict();
         self.fail_held(verdict, out);

@@ -1,4 +1,4 @@
-//! The target as the source sees it: its admission, its acknowledgements, its loss.
+//! Handles the source's connection to the target: admission, acknowledgements and loss.
 
 use super::{PeerInput, ReplicationSource, SourceAction, SourceHealth, SourceState};
 use crate::{
@@ -30,9 +30,10 @@ impl ReplicationSource {
 
     fn connect(&mut self, now: Instant, hello: &StreamHello, out: &mut Out<SourceAction>) {
         if self.connected {
-            // The new connection has replaced the old one: there is nothing to close.
+            // The new connection has already replaced the old connection, so there is nothing to
+            // close.
             self.connected = false;
-            self.lose(now, "the other node connected anew".into(), out);
+            self.lose(now, "the other node reconnected".into(), out);
         }
         if let Some(reason) = self.refusal(hello) {
             if hello.protocol < STREAM_PROTOCOL_OLDEST {
@@ -59,8 +60,9 @@ impl ReplicationSource {
         }
     }
 
-    /// Whether the target is told of [`SourceAction::PersistDirtyRegions`], [`SourceAction::TellDirtyRegions`]
-    /// and [`SourceAction::ClearDirtyRegions`]. The data path does that before any later element.
+    /// Returns whether the data path must forward [`SourceAction::PersistDirtyRegions`],
+    /// [`SourceAction::TellDirtyRegions`] and [`SourceAction::ClearDirtyRegions`] to the target.
+    /// The data path sends them before any later element of the stream.
     pub fn tells_dirty_regions(&self) -> bool {
         self.connected
             && self.protocol >= STREAM_PROTOCOL_DIRTY_REGIONS
@@ -78,25 +80,30 @@ impl ReplicationSource {
             return Some(reason.clone());
         }
         if hello.protocol < STREAM_PROTOCOL_OLDEST {
-            // Worded from the side of the target, which shows it.
+            // The message is worded from the target's point of view, because the target displays
+            // it.
             return Some(stream::mismatch(hello.protocol, STREAM_PROTOCOL_OLDEST));
         }
         if hello.module != self.config.module {
             return Some(format!(
-                "this data port is that of {} on the primary, not of {}: give both nodes the same \
-                 configuration",
+                "on the primary, this data port belongs to {} and not to {}: give both nodes the \
+                 same configuration",
                 self.config.module, hello.module
             ));
         }
         if hello.signature != self.config.signature {
             return Some(format!(
                 "the configurations differ: {:016x} on the primary, {:016x} here; install the \
-                 same one on both",
+                 same configuration on both nodes",
                 self.config.signature, hello.signature
             ));
         }
-        (hello.generation != self.generation)
-            .then(|| format!("the primary is at {}, not at {}", self.generation, hello.generation))
+        (hello.generation != self.generation).then(|| {
+            format!(
+                "the primary is at generation {}, but the secondary expected generation {}",
+                self.generation, hello.generation
+            )
+        })
     }
 
     fn accept(&self, protocol: u16, after: Seq, resumed: bool, full: bool) -> SourceAction {
@@ -123,7 +130,8 @@ impl ReplicationSource {
         out.push(self.accept(protocol, self.window.last(), false, full));
         let mut resync = Resync::new(now, stalled);
         if full {
-            // Durable before the first item is copied: an interrupted resynchronisation stays full.
+            // Durably mark everything as dirty before the first item is copied. If this full resync
+            // is interrupted, the next resync is then a full resync too.
             resync.wait_for(self.intent.add(DirtyRegionId::EVERYTHING));
         }
         self.mode = SourceState::Resyncing(Box::new(resync));
@@ -173,7 +181,7 @@ impl ReplicationSource {
         }
     }
 
-    /// Ends the connection, because the target is gone or what it sends makes no sense.
+    /// Closes the connection, because the target is gone or has violated the protocol.
     pub(super) fn lose(&mut self, now: Instant, reason: String, out: &mut Out<SourceAction>) {
         if self.connected {
             self.connected = false;
@@ -190,7 +198,8 @@ impl ReplicationSource {
             Some(stalled) => {
                 self.forget_shipped(out);
                 self.mode = if stalled { SourceState::PeerLost } else { SourceState::Standalone };
-                // What was shipped is forgotten, so no stream can be resumed.
+                // The shipped data were discarded. Change the session, so that the target cannot
+                // resume the stream.
                 self.session = self.rng.next_u64();
             }
         }
@@ -210,8 +219,9 @@ impl ReplicationSource {
         earliest(receipt, answer)
     }
 
-    /// While items are copied, an acknowledged receipt counts as an answer: the target syncs its
-    /// disk only at the end. It owes none while the cap holds the next step back.
+    /// Returns when the target's timeout starts during a resync. The target syncs its disk only at
+    /// the end of a resync, so an acknowledgement of receipt counts as a response. The timeout does
+    /// not run while the bandwidth limit delays the next step.
     fn received_at_if_resyncing(&self) -> Instant {
         match self.mode {
             SourceState::Resyncing(_) => self.received_at.max(self.copy_resumes_at()),

@@ -1,13 +1,16 @@
-//! Resynchronisation by passes, as in the live migration of virtual machines.
+//! Resynchronises the target in passes, like the live migration of a virtual machine.
 //!
-//! While it runs nothing of the foreground is shipped: a pass compares and copies the marked items,
-//! and what the application changes meanwhile is dirty for the next pass. When little remains, the
-//! target flushes, the application is held for a moment, the last pass runs, the target makes
-//! everything durable, and from then on every change is shipped. A copy can therefore never
-//! overwrite something newer. If passes do not shrink, the application is slowed down step by step.
+//! During a resync, the application's changes are not shipped. Instead, each pass compares and
+//! copies the dirty items, and whatever the application changes in the meantime becomes dirty for
+//! the next pass. Copied data can therefore never overwrite newer data. If the passes do not get
+//! shorter, the application is gradually throttled.
+//!
+//! When few items remain, the target flushes its disk and the application is briefly paused
+//! (*held*). The last pass then runs, and the target makes everything durable. From then on, every
+//! change is shipped.
 //!
 //! ```text
-//!   Gathering -> Copying -> Flushing -> Copying -> Draining -> Last -> Settling -> enlisted
+//!   Gathering -> Copying -> Flushing -> Copying -> Draining -> Last -> Settling -> in sync
 //!                 ^    |                               |         |         |
 //!                 |----|  (next pass)  <---------------|---------|---------|  held for too long
 //! ```
@@ -32,40 +35,44 @@ use crate::{
     time::Instant,
 };
 
-/// Items compared or copied at the same time.
+/// The maximum number of items that are compared or copied at the same time.
 const ITEMS_IN_FLIGHT_MAX: usize = 8;
-/// Estimated time of the last pass, during which the application is held.
+/// The last pass pauses the application. That pass therefore begins only if it is expected to take
+/// no longer than this.
 const HOLD_TARGET: Duration = Duration::from_millis(100);
-/// Longest wait of a change in each of the first attempts, and the time between two attempts.
+/// In each of the first `SHORT_HOLDS` attempts at the last pass, a change waits at most this long.
+/// This value is also the delay between two attempts.
 const HOLD_MAX: Duration = Duration::from_millis(200);
 const SHORT_HOLDS: u32 = 8;
-/// Later attempts double that each time. After so many, the application is held until the end.
+/// After this many attempts at the last pass, the application stays paused until the resync ends.
+/// Between `SHORT_HOLDS` and this number, each attempt doubles the limit on the pause.
 const HOLDS_MAX: u32 = SHORT_HOLDS + 7;
-/// Items that are few enough for the last pass, however slow the network is.
+/// If no more than this many items are dirty, the last pass may begin, however slow the network is.
 const ITEMS_FEW: usize = 2;
-/// First delay per change when passes do not shrink, and the longest.
+/// If the passes do not get shorter, each change is delayed. These are the initial and the maximum
+/// delay.
 const THROTTLE_MIN: Duration = Duration::from_millis(1);
 const THROTTLE_MAX: Duration = Duration::from_secs(1);
-/// Period of progress news.
+/// The interval between progress reports.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ResyncPhase {
-    /// The target's marks arrive and become durable here.
+    /// The source is receiving the target's dirty regions and making them durable.
     Gathering { last: bool, batch: Option<BatchId> },
-    /// A pass while the application writes.
+    /// A pass is running while the application keeps writing.
     Copying,
-    /// The target flushes what the passes have copied, so that little is left for the hold.
+    /// The target is flushing the copied data, so that little remains to flush during the pause.
     Flushing { seq: Option<Seq> },
-    /// The application is held; changes already admitted come to their end.
+    /// The application is paused, and the changes that were already admitted are finishing.
     Draining,
-    /// The last pass.
+    /// The last pass is running.
     Last,
-    /// The target makes everything durable.
+    /// The target is making everything durable.
     Settling { seq: Seq },
 }
 
-/// The walk through the whole copy, for a full resynchronisation.
+/// The progress of listing all items of the copy. A full resync needs that list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EnumerationState {
     None,
@@ -76,9 +83,10 @@ enum EnumerationState {
 
 #[derive(Debug, Clone)]
 pub(super) struct Resync {
-    /// It began while barriers were stalled, and they stay so.
+    /// Whether the resync began while barriers were blocked. If so, they stay blocked during the
+    /// resync.
     pub(super) stalled: bool,
-    /// Items changed since their copy began.
+    /// The items that have changed since the resync began to copy them.
     pub(super) dirty: BTreeSet<DirtyRegionId>,
     phase: ResyncPhase,
     walk: EnumerationState,
@@ -87,11 +95,12 @@ pub(super) struct Resync {
     pass: u32,
     pass_items: u64,
     pass_began: Instant,
-    /// How long the pass before this one took.
+    /// The duration of the previous pass.
     pass_before: Duration,
-    /// Attempts to hold the application that were given up.
+    /// The number of attempts at the last pass that were abandoned.
     holds: u32,
-    /// Set when the first change has to wait.
+    /// If the current pause has not ended by this time, it is abandoned. The time is set when the
+    /// first change has to wait.
     hold_until: Option<Instant>,
     hold_at: Instant,
     is_flushed: bool,
@@ -133,14 +142,14 @@ impl Resync {
         }
     }
 
-    /// Goes on only once this batch of marks is durable.
+    /// Delays the first pass until this batch of dirty regions is durable.
     pub(super) fn wait_for(&mut self, needed: Option<BatchId>) {
         if let ResyncPhase::Gathering { batch, .. } = &mut self.phase {
             *batch = (*batch).max(needed);
         }
     }
 
-    /// Whether a change of the application must wait.
+    /// Returns whether a change from the application must wait.
     pub(super) fn holds(&self, now: Instant) -> bool {
         self.is_holding() || now < self.admit_at
     }
@@ -152,7 +161,7 @@ impl Resync {
         )
     }
 
-    /// A change of the application was let through: the next one waits for its turn.
+    /// Records that a change was admitted, so that throttling delays the next change.
     pub(super) fn admitted(&mut self, now: Instant) {
         if !self.throttle.is_zero() {
             self.admit_at = now + self.throttle;
@@ -177,15 +186,17 @@ impl Resync {
         self.pass_items = self.todo.len() as u64;
     }
 
-    /// Whether so little is dirty that the application can be held while it is copied.
+    /// Returns whether so few items are dirty that the application can be paused while they are
+    /// copied.
     fn is_small(&self, now: Instant) -> bool {
         let rest = self.dirty.len();
         let per_item = now.since(self.pass_began) / (self.pass_items.max(1) as u32).max(1);
         rest <= ITEMS_FEW || per_item.saturating_mul(rest as u32) <= HOLD_TARGET
     }
 
-    /// Passes shrink by their items or by their time: scattered writes touch every item again, but
-    /// less of each.
+    /// Increases the throttling unless the passes are shrinking. A pass shrinks if it has fewer
+    /// items or takes less time. The time matters for scattered writes, which make every item dirty
+    /// again but leave less to copy in each item.
     fn slow_down_unless_shrinking(&mut self, now: Instant) {
         let fewer = (self.dirty.len() as u64).saturating_mul(2) <= self.pass_items;
         let shorter = now.since(self.pass_began) < self.pass_before * 3 / 4;
@@ -194,7 +205,7 @@ impl Resync {
         }
     }
 
-    /// A change waits.
+    /// Starts the time limit of the pause, now that a change is waiting.
     fn limit_hold(&mut self, now: Instant) {
         if self.is_holding() && self.holds < HOLDS_MAX {
             let doublings = (self.holds + 1).saturating_sub(SHORT_HOLDS);
@@ -234,7 +245,7 @@ impl ReplicationSource {
         }
         let phase = self.resync().map(|resync| &resync.phase);
         if !matches!(phase, Some(ResyncPhase::Gathering { last: false, .. })) {
-            self.lose(now, "the other node sent marks out of turn".into(), out);
+            self.lose(now, "the other node sent dirty regions at an unexpected time".into(), out);
             return;
         }
         self.received_at = now;
@@ -259,7 +270,7 @@ impl ReplicationSource {
         input: ResyncInput,
         out: &mut Out<SourceAction>,
     ) {
-        // Reports of a resynchronisation that has ended meanwhile are stale.
+        // Ignore reports from a resync that has already ended.
         if !matches!(self.mode, SourceState::Resyncing(_)) {
             return;
         }
@@ -297,8 +308,9 @@ impl ReplicationSource {
         }
     }
 
-    /// From when on the cap of a resynchronisation allows the next step. No item is ordered before
-    /// that; a data path whose items are long also holds their steps back.
+    /// Returns the earliest time at which the resync's bandwidth limit allows the next step. No new
+    /// item is started before then. A data path with large items also delays the steps within an
+    /// item.
     pub fn copy_resumes_at(&self) -> Instant {
         match &self.mode {
             SourceState::Resyncing(resync) => resync.copy_at,
@@ -306,7 +318,8 @@ impl ReplicationSource {
         }
     }
 
-    /// Whether a copy may give way to the application. Later passes must outrun it.
+    /// Returns whether the resync is in its first pass. Only that pass may slow down in favour of
+    /// the application. Later passes must copy faster than the application writes.
     pub fn is_in_first_pass(&self) -> bool {
         matches!(&self.mode, SourceState::Resyncing(resync) if resync.pass == 1)
     }
@@ -326,7 +339,7 @@ impl ReplicationSource {
         }
     }
 
-    /// Takes every step that can be taken now.
+    /// Advances the resync as far as is currently possible.
     pub(super) fn advance_resync(&mut self, now: Instant, out: &mut Out<SourceAction>) {
         loop {
             let SourceState::Resyncing(resync) = &self.mode else { return };
@@ -354,7 +367,8 @@ impl ReplicationSource {
     fn start_passes(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
         out.push(SourceAction::Send(ToTarget::DirtyRegionsHeld));
         let everything = self.intent.everything();
-        // The walk through the whole copy does the work of every mark.
+        // A full resync lists all items of the copy, so the dirty regions need not be queued
+        // individually.
         let dirty_regions: Vec<DirtyRegionId> =
             self.intent.dirty_regions().filter(|_| !everything).collect();
         if let Some(resync) = self.resync() {
@@ -369,17 +383,19 @@ impl ReplicationSource {
         true
     }
 
-    /// Orders copies; returns whether the pass has come to its end.
+    /// Starts copying more items. Returns whether the pass has finished.
     fn copy_more(&mut self, now: Instant, out: &mut Out<SourceAction>) -> bool {
         let Some(resync) = self.resync() else { return false };
         while resync.copying.len() < ITEMS_IN_FLIGHT_MAX && now >= resync.copy_at {
             let Some(item) = resync.todo.pop_front() else { break };
-            // Not copied twice at the same time: the first report would end both copies.
+            // Do not start copying an item that is already being copied. The end of the first
+            // operation would be mistaken for the end of both.
             if !resync.copying.insert(item) {
                 resync.dirty.insert(item);
                 continue;
             }
-            // Everything applied so far will be read; what is applied later marks again.
+            // The data path will read the item with all changes that have been applied so far. A
+            // later change makes the item dirty again.
             resync.dirty.remove(&item);
             out.push(SourceAction::CopyItem { item });
         }
@@ -401,7 +417,7 @@ impl ReplicationSource {
         let everything = self.intent.everything();
         let Some(resync) = self.resync() else { return false };
         if everything && resync.walk == EnumerationState::None {
-            // So much was changed meanwhile that it is no longer counted mark by mark.
+            // So much has changed in the meantime that regions are no longer tracked individually.
             resync.walk = EnumerationState::Due { restart: true };
         } else if resync.is_small(now) && resync.is_flushed {
             resync.phase = ResyncPhase::Draining;
@@ -454,15 +470,15 @@ impl ReplicationSource {
         self.mode = SourceState::InSync;
         self.intent.settle(self.window.last());
         if self.intent.everything() {
-            // Until that mark is cleared, each return compares the whole copy.
+            // Clear `EVERYTHING` soon. While it is set, every resync compares the whole copy.
             self.checkpoint.hurry(now, self.window.last());
         }
         if let Some(admission) = &mut self.admission {
             admission.full = false;
         }
         self.announce_caught_up(now, bytes_copied, out);
-        // Every waiting barrier covers changes from before the last pass, which the target now
-        // holds.
+        // Every waiting barrier covers only changes from before the last pass, and the target now
+        // has those changes.
         self.release_from_peer(out);
         self.pump(now, out);
         true
@@ -488,13 +504,14 @@ impl ReplicationSource {
             out.push(SourceAction::Send(ToTarget::Progress(progress)));
         }
         if resync.hold_until.take_if(|until| *until <= now).is_some() {
-            // The rest is copied while the application goes on.
+            // The pause has lasted too long, so let the application continue while the rest is
+            // copied.
             (resync.phase, resync.is_flushed) = (ResyncPhase::Copying, false);
             (resync.holds, resync.hold_at) = (resync.holds + 1, now + HOLD_MAX);
             resync.throttle = resync.throttle.max(THROTTLE_MIN * 2u32.pow(resync.holds.min(5)));
             if resync.holds == SHORT_HOLDS {
-                let text = "the resync cannot end within a pause of 200 ms, so the application is \
-                            paused for longer: the link or the other node's disk is slow";
+                let text = "the resync cannot end within a pause of 200 ms because the network or \
+                    the other node's disk is slow, so the application will be paused for longer";
                 out.push(SourceAction::Event(VolumeEvent::Warning(text.to_owned())));
             }
         }

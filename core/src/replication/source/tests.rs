@@ -1,4 +1,4 @@
-//! The source alone, by example. The pair of source and target is tested in `havre-sim`.
+//! Example-based tests of the source alone. `havre-sim` tests the source together with a target.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn config(contract: BarrierAcknowledgement, mode: WriteMode) -> SourceConfig {
     }
 }
 
-/// A source, its clock, and what it ordered last.
+/// A source with a simulated clock and a buffer for the source's actions.
 struct Bench {
     source: ReplicationSource,
     now: Instant,
@@ -51,7 +51,7 @@ impl Bench {
         Self { source, now: Instant::from_millis(5), out: Out::new() }
     }
 
-    /// A source whose target has caught up; mark 1 is durable.
+    /// Returns a source whose target is in sync. Dirty region 1 is durable in the write-intent log.
     fn in_sync(contract: BarrierAcknowledgement, mode: WriteMode) -> Self {
         let mut bench = Self::standalone(contract, mode);
         bench.command(SourceCommand::Admit { full: false });
@@ -121,7 +121,7 @@ impl Bench {
         self.input(SourceInput::Flushed { ticket, ok: true })
     }
 
-    /// Lets time pass, waking the source at each deadline.
+    /// Advances the clock by `span`, and runs the source's timeouts as they become due.
     fn wait(&mut self, span: Duration) -> Vec<SourceAction> {
         let end = self.now + span;
         let mut all = Vec::new();
@@ -154,7 +154,7 @@ fn ship(ticket: RequestTicket, seq: u64, sync: bool) -> SourceAction {
 }
 
 #[test]
-fn a_change_is_applied_only_once_its_mark_is_durable() {
+fn a_change_is_applied_only_once_its_dirty_region_is_durable() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     let batch = BatchId(1);
     let dirty_regions = vec![DirtyRegionId(5)];
@@ -168,7 +168,7 @@ fn a_change_is_applied_only_once_its_mark_is_durable() {
 }
 
 #[test]
-fn a_mark_log_that_cannot_be_written_stops_every_change() {
+fn an_intent_log_that_cannot_be_written_stops_every_change() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::Change, 5);
     let result = Err(crate::replication::StoreFailure("EIO".to_string()));
@@ -255,7 +255,7 @@ fn a_full_window_holds_changes_until_the_target_has_received_some() {
 }
 
 #[test]
-fn a_checkpoint_keeps_the_marks_of_changes_that_are_held() {
+fn a_checkpoint_keeps_the_dirty_regions_of_held_changes() {
     let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit_bytes(T, SourceRequestKind::Change, 1, WINDOW_BYTES_MAX as u32);
     bench.applied(T, ApplyOutcome::Changed);
@@ -266,7 +266,7 @@ fn a_checkpoint_keeps_the_marks_of_changes_that_are_held() {
 }
 
 #[test]
-fn a_refused_change_gives_its_room_to_the_next_one() {
+fn a_refused_change_frees_its_window_space_for_the_next_change() {
     let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit_bytes(T, SourceRequestKind::Change, 1, WINDOW_BYTES_MAX as u32);
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), []);
@@ -275,7 +275,7 @@ fn a_refused_change_gives_its_room_to_the_next_one() {
 }
 
 #[test]
-fn a_target_that_is_silent_for_its_time_limit_is_lost_and_barriers_stall_until_solo() {
+fn a_target_that_times_out_is_lost_and_barriers_block_until_standalone() {
     let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::ChangeAndBarrier, 1);
     bench.applied(T, ApplyOutcome::Changed);
@@ -298,7 +298,7 @@ fn a_target_with_another_configuration_or_generation_is_refused() {
         actions.iter().any(|a| matches!(a, SourceAction::Send(ToTarget::Refused { .. })))
             && actions.contains(&SourceAction::Disconnect)
     };
-    assert!(refused(&mut bench, hello(GENERATION)), "nobody was admitted");
+    assert!(refused(&mut bench, hello(GENERATION)), "no target has been admitted");
     bench.command(SourceCommand::Admit { full: false });
     assert!(refused(&mut bench, StreamHello { signature: 8, ..hello(GENERATION) }));
     assert!(refused(&mut bench, hello(NEXT)));
@@ -314,7 +314,7 @@ fn a_cut_stream_is_resumed_after_what_the_target_received() {
     bench.submit(T, SourceRequestKind::ChangeAndBarrier, 1);
     let flush = SourceAction::Flush { ticket: T };
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [ship(T, 4, false), flush]);
-    assert_eq!(bench.flushed(T), [], "orphaned");
+    assert_eq!(bench.flushed(T), [], "the peer is lost");
     let resume = Some(ResumedStream { session, received: Seq(3) });
     let actions = bench.peer(PeerInput::Connected(StreamHello { resume, ..hello(GENERATION) }));
     assert_eq!(
@@ -357,7 +357,7 @@ fn a_source_that_holds_barriers_acknowledges_nothing_before_its_generation_is_on
 }
 
 #[test]
-fn a_failed_flush_is_never_believed_again() {
+fn a_failed_flush_makes_the_source_fail_permanently() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::Barrier, 0);
     let actions = bench.input(SourceInput::Flushed { ticket: T, ok: false });
@@ -370,7 +370,7 @@ fn a_failed_flush_is_never_believed_again() {
 }
 
 #[test]
-fn what_is_held_for_a_target_that_is_gone_is_applied_before_the_end_and_no_barrier_completes() {
+fn closing_without_the_target_applies_held_changes_but_fails_barriers() {
     let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.peer(PeerInput::Gone { reason: "cut".into() });
     bench.submit(U, SourceRequestKind::Barrier, 0);
@@ -395,7 +395,7 @@ fn what_is_held_for_a_target_that_is_gone_is_applied_before_the_end_and_no_barri
 }
 
 #[test]
-fn a_clean_close_waits_until_the_target_holds_everything_and_leaves_no_mark() {
+fn a_clean_close_waits_for_the_target_and_leaves_no_dirty_region() {
     let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.submit(T, SourceRequestKind::Change, 1);
     bench.applied(T, ApplyOutcome::Changed);
@@ -414,7 +414,7 @@ fn a_clean_close_waits_until_the_target_holds_everything_and_leaves_no_mark() {
 }
 
 #[test]
-fn a_clean_close_clears_no_mark_when_syncs_prove_nothing() {
+fn a_clean_close_clears_no_dirty_region_if_syncs_are_unreliable() {
     let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.source.config.syncs_prove = false;
     bench.submit(T, SourceRequestKind::Change, 1);
@@ -427,7 +427,7 @@ fn a_clean_close_clears_no_mark_when_syncs_prove_nothing() {
 }
 
 #[test]
-fn a_resynchronisation_respects_its_cap() {
+fn a_resync_respects_its_bandwidth_limit() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.source.config.resync_bytes_per_second_max = Some(1_000);
     bench.source.intent = Intent::recovered((0..20).map(DirtyRegionId));
@@ -472,7 +472,7 @@ fn a_full_resynchronisation_marks_everything_before_it_copies_and_walks_the_copy
 }
 
 #[test]
-fn a_full_resynchronisation_does_the_work_of_all_marks_and_clears_them_at_once() {
+fn a_full_resync_covers_all_dirty_regions_and_clears_them_immediately() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.source.intent = Intent::recovered([DirtyRegionId(1), DirtyRegionId::EVERYTHING]);
     bench.command(SourceCommand::Admit { full: false });
@@ -491,7 +491,8 @@ fn a_full_resynchronisation_does_the_work_of_all_marks_and_clears_them_at_once()
     );
 }
 
-/// After passes of these lengths, in each of which the application touches all four items.
+/// Runs two passes with the given durations, and returns whether the application is throttled
+/// afterwards. The application changes all four items during each pass.
 fn is_slowed_after_passes(seconds: [u64; 2]) -> bool {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.source.intent = Intent::recovered((0..4).map(DirtyRegionId));
@@ -518,7 +519,7 @@ fn scattered_writes_are_slowed_down_only_if_the_passes_do_not_get_shorter() {
 }
 
 #[test]
-fn what_is_marked_before_a_target_is_admitted_is_copied() {
+fn a_region_marked_dirty_before_the_target_is_admitted_is_copied() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     let (batch, dirty_regions) = (BatchId(1), vec![DirtyRegionId(5)]);
     let actions = bench.input(marked(dirty_regions.clone()));
@@ -535,7 +536,7 @@ fn marked(dirty_regions: Vec<DirtyRegionId>) -> SourceInput {
 }
 
 #[test]
-fn what_is_marked_while_a_target_follows_is_copied_to_it_and_no_stream_is_resumed() {
+fn an_out_of_band_change_forces_a_resync_instead_of_a_resumed_stream() {
     let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     let session = bench.source.session;
     let (batch, dirty_regions) = (BatchId(1), vec![DirtyRegionId(5)]);
@@ -555,7 +556,7 @@ fn what_is_marked_while_a_target_follows_is_copied_to_it_and_no_stream_is_resume
 }
 
 #[test]
-fn no_target_is_let_in_while_that_is_barred() {
+fn no_target_is_admitted_while_the_source_is_barred() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.command(SourceCommand::Admit { full: false });
     let reason = "a shell writes there".to_owned();
@@ -618,7 +619,7 @@ fn a_source_keeps_the_laws_of_machines() {
 }
 
 #[test]
-fn the_newest_version_of_the_stream_that_both_speak_is_spoken() {
+fn the_newest_common_version_of_the_stream_is_used() {
     for (theirs, spoken) in [(STREAM_PROTOCOL, STREAM_PROTOCOL), (u16::MAX, STREAM_PROTOCOL)] {
         let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
         bench.command(SourceCommand::Admit { full: false });
@@ -651,7 +652,7 @@ fn a_target_of_an_unknown_version_is_refused_and_both_sides_are_told_what_to_upg
 }
 
 #[test]
-fn small_writes_overtake_large_ones_that_wait_but_not_for_ever_and_no_change_of_names() {
+fn small_writes_overtake_held_large_writes_up_to_a_limit_but_never_a_rename() {
     let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
     let write = |bench: &mut Bench, ticket, bytes| {
         let (kind, dirty_regions) =
@@ -662,13 +663,13 @@ fn small_writes_overtake_large_ones_that_wait_but_not_for_ever_and_no_change_of_
     };
     assert!(write(&mut bench, 0, 1 << 20) && !write(&mut bench, 1, 1 << 20));
     assert!(write(&mut bench, 2, 64 << 10) && write(&mut bench, 3, 64 << 10));
-    assert!(!write(&mut bench, 4, 1), "the large one gets its turn");
+    assert!(!write(&mut bench, 4, 1), "the large write is not overtaken again");
     assert_eq!(bench.submit(RequestTicket(5), SourceRequestKind::Change, 1), []);
-    assert!(!write(&mut bench, 6, 0), "it stays behind a rename");
+    assert!(!write(&mut bench, 6, 0), "the write does not overtake a rename");
 }
 
 #[test]
-fn the_end_of_a_resync_holds_a_change_for_200_ms_or_says_that_it_cannot() {
+fn the_last_pass_holds_a_change_for_at_most_200_ms_or_warns() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.command(SourceCommand::Admit { full: false });
     bench.peer(PeerInput::Connected(hello(GENERATION)));

@@ -1,4 +1,5 @@
-//! The vocabulary of a source: what the data path and the control loop tell it, what it orders.
+//! The inputs, outputs and configuration of a replication source. The inputs come from the data
+//! path, which performs the I/O, and from the module's state machine.
 
 use std::time::Duration;
 
@@ -14,11 +15,11 @@ use crate::{
     },
 };
 
-/// Changes of the application that may be open at once.
+/// The maximum number of the application's requests that may be open at the same time.
 pub const TICKETS_MAX: u32 = 16_384;
 
-/// Names an open change: a small number, chosen by the data path, free again after
-/// [`SourceAction::Complete`]. Below [`TICKETS_MAX`].
+/// Identifies an open request. The data path chooses a number below [`TICKETS_MAX`], and may reuse
+/// the number after [`SourceAction::Complete`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestTicket(pub u32);
 
@@ -26,11 +27,14 @@ pub struct RequestTicket(pub u32);
 pub enum SourceRequestKind {
     /// Changes data, names or attributes.
     Change,
-    /// Changes nothing; completes when every earlier completed change is safe (fsync, syncfs).
+    /// Changes nothing, and completes when every earlier completed change is safe (`fsync`,
+    /// `syncfs`).
     Barrier,
-    /// As `SourceRequest`, and a barrier is expected to follow at once: the target may sync early.
+    /// A change that will probably be followed immediately by a barrier. The target may therefore
+    /// sync early.
     ChangeBeforeBarrier,
-    /// Both in one: a write on a file opened with O_SYNC, a rename that must be durable.
+    /// A change that is also a barrier, such as a write to a file opened with `O_SYNC`, or a rename
+    /// that must be durable.
     ChangeAndBarrier,
 }
 
@@ -38,300 +42,319 @@ pub enum SourceRequestKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SourceRequest {
     pub kind: SourceRequestKind,
-    /// Payload bytes it will put into the stream; 0 for a barrier.
+    /// The number of payload bytes that the request adds to the stream. It is 0 for a barrier.
     pub bytes: u32,
-    /// What it changes; empty for a barrier.
+    /// The regions that the request changes. The set is empty for a barrier.
     pub dirty_regions: DirtyRegionSet,
-    /// It changes only bytes or times, so it may overtake others of its kind that wait for room.
+    /// Whether the request changes only file content or times. While requests of this kind are
+    /// waiting for space in the window, another request of this kind may overtake them.
     pub commutes: bool,
 }
 
-/// How the local application of a change ended.
+/// The result of applying a change to the local copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ApplyOutcome {
-    /// It changed the copy as recorded (a short write: record what was written).
+    /// The copy was changed exactly as described in the change's record, which is sent to the
+    /// target. After a short write, the record must describe only the bytes that were written.
     Changed,
-    /// It was refused and changed nothing (EEXIST, ENOENT, ENOSPC before the first byte).
+    /// The change was refused and modified nothing (`EEXIST`, `ENOENT`, or `ENOSPC` before the
+    /// first byte).
     Refused,
-    /// It failed and may have changed something that the record does not say (ENOSPC halfway).
+    /// The change failed, and may have had effects that its record does not describe (`ENOSPC`
+    /// part-way through).
     Unsure,
-    /// The disk failed it (EIO). The source ends, and its target stays fit to take over.
+    /// The disk failed (`EIO`). The source stops, and the target can still take over.
     DiskFailed,
 }
 
-/// What the application is told.
+/// The result that the application receives for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RequestDisposition {
-    /// The result of the local application, good or bad; a barrier succeeded.
+    /// Return the result of the local operation, whether success or error. For a barrier, return
+    /// success.
     AsApplied,
-    /// EROFS or EIO: the right to complete changes was taken away, or the data path is closed.
+    /// Return `EROFS` or `EIO`, because the node has been fenced or the data path is closed.
     Fenced,
-    /// EIO: the local disk or mark log failed.
+    /// Return `EIO`, because the local disk or the write-intent log failed.
     LocalFailure,
 }
 
-/// Orders of the control loop, see [`crate::effect::VolumeRequest`].
+/// The commands from the module's state machine. See [`crate::effect::VolumeRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceCommand {
-    /// Changes are made under this generation; takes a fence away.
+    /// Accept changes under this generation. This command also lifts a fence.
     Serve {
         generation: Generation,
-        /// Nothing is acknowledged before `Standalone`.
+        /// Whether to acknowledge nothing until the command `Standalone`.
         held: bool,
     },
-    /// The target may connect; `full`: copy everything.
+    /// Allow the target to connect.
     Admit {
-        /// Copy everything, whatever is marked.
+        /// Whether to resynchronise everything instead of only the dirty regions.
         full: bool,
     },
-    /// Barriers no longer wait for the target.
+    /// Stop making barriers wait for the target.
     Standalone(Generation),
-    /// Nothing completes as successful any more.
+    /// Make all further requests fail.
     Fence,
-    /// End: `clean` waits for the target to hold everything.
+    /// Close the source.
     Close {
-        /// Whether to wait for the target.
+        /// Whether to wait until the target has all data.
         clean: bool,
     },
 }
 
-/// Facts that a source takes.
+/// The inputs of a source.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SourceInput {
-    /// The application asks for something.
+    /// The application made a request.
     Submit {
-        /// Must not be open.
+        /// A ticket that is not in use.
         ticket: RequestTicket,
         change: SourceRequest,
     },
-    /// [`SourceAction::Apply`] ended. The order of these facts is the order of the log.
+    /// [`SourceAction::Apply`] finished. The order of these inputs defines the order of the stream.
     Applied {
-        /// The change.
+        /// The ticket of the change.
         ticket: RequestTicket,
         applied: ApplyOutcome,
     },
-    /// [`SourceAction::Flush`] ended.
+    /// [`SourceAction::Flush`] finished.
     Flushed {
         ticket: RequestTicket,
-        /// Whether the disk holds everything that was applied before it was ordered.
+        /// Whether the flush succeeded. If so, all changes applied before the flush was requested
+        /// are on the disk.
         ok: bool,
     },
-    /// [`SourceAction::PersistDirtyRegions`] ended.
+    /// [`SourceAction::PersistDirtyRegions`] finished.
     DirtyRegionsPersisted {
         batch: BatchId,
-        /// `Ok`: the marks are durable. Otherwise what the operating system said.
+        /// `Ok` if the dirty regions are durable, and otherwise the operating system's error.
         result: Result<(), StoreFailure>,
     },
-    /// [`SourceAction::SyncAll`] ended.
+    /// [`SourceAction::SyncAll`] finished.
     Synced {
-        /// Whether everything that was applied before it was ordered is durable.
+        /// Whether the sync succeeded. If so, all changes applied before the sync was requested are
+        /// durable.
         ok: bool,
     },
-    /// Something else than the application's requests changed these parts. A target that is
-    /// connected is given up, and compared anew when it comes back.
+    /// These regions were changed outside replication, for example by an out-of-band writer. A
+    /// connected target is disconnected, and is resynchronised when it reconnects.
     Marked {
         dirty_regions: Vec<DirtyRegionId>,
-        /// What changed them, in words.
+        /// A description of what changed the regions.
         reason: String,
     },
-    /// No target is admitted for now, because what was compared would change again unseen. `None`
-    /// ends that.
+    /// Refuse targets for now, because the data could change unnoticed after a resync has compared
+    /// them. A `reason` of `None` lifts the restriction.
     Barred {
-        /// Why, in words for both nodes.
+        /// The reason, which is shown on both nodes.
         reason: Option<String>,
     },
-    /// The source is about to end while changes are [held
-    /// up](super::ReplicationSource::is_held_up). They come from the kernel's cache: no application
-    /// can be told that they failed, so they are applied without the target.
+    /// The source is about to close while changes are blocked by a lost target (see
+    /// [`is_held_up`](super::ReplicationSource::is_held_up)). Those changes come from the kernel's
+    /// cache, so no application would notice if they failed. They are therefore applied without the
+    /// target.
     Part,
-    /// Ships this as a [`StreamElement::Verify`](crate::replication::stream::StreamElement::Verify)
-    /// if the target is in sync.
+    /// Ship these bytes as a
+    /// [`StreamElement::Verify`](crate::replication::stream::StreamElement::Verify) if the target
+    /// is in sync.
     Verify(Vec<u8>),
-    /// The target or the connection says something.
+    /// A message from the target, or a change of the connection.
     Peer(PeerInput),
-    /// A resynchronisation order was carried out.
+    /// A report on the progress of the resync.
     Resync(ResyncInput),
-    /// An order of the control loop.
+    /// A command from the module's state machine.
     Command {
-        /// Comes back in [`SourceAction::Finished`].
+        /// The id under which [`SourceAction::Finished`] reports the result.
         op: OpId,
         command: SourceCommand,
     },
 }
 
-/// A connection over which the target is in sync. A later connection has another value.
+/// Identifies a connection over which the target is in sync. A later connection has a different
+/// value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SynchronisedStream {
     pub generation: Generation,
     pub protocol: u16,
-    /// The position at which the target was last caught up.
+    /// The stream position at which the target last became in sync.
     pub since: Seq,
 }
 
-/// Facts about the target.
+/// The inputs that concern the target.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PeerInput {
-    /// A target connected and said this; an earlier connection is gone.
+    /// A target connected and sent this greeting. Any earlier connection has been closed.
     Connected(StreamHello),
-    /// Parts of its copy that may differ, translated from the message of that name.
+    /// The regions of the target's copy that may differ. The data path translates them from the
+    /// stream message `DirtyRegions`.
     DirtyRegions {
-        /// The parts; [`DirtyRegionId::EVERYTHING`] if the whole copy may differ.
+        /// The regions, or [`DirtyRegionId::EVERYTHING`] if the whole copy may differ.
         dirty_regions: Vec<DirtyRegionId>,
-        /// No further ones follow.
+        /// Whether this is the last list.
         last: bool,
     },
-    /// Cumulative acknowledgement.
+    /// A cumulative acknowledgement.
     Ack {
-        /// Everything up to here was received.
+        /// The position up to which the target has received the stream.
         received: Seq,
-        /// Everything up to here is durable.
+        /// The position up to which the stream is durable on the target.
         durable: Seq,
     },
-    /// The connection ended, the target failed, or it broke the protocol.
+    /// The connection ended, or the target failed or violated the protocol.
     Gone { reason: String },
 }
 
-/// Facts about the resynchronisation.
+/// The inputs that concern the resync.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ResyncInput {
-    /// A step of comparing or copying `item` is ready to be sent. The answer, within the same
-    /// call, is [`SourceAction::ShipItem`].
+    /// A step of comparing or copying `item` is ready to be sent. The source replies with
+    /// [`SourceAction::ShipItem`] in the same call.
     Step {
         item: DirtyRegionId,
-        /// Payload bytes of the step.
+        /// The number of payload bytes in the step.
         bytes: u32,
     },
-    /// [`SourceAction::CopyItem`] ended: all its steps were shipped. An item that no longer
-    /// exists is done with zero bytes.
+    /// [`SourceAction::CopyItem`] finished, and all its steps were shipped. An item that no longer
+    /// exists is reported with zero bytes.
     Done {
         item: DirtyRegionId,
         bytes_compared: u64,
-        /// Bytes sent because they differed.
+        /// The number of bytes that were sent because they differed.
         bytes_copied: u64,
     },
-    /// An item could not be read here; the resynchronisation is given up.
+    /// A local item could not be read, so the resync is abandoned.
     Failed {
-        /// What the operating system said.
+        /// The operating system's error message.
         error: String,
     },
-    /// More items of the whole copy, as asked by [`SourceAction::Enumerate`].
+    /// The next items of the copy, in reply to [`SourceAction::Enumerate`].
     Items {
-        /// The items, in any order, at most [`ENUMERATE_MAX`].
+        /// Up to [`ENUMERATE_MAX`] items, in any order.
         items: Vec<DirtyRegionId>,
-        /// There are no more.
+        /// Whether these are the last items.
         last: bool,
     },
 }
 
-/// Items in one answer to [`SourceAction::Enumerate`].
+/// The maximum number of items in one reply to [`SourceAction::Enumerate`].
 pub const ENUMERATE_MAX: usize = 1_024;
 
-/// Orders that a source gives.
+/// The actions that a source asks the data path to carry out.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SourceAction {
-    /// Make these marks durable in the mark log. Orders to the mark log take effect in sequence.
+    /// Durably add these regions to the write-intent log. Actions on that log take effect in order.
     PersistDirtyRegions {
-        /// Comes back in [`SourceInput::DirtyRegionsPersisted`].
+        /// The id under which [`SourceInput::DirtyRegionsPersisted`] reports the result.
         batch: BatchId,
         dirty_regions: Vec<DirtyRegionId>,
     },
-    /// Take these marks out of the mark log, at leisure.
+    /// Remove these regions from the write-intent log. The removal may be delayed.
     ClearDirtyRegions { dirty_regions: Vec<DirtyRegionId> },
-    /// Tell the target of these marks, which it may have missed while the stream was cut.
+    /// Send these dirty regions to the target, which may have missed them while the stream was
+    /// disconnected.
     TellDirtyRegions { dirty_regions: Vec<DirtyRegionId> },
     /// Apply a change to the local copy.
     Apply {
-        /// Comes back in [`SourceInput::Applied`].
+        /// The ticket under which [`SourceInput::Applied`] reports the result.
         ticket: RequestTicket,
     },
-    /// Make what this barrier covers durable on the local disk.
+    /// Make the data that this barrier covers durable on the local disk.
     Flush {
-        /// Comes back in [`SourceInput::Flushed`].
+        /// The ticket under which [`SourceInput::Flushed`] reports the result.
         ticket: RequestTicket,
     },
-    /// Put the change into the stream under this number, now, and keep the frame until the
-    /// target has received it or until [`SourceAction::Discard`]. Without a connection: keep it.
+    /// Immediately put the change into the stream at the position `seq`. Keep the frame until the
+    /// target has received it or until [`SourceAction::Discard`]. If there is no connection, only
+    /// keep the frame.
     Ship {
         ticket: RequestTicket,
         seq: Seq,
         /// See [`StreamElement::Change`](crate::replication::stream::StreamElement::Change).
         sync: bool,
     },
-    /// Answer the application.
+    /// Reply to the application.
     Complete {
-        /// May be given to another change from now on.
+        /// The request's ticket, which may be reused from now on.
         ticket: RequestTicket,
         verdict: RequestDisposition,
     },
     /// Make everything applied so far durable on the local disk.
     SyncAll,
-    /// Send a message on the stream. An element is kept as in [`SourceAction::Ship`].
+    /// Send a message on the stream. If the message is an element, keep its frame in the same way
+    /// as for [`SourceAction::Ship`].
     Send(ToTarget),
-    /// Put the step of [`ResyncInput::Step`] into the stream under this number.
+    /// Put the step from [`ResyncInput::Step`] into the stream.
     ShipItem {
         item: DirtyRegionId,
-        /// The step's place in the stream.
+        /// The step's position in the stream.
         seq: Seq,
     },
-    /// Send the kept frames after this number again, in order.
+    /// Retransmit, in order, the kept frames that follow the position `after`.
     Resend {
-        /// The last one that the target has.
+        /// The last position that the target has received.
         after: Seq,
     },
-    /// Drop the kept frames, and stop every [`SourceAction::CopyItem`] without a report.
+    /// Drop the kept frames, and cancel every [`SourceAction::CopyItem`] without reporting a
+    /// result.
     Discard,
-    /// Compare this item with the target's and copy what differs. What is read must be read
-    /// after this order.
+    /// Compare this item with the target's copy, and send the data that differ. The data path must
+    /// not use data that it read before this action.
     CopyItem { item: DirtyRegionId },
-    /// List items of the whole copy, from the beginning or from where the last list ended.
+    /// List more items of the whole copy.
     Enumerate {
-        /// `false`: go on where the last list ended.
+        /// Whether to start from the beginning instead of continuing after the last list.
         restart: bool,
     },
-    /// Close the connection (after what was sent on it).
+    /// Close the connection after the queued messages have been sent.
     Disconnect,
-    /// Tell the control loop.
+    /// Report an event to the module's state machine.
     Event(VolumeEvent),
-    /// An order ended.
+    /// A command has finished.
     Finished {
-        /// The name that [`SourceInput::Command`] gave it.
+        /// The id from [`SourceInput::Command`].
         op: OpId,
         outcome: Outcome,
     },
 }
 
-/// What a source needs to know beforehand.
+/// The configuration of a source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SourceConfig {
     pub module: ModuleId,
-    /// Digest of the module's configuration; a target with another one is refused.
+    /// The digest of the module's configuration. A target with a different digest is refused.
     pub signature: u64,
-    /// What a barrier waits for; `async=` of `<rfs>`.
+    /// The acknowledgement that a barrier waits for (the attribute `async` of `<rfs>`).
     pub contract: BarrierAcknowledgement,
-    /// When a change completes; `write=` of `<rfs>`.
+    /// The point at which a change completes (the attribute `write` of `<rfs>`).
     pub mode: WriteMode,
-    /// Longest silence on a request before the source goes on alone.
+    /// If the target leaves a request unanswered for this long, the target counts as lost.
     pub lock_timeout: Duration,
-    /// Longest time in which the target takes nothing off the stream.
+    /// If data are waiting and the target receives nothing for this long, the target counts as
+    /// lost.
     pub send_timeout: Duration,
-    /// Cap of what a resynchronisation sends; `None` or 0: no cap.
+    /// The bandwidth limit of a resync. `None` or 0 means no limit.
     pub resync_bytes_per_second_max: Option<u64>,
-    /// Largest item, for estimates of what remains.
+    /// The size of the largest item, which is used to estimate the remaining work.
     pub item_bytes_max: u64,
-    /// How often marks are looked at for clearing. Default [`CHECKPOINT_PERIOD`].
+    /// The interval between checks for dirty regions that can be cleared. The default is
+    /// [`CHECKPOINT_PERIOD`].
     pub checkpoint_period: Duration,
-    /// Whether a successful sync proves that the local disk holds everything. False after a sync
-    /// failed since the machine started: the system then counts as clean what the disk never got,
-    /// and no mark is cleared until this copy has been rewritten. Default true.
+    /// Whether a successful sync proves that all data are on the local disk. The default is true.
+    ///
+    /// The value is false if a sync has failed after the last boot. After such a failure, the
+    /// kernel treats pages as clean although they never reached the disk. In that case no dirty
+    /// region is cleared until this copy has been rewritten.
     pub syncs_prove: bool,
 }
 
-/// Default of [`SourceConfig::checkpoint_period`]: twice this after the last change, an idle
-/// module has no marks.
+/// The default of [`SourceConfig::checkpoint_period`]. Two periods after its last change, an idle
+/// module has no dirty regions left.
 pub const CHECKPOINT_PERIOD: Duration = Duration::from_secs(10);
 
 impl SourceConfig {
-    /// The configuration that `<rfs>` says.
+    /// Creates the configuration from the module's `<rfs>` element.
     pub fn new(module: ModuleId, signature: u64, rfs: &RfsConfig, item_bytes_max: u64) -> Self {
         Self {
             module,

@@ -1,4 +1,4 @@
-//! Frames: round trip, golden bytes, any bytes.
+//! Tests of frames: round trips, fixed encodings, and arbitrary input.
 
 use proptest::prelude::*;
 
@@ -58,12 +58,12 @@ fn round_trip<M: StreamMessage + PartialEq + std::fmt::Debug>(message: &M) {
 }
 
 #[test]
-fn every_message_survives_its_bytes() {
+fn every_message_round_trips() {
     to_source().iter().for_each(round_trip);
     to_target().iter().for_each(round_trip);
 }
 
-/// The bytes of these messages, one line each, without their prefix.
+/// Returns each message's encoding in hexadecimal, without the frame's prefix.
 fn golden<M: StreamMessage>(messages: &[M]) -> Vec<String> {
     let line = |message: &M| {
         let mut bytes = Vec::new();
@@ -113,7 +113,7 @@ fn protocol_3_adds_these_bytes() {
 }
 
 #[test]
-fn marks_with_long_names_are_spread_over_messages_that_can_be_sent() {
+fn dirty_items_with_long_names_are_split_into_messages_that_fit() {
     let items: Vec<_> = (0..3_000_usize)
         .map(|n| ItemKey(vec![1; if n % 7 == 0 { 60 << 10 } else { 20 }]))
         .collect();

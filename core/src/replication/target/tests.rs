@@ -1,4 +1,4 @@
-//! The target alone, by example. The pair of source and target is tested in `havre-sim`.
+//! Example-based tests of the target alone. `havre-sim` tests the target together with a source.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Bench {
         Self { target: fresh(), now: Instant::ZERO, out: Out::new() }
     }
 
-    /// A target in the middle of its resynchronisation, after position 10.
+    /// Returns a target whose resync has begun after position 10.
     fn syncing() -> Self {
         let mut bench = Self::new();
         assert_eq!(bench.wait(Duration::ZERO), [TargetAction::Connect]);
@@ -43,7 +43,7 @@ impl Bench {
         bench
     }
 
-    /// A target that has caught up at position 11.
+    /// Returns a target that became in sync at position 11.
     fn following() -> Self {
         let mut bench = Self::syncing();
         bench.receive(11, CAUGHT_UP);
@@ -108,7 +108,7 @@ fn elements_are_carried_out_in_order_and_acknowledged_together() {
 }
 
 #[test]
-fn a_second_connection_ends_both_and_the_next_waits_for_what_is_under_way() {
+fn a_second_connection_closes_both_and_reconnecting_waits_for_pending_elements() {
     let mut bench = Bench::syncing();
     bench.receive(11, WORK);
     bench.receive(12, WORK);
@@ -119,7 +119,7 @@ fn a_second_connection_ends_both_and_the_next_waits_for_what_is_under_way() {
     else {
         panic!("{actions:?}");
     };
-    assert_eq!(bench.input(accept(12, false)), [], "nothing of either stream is heard");
+    assert_eq!(bench.input(accept(12, false)), [], "messages on both connections are ignored");
     let actions = bench.wait(RECONNECT_PERIOD * 4);
     assert_eq!(actions, [TargetAction::SyncAll], "element 12 is still under way");
     bench.applied(12);
@@ -128,7 +128,7 @@ fn a_second_connection_ends_both_and_the_next_waits_for_what_is_under_way() {
 }
 
 #[test]
-fn durable_is_acknowledged_only_after_the_disk_said_so() {
+fn durable_is_acknowledged_only_after_the_disk_has_synced() {
     let mut bench = Bench::following();
     bench.receive(12, SYNC_WORK);
     bench.receive(13, WORK);
@@ -138,9 +138,9 @@ fn durable_is_acknowledged_only_after_the_disk_said_so() {
 }
 
 #[test]
-fn a_copy_that_somebody_else_has_changed_is_given_up_and_the_source_told() {
+fn an_out_of_band_change_fails_the_target_and_informs_the_source() {
     let spoiled = || TargetInput::Spoiled { error: "a shell wrote there".into() };
-    assert_eq!(Bench::new().input(spoiled()), [], "it is compared at first anyway");
+    assert_eq!(Bench::new().input(spoiled()), [], "the first resync will compare the copy anyway");
     let mut bench = Bench::following();
     let failed = ToSource::Failed { reason: "a shell wrote there".into() };
     let event = VolumeEvent::Failed { error: "a shell wrote there".into() };
@@ -160,7 +160,7 @@ fn a_copy_that_is_changed_while_the_stream_is_cut_neither_resumes_nor_takes_over
 }
 
 #[test]
-fn what_nobody_asks_for_is_durable_within_the_sync_period() {
+fn a_change_without_a_sync_request_is_synced_within_the_sync_period() {
     let mut bench = Bench::following();
     bench.receive(12, WORK);
     bench.applied(12);
@@ -280,7 +280,8 @@ fn a_target_keeps_the_laws_of_machines() {
         TargetInput::Command { op: OpId(1), command: TargetCommand::Close },
         TargetInput::Synced { ok: false },
     ];
-    // Shorter than any time limit: reports of the data path must follow orders.
+    // The pauses are shorter than every timeout, because each input from the data path must follow
+    // the action that requested it.
     for pause in [0, 40, 700] {
         let pause = Duration::from_millis(pause);
         let steps: Vec<_> = inputs.iter().map(|input| (pause, Some(input.clone()))).collect();
@@ -289,23 +290,23 @@ fn a_target_keeps_the_laws_of_machines() {
 }
 
 fn trouble(actions: &[TargetAction]) -> Vec<&str> {
-    let told = actions.iter().filter_map(|action| match action {
+    let reported = actions.iter().filter_map(|action| match action {
         TargetAction::Event(VolumeEvent::Trouble { reason }) => Some(reason.as_str()),
         _ => None,
     });
-    told.collect()
+    reported.collect()
 }
 
 #[test]
-fn a_source_that_is_not_met_is_told_once_for_each_reason() {
+fn a_failure_to_connect_is_reported_once_for_each_reason() {
     let mut bench = Bench::new();
     let refused = || TargetInput::Disconnected { reason: "refused".into() };
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for _ in 0..20 {
-        told.extend(bench.wait(RECONNECT_PERIOD));
-        told.extend(bench.input(refused()));
+        reported.extend(bench.wait(RECONNECT_PERIOD));
+        reported.extend(bench.input(refused()));
     }
-    assert_eq!(trouble(&told), ["refused"]);
+    assert_eq!(trouble(&reported), ["refused"]);
     let again = bench.input(TargetInput::Disconnected { reason: "expired".into() });
     assert_eq!(trouble(&again), ["expired"]);
 }
@@ -323,9 +324,9 @@ fn a_source_of_an_unknown_version_is_not_followed() {
             actions.extend(bench.input(TargetInput::Message(accept)));
             assert_eq!(bench.target.state(), TargetState::Connecting);
         }
-        let told = trouble(&actions);
-        assert!(matches!(told[..], [one] if one.contains("no common version")), "{told:?}");
+        let reported = trouble(&actions);
+        assert!(matches!(reported[..], [one] if one.contains("no common version")), "{reported:?}");
         let upgrade = if protocol > STREAM_PROTOCOL { "this node" } else { "the other node" };
-        assert!(told[0].contains(&format!("upgrade {upgrade}")), "{told:?}");
+        assert!(reported[0].contains(&format!("upgrade {upgrade}")), "{reported:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! The vocabulary of a target: what the data path and the control loop tell it, what it orders.
+//! The inputs, outputs and configuration of a replication target. The inputs come from the data
+//! path, which performs the I/O, and from the module's state machine.
 
 use std::time::Duration;
 
@@ -12,77 +13,80 @@ use crate::{
     },
 };
 
-/// What a target needs to know beforehand.
+/// The configuration of a target.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TargetConfig {
     pub module: ModuleId,
-    /// Digest of the module's configuration.
+    /// The digest of the module's configuration.
     pub signature: u64,
     /// The source's generation.
     pub generation: Generation,
-    /// Silence of a source that owes an answer before the connection is given up.
+    /// If the source does not reply within this time, the connection is abandoned.
     pub answer_timeout: Duration,
 }
 
-/// Orders of the control loop.
+/// The commands from the module's state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TargetCommand {
-    /// Carry out what was received, make it durable, end: `Serve` or `Close` follows.
+    /// Apply all received changes, make them durable, and stop receiving. The next command is
+    /// `Serve` or `Close`.
     Settle,
-    /// The same, and this node becomes source.
+    /// Like `Settle`, and this node then becomes the source.
     Serve,
-    /// The same, and this node becomes idle.
+    /// Like `Settle`, and the data path then becomes idle.
     Close,
 }
 
-/// Facts that a target takes.
+/// The inputs of a target.
 #[derive(Debug, Clone, PartialEq)]
 pub enum TargetInput {
     /// [`TargetAction::Connect`] succeeded.
     Connected,
-    /// It failed, or the connection ended.
+    /// The attempt to connect failed, or the connection ended.
     Disconnected { reason: String },
-    /// A message that is not an element arrived.
+    /// A message other than an element arrived.
     Message(ToTarget),
-    /// An element arrived; its content stays with the data path.
+    /// An element arrived. The data path keeps the element's content.
     Received {
-        /// Its place in the stream.
+        /// The element's position in the stream.
         seq: Seq,
         kind: ElementKind,
     },
-    /// Nothing more can be read at once: a good moment for an acknowledgement.
+    /// No more data can be read without waiting, so this is a good time to send an acknowledgement.
     BatchEnd,
-    /// [`TargetAction::Apply`] ended. Reported in the order of the numbers.
+    /// [`TargetAction::Apply`] finished. These inputs must arrive in stream order.
     Applied {
         seq: Seq,
-        /// Whether the copy now is as the element says; otherwise the system's message.
+        /// `Ok` if the element was applied, and otherwise the operating system's error.
         result: Result<(), StoreFailure>,
     },
-    /// [`TargetAction::SyncAll`] ended.
+    /// [`TargetAction::SyncAll`] finished.
     Synced {
-        /// Whether everything carried out before the order is durable.
+        /// Whether the sync succeeded. If so, all elements applied before the sync was requested
+        /// are durable.
         ok: bool,
     },
-    /// Something else than the data path has changed the copy, or marks cannot be saved. The source
-    /// is told, and compares the copy anew. Before the first comparison there is nothing to do.
+    /// The copy was changed outside replication, or dirty regions cannot be saved. The target
+    /// informs the source, which then resynchronises the copy. The input is ignored before the
+    /// first resync has begun.
     Spoiled {
-        /// Who, and what to do.
+        /// The cause and the remedy.
         error: String,
     },
-    /// An order of the control loop.
+    /// A command from the module's state machine.
     Command {
-        /// Comes back in [`TargetAction::Finished`].
+        /// The id under which [`TargetAction::Finished`] reports the result.
         op: OpId,
         command: TargetCommand,
     },
 }
 
-/// What the target must know of a [`StreamElement`].
+/// The facts about a [`StreamElement`] that the target needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ElementKind {
-    /// To be carried out by the data path.
+    /// An element that the data path must apply.
     Work {
-        /// Somebody waits until it is durable.
+        /// Whether the source waits for the element to become durable.
         sync: bool,
     },
     /// [`StreamElement::SyncPoint`].
@@ -108,34 +112,36 @@ impl From<&StreamElement> for ElementKind {
     }
 }
 
-/// Orders that a target gives.
+/// The actions that a target asks the data path to carry out.
 #[derive(Debug, Clone, PartialEq)]
 pub enum TargetAction {
     /// Connect to the source's data path.
     Connect,
     Disconnect,
     Send(ToSource),
-    /// Send all local marks as [`ToSource::DirtyRegions`], the last message with `last: true`.
+    /// Send all local dirty regions in [`ToSource::DirtyRegions`] messages, and set `last` in the
+    /// final message.
     SendDirtyRegions,
-    /// The source holds these marks durably: take them all out of the local mark log.
+    /// Clear the local write-intent log, because the source has durably recorded the target's dirty
+    /// regions.
     ForgetDirtyRegions,
-    /// Make these marks durable in the local mark log, before any later element is carried out.
+    /// Durably add these items to the local write-intent log before applying any later element.
     Mark(Vec<ItemKey>),
-    /// Take these marks out of the local mark log, at leisure.
+    /// Remove these items from the local write-intent log. The removal may be delayed.
     Unmark(Vec<ItemKey>),
-    /// Carry this element out, after all earlier ones. One without content is reported as
-    /// applied in its turn.
+    /// Apply this element after all earlier elements. An element without content must also be
+    /// reported as applied, in order.
     Apply {
-        /// Its place in the stream.
+        /// The element's position in the stream.
         seq: Seq,
     },
-    /// Make everything carried out so far durable (what was reported by `Applied`).
+    /// Make the applied elements durable. This covers every element that `Applied` has reported.
     SyncAll,
-    /// Tell the control loop.
+    /// Report an event to the module's state machine.
     Event(VolumeEvent),
-    /// An order ended.
+    /// A command has finished.
     Finished {
-        /// The name that [`TargetInput::Command`] gave it.
+        /// The id from [`TargetInput::Command`].
         op: OpId,
         outcome: Outcome,
     },

@@ -1,4 +1,4 @@
-//! Properties of the window.
+//! Property tests of the shipping window.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -35,7 +35,7 @@ proptest! {
     }
 
     #[test]
-    fn an_acknowledgement_never_takes_anything_back(
+    fn acknowledged_positions_never_decrease(
         acks in prop::collection::vec((0_u64..20, 0_u64..20), 0..50)
     ) {
         let mut window = ShippingWindow::default();
@@ -52,7 +52,7 @@ proptest! {
 }
 
 #[test]
-fn a_change_larger_than_the_window_goes_alone() {
+fn a_change_larger_than_the_window_is_admitted_alone() {
     let mut window = ShippingWindow::default();
     let huge = WINDOW_BYTES_MAX as u32 + 1;
     assert!(window.has_room(huge));
@@ -60,8 +60,8 @@ fn a_change_larger_than_the_window_goes_alone() {
     assert!(!window.has_room(1));
 }
 
-/// Keeps a link busy with records of 64 KiB for 20 s. Returns the part of its rate that was used,
-/// and the longest time that a record took.
+/// Keeps a simulated link busy with records of 64 KiB for 20 s. Returns the fraction of the link's
+/// bandwidth that was used, and the longest time that a record took.
 fn saturate(bytes_per_second: u64, round_trip: Duration) -> (f64, Duration) {
     const BYTES: u32 = 64 << 10;
     let each = Duration::from_secs(BYTES.into()) / bytes_per_second as u32;

@@ -1,4 +1,4 @@
-//! Tests of datagram bytes.
+//! Tests of the byte format of datagrams.
 
 use proptest::prelude::*;
 
@@ -133,7 +133,8 @@ fn messages_are_read_as_they_were_written() {
     }
 }
 
-/// A change here is a new protocol version: keep the old bytes readable and add new ones.
+/// Any change to these bytes requires a new protocol version. Keep the old bytes readable, and add
+/// separate expected bytes for the new version.
 #[test]
 fn the_bytes_of_version_1_never_change() {
     let found: Vec<String> =
@@ -182,7 +183,7 @@ fn a_datagram_of_an_unknown_version_says_which_side_to_upgrade() {
     let mut bytes = DatagramHeader::new(ClusterId(1), NodeId(0), NodeId(1), 1, 1).encode();
     (bytes[1], bytes[2]) = (9, 9);
     let error = DatagramHeader::split(&bytes).expect_err("version 9 is unknown");
-    assert!(error.to_string().contains("upgrade the local one"), "{error}");
+    assert!(error.to_string().contains("upgrade the local node"), "{error}");
 }
 
 #[test]
@@ -201,14 +202,14 @@ fn a_message_that_is_too_large_is_refused_before_it_is_sent() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn arbitrary_bytes_cause_no_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         let _ = decode(1, &bytes);
         let _ = decode(VERSION_NEWEST, &bytes);
         let _ = DatagramHeader::split(&bytes);
     }
 
     #[test]
-    fn an_altered_message_is_survived_and_re_encodes_alike(
+    fn an_altered_message_is_rejected_or_survives_a_round_trip(
         which in 0usize..5, place in any::<prop::sample::Index>(), value in any::<u8>(),
     ) {
         let mut bytes = encode(VERSION_NEWEST, &samples()[which]).expect("small");

@@ -1,4 +1,4 @@
-//! What is copied, and how each copy is timed.
+//! The cases of `havre bench copies`: the data that each case copies, and how the copy is timed.
 
 use std::{
     fs,
@@ -26,27 +26,28 @@ use crate::{
     machines::directory::LaboratoryDirectory,
 };
 
-/// Name of the data, inside the replicated directory and while they wait beside it.
+/// The name of the directory that holds the test data. This directory is moved into the replicated
+/// directory for each measurement, and out again afterwards.
 const TREE: &str = "tree";
-/// How long the writer's rate is measured before the copy, and after it.
+/// How long the writer's rate is measured before the initial sync, and again after it.
 const WRITER_ALONE: Duration = Duration::from_secs(2);
 
-/// `None`: it took longer than the limit.
+/// A measured value, or `None` if the copy exceeded the time limit.
 pub(super) type Figure = Option<f64>;
-/// Names of rows, and what was measured.
+/// The name and the measured value of each row.
 type Figures = Vec<(String, Figure)>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum CopyCase {
-    /// First copy of 6 GiB in 100 files, then a return after 1 GiB of them has changed.
+    /// Initial sync of 6 GiB in 100 files, then a resync after 1 GiB of them has changed.
     Large,
-    /// First copy of 100 000 files of 12 KiB.
+    /// Initial sync of 100 000 files of 12 KiB.
     Small,
-    /// First copy of a file of 1 TiB with 16 MiB of data.
+    /// Initial sync of a sparse 1 TiB file that holds 16 MiB of data.
     Sparse,
-    /// Return after 60 s of quiet, with a million files.
+    /// Resync of a million files after 60 s without writes.
     Quiet,
-    /// The rate of a writer on the primary during a first copy of 2 GiB.
+    /// The rate of a writer on the primary during an initial sync of 2 GiB.
     Writer,
 }
 
@@ -69,7 +70,7 @@ impl CopyCase {
     }
 }
 
-/// Where and how much is copied.
+/// The directories, the scale and the time limit of the benchmark.
 pub(super) struct CopyTrial {
     pub(super) directories: [PathBuf; 2],
     pub(super) shrink: u64,
@@ -77,29 +78,30 @@ pub(super) struct CopyTrial {
 }
 
 impl CopyTrial {
-    /// Makes the data of a case, for all its rounds.
+    /// Creates the data of a case. All rounds use the same data.
     pub(super) fn write(&self, case: CopyCase) -> Result<LaboratoryDirectory> {
         let store = LaboratoryDirectory::swept_in(&self.directories[0], "bench")?;
         case.data(self.shrink).write(&store.path().join(TREE))?;
         Ok(store)
     }
 
-    fn first_row(&self, case: CopyCase) -> String {
-        format!("first copy of {}, s", case.data(self.shrink))
+    fn initial_sync_row(&self, case: CopyCase) -> String {
+        format!("initial sync of {}, s", case.data(self.shrink))
     }
 
     const fn changed_mib(&self) -> u64 {
         1_024 / self.shrink
     }
 
-    fn return_row(&self) -> String {
+    fn resync_row(&self) -> String {
         format!(
             "return after {} has changed in pieces of 1 MiB, s",
             amount(self.changed_mib() * MIB)
         )
     }
 
-    /// What the last step left in caches must not be written in the time of the next.
+    /// Flushes both file systems, so that the writeback of one step does not slow down the next
+    /// step.
     fn settle(&self) -> Result<()> {
         self.directories.iter().try_for_each(|at| Ok(rustix::fs::syncfs(fs::File::open(at)?)?))
     }
@@ -109,7 +111,7 @@ impl CopyTrial {
         case: CopyCase,
         store: &Path,
         program: &Path,
-        returns: u32,
+        resyncs: u32,
     ) -> Result<Figures> {
         let mut pair = DaemonPair::new(&self.directories, program, MeasuredSettings::DEFAULT)?;
         let inside = pair.machine(0).disk(0).join(TREE);
@@ -117,11 +119,11 @@ impl CopyTrial {
         pair.serve()?;
         self.settle()?;
         let figures = match case {
-            CopyCase::Large => self.copy_and_return(&pair),
+            CopyCase::Large => self.sync_and_resync(&pair),
             CopyCase::Small | CopyCase::Sparse => {
-                Ok(vec![(self.first_row(case), self.follow(&pair)?)])
+                Ok(vec![(self.initial_sync_row(case), self.follow(&pair)?)])
             }
-            CopyCase::Quiet => self.quiet_returns(&pair, returns),
+            CopyCase::Quiet => self.resyncs_after_idle_time(&pair, resyncs),
             CopyCase::Writer => self.copy_beside_writer(&pair),
         }?;
         [1, 0].into_iter().try_for_each(|node| pair.cluster.power_off(node))?;
@@ -133,33 +135,33 @@ impl CopyTrial {
         Ok(pair.follow(self.limit)?.map(|took| took.as_secs_f64()))
     }
 
-    fn copy_and_return(&self, pair: &DaemonPair) -> Result<Figures> {
+    fn sync_and_resync(&self, pair: &DaemonPair) -> Result<Figures> {
         let first = self.follow(pair)?;
-        let mut figures = vec![(self.first_row(CopyCase::Large), first)];
+        let mut figures = vec![(self.initial_sync_row(CopyCase::Large), first)];
         if first.is_some() {
             pair.wait_for(0, State::Prim)?;
-            // Earlier releases take that long to clear the marks of the first copy.
+            // Older releases need this long to clear the dirty regions of the initial sync.
             pause(
                 if self.shrink == 1 { 2 * CHECKPOINT_PERIOD } else { Duration::ZERO }
                     + Duration::from_secs(2),
             )?;
             pair.stop_secondary()?;
             let (data, top) = (CopyCase::Large.data(self.shrink), pair.directory.join(TREE));
-            // Other bytes in each round.
+            // Write different bytes in each round.
             let seed = havre_linux::daemon::clock::now().as_nanos();
             pair.on_primary(|| data.change(&top, self.changed_mib(), seed))?;
             self.settle()?;
-            figures.push((self.return_row(), self.follow(pair)?));
+            figures.push((self.resync_row(), self.follow(pair)?));
         }
         Ok(figures)
     }
 
-    fn quiet_returns(&self, pair: &DaemonPair, returns: u32) -> Result<Figures> {
+    fn resyncs_after_idle_time(&self, pair: &DaemonPair, resyncs: u32) -> Result<Figures> {
         let data = CopyCase::Quiet.data(self.shrink);
         let first = self.follow(pair)?;
-        let mut figures = vec![(self.first_row(CopyCase::Quiet), first)];
+        let mut figures = vec![(self.initial_sync_row(CopyCase::Quiet), first)];
         let (quiet, begun) = (Duration::from_secs(60) / self.shrink as u32, Instant::now());
-        for _ in (0..returns).filter(|_| first.is_some()) {
+        for _ in (0..resyncs).filter(|_| first.is_some()) {
             pair.wait_for(0, State::Prim)?;
             pause(quiet.saturating_sub(begun.elapsed()))?;
             pair.stop_secondary()?;
@@ -169,12 +171,13 @@ impl CopyTrial {
         Ok(figures)
     }
 
-    /// A writer that syncs each block, as a database's log does.
+    /// Times an initial sync while a writer runs on the primary. The writer flushes every block, as
+    /// a database does with its log.
     fn copy_beside_writer(&self, pair: &DaemonPair) -> Result<Figures> {
         let file = pair.on_primary(|| Ok(filled(&pair.directory, 0)?))?;
-        let rate = |go_on: &(dyn Fn(Duration) -> bool + Sync)| {
+        let rate = |should_continue: &(dyn Fn(Duration) -> bool + Sync)| {
             let (begun, mut count) = (Instant::now(), 0);
-            while count == 0 || go_on(begun.elapsed()) {
+            while count == 0 || should_continue(begun.elapsed()) {
                 file.write_all_at(&[count as u8 | 1; BLOCK], count * BLOCK as u64 % FILE_BYTES)?;
                 file.sync_data()?;
                 count += 1;
@@ -190,7 +193,7 @@ impl CopyTrial {
             anyhow::Ok((took?, writer.join().ok().context("the writer has panicked")??))
         })?;
         let row =
-            format!("first copy of {} beside a writer, s", CopyCase::Writer.data(self.shrink));
+            format!("initial sync of {} beside a writer, s", CopyCase::Writer.data(self.shrink));
         let mut figures = vec![(row, took)];
         figures
             .push(("  the writer's rate meanwhile / its rate alone".into(), Some(beside / alone)));
@@ -210,14 +213,15 @@ impl CopyTrial {
             rsync::copy(from, &self.directories[1], self.limit)
         };
         let mut figures = Vec::new();
-        // It reads every byte of a hole, and it would read every name for a return.
+        // rsync is not measured in the other cases. It would read every byte of a hole, and it
+        // would scan every file name for a resync.
         if matches!(case, CopyCase::Large | CopyCase::Small) {
-            figures.push((self.first_row(case), time(&store.join(TREE))?));
+            figures.push((self.initial_sync_row(case), time(&store.join(TREE))?));
         }
         if case == CopyCase::Large {
             let one = LaboratoryDirectory::swept_in(&self.directories[0], "bench")?;
             CopiedData::dense(1, self.changed_mib() * MIB).write(one.path())?;
-            figures.push((self.return_row(), time(one.path())?));
+            figures.push((self.resync_row(), time(one.path())?));
         }
         Ok(figures)
     }

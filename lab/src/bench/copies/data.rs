@@ -1,4 +1,4 @@
-//! The data that `havre bench copies` copies and changes. Compression cannot shorten them.
+//! The test data that `havre bench copies` copies and changes. The data is incompressible.
 
 use std::{
     fmt,
@@ -13,19 +13,20 @@ use havre_core::rng::Rng;
 use crate::bench::interrupt;
 
 pub(super) const MIB: u64 = 1 << 20;
-/// Files in one directory.
-const NEIGHBOURS: u64 = 100;
+/// The number of files in one directory.
+const FILES_PER_DIRECTORY: u64 = 100;
 
-/// Files of one size, in directories of [`NEIGHBOURS`].
+/// Files of equal size, [`FILES_PER_DIRECTORY`] in each directory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CopiedData {
     pub(super) files: u64,
     pub(super) size: u64,
-    /// Bytes of each file that are no hole, spread evenly in pieces of a MiB.
+    /// How many bytes of each file hold data. The data is spread evenly in pieces of 1 MiB, with
+    /// holes in between.
     pub(super) filled: u64,
 }
 
-/// Bytes that are other ones at each call.
+/// A source of random bytes that returns different bytes on each call.
 struct Noise(Vec<u8>, Rng);
 
 impl Noise {
@@ -34,7 +35,7 @@ impl Noise {
         Self((0..2 * MIB / 8).flat_map(|_| rng.next_u64().to_le_bytes()).collect(), rng)
     }
 
-    /// At most a MiB.
+    /// Returns `len` random bytes. `len` must not exceed 1 MiB.
     fn next(&mut self, len: u64) -> &[u8] {
         &self.0[(self.1.next_u64() % MIB) as usize..][..len as usize]
     }
@@ -45,21 +46,21 @@ impl CopiedData {
         Self { files, size, filled: size }
     }
 
-    /// Inodes and bytes that one copy takes, with a reserve.
+    /// Returns the inodes and bytes that one copy needs, including a margin.
     pub(super) const fn room(self) -> (u64, u64) {
         (self.files + self.files / 20 + 1_000, self.files * (self.filled + 512) / 7 * 8 + 128 * MIB)
     }
 
     fn path(top: &Path, number: u64) -> PathBuf {
-        let folder = number / NEIGHBOURS;
-        top.join(format!("{}/{folder}/file{number}", folder / NEIGHBOURS))
+        let folder = number / FILES_PER_DIRECTORY;
+        top.join(format!("{}/{folder}/file{number}", folder / FILES_PER_DIRECTORY))
     }
 
     pub(super) fn write(self, top: &Path) -> Result<()> {
         let mut noise = Noise::new(1);
         for number in 0..self.files {
             let path = Self::path(top, number);
-            if number % NEIGHBOURS == 0 {
+            if number % FILES_PER_DIRECTORY == 0 {
                 fs::create_dir_all(path.parent().unwrap_or(top))?;
             }
             interrupt::check()?;
@@ -75,8 +76,7 @@ impl CopiedData {
         Ok(rustix::fs::syncfs(File::open(top)?)?)
     }
 
-    /// Overwrites so many pieces of a MiB, each at another place, in any order, and makes them
-    /// durable.
+    /// Overwrites `pieces` different pieces of 1 MiB in random order, then syncs the files.
     pub(super) fn change(self, top: &Path, pieces: u64, seed: u64) -> Result<()> {
         let (mut noise, mut rng, each) = (Noise::new(seed), Rng::new(seed), self.size / MIB);
         let mut places = Vec::from_iter((0..self.files * each).map(|at| (rng.next_u64(), at)));
@@ -91,7 +91,7 @@ impl CopiedData {
     }
 }
 
-/// A number of bytes, roughly.
+/// Formats a number of bytes, rounded to a suitable unit.
 pub(super) fn amount(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (0, "bytes")];
     let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift > 0).unwrap_or(units[3]);

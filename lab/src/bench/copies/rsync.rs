@@ -1,4 +1,5 @@
-//! A copy by rsync's own daemon over a virtual cable: its fastest way, without encryption.
+//! Times a copy by rsync over a virtual Ethernet link. The copy goes to an rsync daemon without
+//! encryption, which is rsync's fastest mode.
 
 use std::{
     fs,
@@ -19,17 +20,17 @@ use crate::{
 const PORT: u16 = 873;
 const POLL: Duration = Duration::from_millis(5);
 
-/// A process that does not outlive its measurement.
+/// A child process that is killed when this value is dropped.
 struct Started(Child);
 
 impl Drop for Started {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 
-/// Seconds until a copy of `from` is durable in a new directory inside `within`.
+/// Copies `from` to a new directory inside `within`. Returns the seconds until the copy is durable.
 pub(super) fn copy(from: &Path, within: &Path, limit: Duration) -> Result<Figure> {
     let (to, cable) = (LaboratoryDirectory::swept_in(within, "bench")?, Cable::new()?);
     let settings = format!(

@@ -1,4 +1,5 @@
-//! A client of PostgreSQL with just what a demonstration needs: simple queries as a trusted user.
+//! A minimal PostgreSQL client for the demo. It supports only simple queries and `trust`
+//! authentication.
 //!
 //! Source: PostgreSQL 15 manual, chapter 55 "Frontend/Backend Protocol", sections 55.2, 55.7.
 
@@ -29,13 +30,13 @@ pub(super) struct PostgreSqlClient {
 }
 
 impl PostgreSqlClient {
-    /// Opens a session in the database named like the user.
+    /// Opens a session in the database that has the same name as the user.
     pub(super) fn connect(address: SocketAddr, user: &str, limit: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, limit)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(limit))?;
         stream.set_write_timeout(Some(limit))?;
-        // Bytes that the other end does not confirm in time end the connection.
+        // Close the connection if the server does not acknowledge sent bytes in time.
         let milliseconds = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         sockopt::set_tcp_user_timeout(&stream, milliseconds)?;
         let mut client = Self { reader: BufReader::new(stream) };
@@ -46,8 +47,8 @@ impl PostgreSqlClient {
         Ok(client)
     }
 
-    /// Runs one statement in a transaction of its own; returns the first column of its rows. When
-    /// this returns without error, the transaction is committed.
+    /// Runs one statement in its own transaction and returns the first column of each row. If the
+    /// call succeeds, the transaction has been committed.
     fn query(&mut self, statement: &str) -> io::Result<Vec<String>> {
         let mut body = statement.as_bytes().to_vec();
         body.push(0);
@@ -69,14 +70,14 @@ impl PostgreSqlClient {
         let [kind, length @ ..] = head;
         let length = u32::from_be_bytes(length) as usize;
         if !(4..=MESSAGE_BYTES_MAX).contains(&length) {
-            return Err(io::Error::other("a message of impossible length"));
+            return Err(io::Error::other("the server sent a message with an invalid length"));
         }
         let mut body = vec![0; length - 4];
         self.reader.read_exact(&mut body)?;
         Ok((kind, body))
     }
 
-    /// Reads messages until the server waits for the next statement.
+    /// Reads messages until the server is ready for the next statement.
     fn until_ready(&mut self) -> io::Result<Vec<String>> {
         let mut rows = Vec::new();
         loop {
@@ -96,7 +97,7 @@ impl PostgreSqlClient {
     }
 }
 
-/// The text of the first column; `None` if it is null or cut off.
+/// Returns the text of the first column, or `None` if the column is null or truncated.
 fn first_column(body: &[u8]) -> Option<String> {
     let length: [u8; 4] = body.get(2..6)?.try_into().ok()?;
     let length = usize::try_from(i32::from_be_bytes(length)).ok()?;
@@ -110,7 +111,7 @@ impl ApplicationConnection for PostgreSqlClient {
     }
 
     fn read(&mut self) -> io::Result<Vec<String>> {
-        // Reads the table itself: an index could hide a lost row.
+        // Read the table itself, because an index could hide a lost row.
         self.query("SET enable_indexscan = off")?;
         self.query("SELECT record FROM records")
     }

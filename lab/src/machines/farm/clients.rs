@@ -1,4 +1,4 @@
-//! Clients of a farm: addresses from which they ask, and their connections to its web servers.
+//! The clients of a farm: their source addresses, and their connections to the farm's web servers.
 
 use std::{
     io::{self, Read, Write},
@@ -13,11 +13,11 @@ use rustix::net::{AddressFamily, SocketType, ipproto};
 
 use crate::machines::{cluster::Cluster, require};
 
-/// Gives a machine addresses for `count` clients, in a network of their own (10.78.0.0/16), and
-/// every other machine a route back to them.
+/// Gives a machine addresses for `count` clients in a separate network (10.78.0.0/16). Gives every
+/// other machine a route to that network.
 ///
 /// # Errors
-/// The program `ip` is missing, or refuses.
+/// Fails if the program `ip` is missing or fails.
 pub fn add_addresses(cluster: &Cluster, machine: usize, count: usize) -> Result<Vec<Ipv4Addr>> {
     let addresses: Vec<Ipv4Addr> = (0..count).map(address).collect();
     let batch: String = addresses.iter().map(|a| format!("addr add {a}/32 dev lo\n")).collect();
@@ -48,15 +48,15 @@ fn ip(arguments: &[&str], input: &str) -> Result<()> {
     Ok(())
 }
 
-/// A number that no other request of this program has.
+/// Returns a request number that is unique within this process.
 pub fn next_request() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::Relaxed) + 1
 }
 
-/// Sends a few pings and returns the most answers that one of them got: one from each node that has
-/// the address. It takes several, because on a busy machine some answers come too late to be seen.
-/// Runs in the calling thread's network.
+/// Sends a few pings from the calling thread's network namespace, and returns the highest number of
+/// replies to any one ping. Each node that has the address replies once. Several pings are needed,
+/// because on a busy machine some replies arrive too late to be counted.
 pub fn echoes(to: IpAddr) -> Result<usize> {
     const PINGS: usize = 5;
     require("ping")?;
@@ -70,17 +70,18 @@ pub fn echoes(to: IpAddr) -> Result<usize> {
     Ok((1..=PINGS).map(answers).max().unwrap_or(0))
 }
 
-/// A client's connection to a web server. Runs in the calling thread's network.
+/// A client's connection to a web server, opened in the calling thread's network namespace.
 #[derive(Debug)]
 pub struct WebConnection {
     stream: TcpStream,
 }
 
 impl WebConnection {
-    /// Connects from an address of this machine.
+    /// Connects from one of this machine's addresses. `limit` is the timeout for connecting and for
+    /// each reply.
     ///
     /// # Errors
-    /// Nobody answers within `limit`, which then bounds each answer too.
+    /// Fails if the connection is refused or times out.
     pub fn open(from: IpAddr, to: SocketAddr, limit: Duration) -> io::Result<Self> {
         let socket =
             rustix::net::socket(AddressFamily::INET, SocketType::STREAM, Some(ipproto::TCP))?;
@@ -97,18 +98,18 @@ impl WebConnection {
         Ok(Self { stream })
     }
 
-    /// The client's address and port.
+    /// Returns the client's address and port.
     ///
     /// # Errors
-    /// The connection is gone.
+    /// Fails if the connection no longer exists.
     pub fn local(&self) -> io::Result<SocketAddr> {
         self.stream.local_addr()
     }
 
-    /// Sends one request; returns the name of the node that answered.
+    /// Sends one request and returns the name of the node that replied.
     ///
     /// # Errors
-    /// The connection is broken, or nobody answers in time.
+    /// Fails if the connection is broken, or if no reply arrives in time.
     pub fn ask(&mut self) -> io::Result<String> {
         let request = format!("GET /{} HTTP/1.1\r\nhost: farm\r\n\r\n", next_request());
         self.stream.write_all(request.as_bytes())?;

@@ -1,9 +1,11 @@
-//! Many clients of a farm at once, and a record of every request: some keep their connection and
-//! ask on it now and then, the others come anew each time. A client that is not answered tries
-//! again on further connections without giving the first one up, as impatient people do.
+//! A *crowd*: many simultaneous clients of a farm, with a record of every request.
 //!
-//! Every request has a number of its own, which the web servers note ([`RequestLedger`]): so it can
-//! be seen which were answered, and by how many nodes.
+//! *Standing* clients keep their connection open and send a request on it from time to time.
+//! *Passing* clients open a new connection for each request. If a client gets no reply, it retries
+//! on additional connections while it keeps waiting on the first.
+//!
+//! Every request has a unique number, which the web servers log ([`RequestLedger`]). The logs show
+//! which requests were answered, and by how many nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,35 +31,37 @@ use tokio::{
 use super::clients::next_request;
 use crate::machines::ClientNamespace;
 
-/// How long a client waits for one connection and its first answer.
+/// How long a client waits for one connection and its first reply.
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
-/// The same for a client that tries only once: TCP repeats a lost segment after 1 s and after 3 s.
+/// The timeout for a client that tries only once. TCP retransmits a lost segment after 1 s and
+/// after 3 s.
 const WAIT_LIMIT_ONCE: Duration = Duration::from_secs(10);
-/// How long a slow connection may take to answer until it counts as broken: TCP repeats lost
+/// If a slow connection does not reply within this time, it counts as broken. TCP retransmits lost
 /// segments at growing intervals, after 3 s and then after 6 s.
 const WAIT_LIMIT_FIRST: Duration = Duration::from_secs(8);
-/// Clients that ask at the same time in [`ask_each`].
-const AT_ONCE: usize = 64;
+/// The number of clients that send requests at the same time in [`ask_each`].
+const CONCURRENT_CLIENTS: usize = 64;
 
 /// How the clients behave.
 #[derive(Debug, Clone)]
 pub struct CrowdSpec {
-    /// Addresses of those that keep a connection.
+    /// The addresses of the clients that keep their connection open.
     pub standing: Vec<IpAddr>,
-    /// Pause between two requests on it.
+    /// The pause between two requests of a standing client.
     pub standing_pause: Duration,
-    /// How long they wait for an answer before they try again on another connection.
+    /// How long a standing client waits for a reply before it retries on another connection.
     pub standing_retry: Duration,
-    /// Addresses of those that come anew each time.
+    /// The addresses of the clients that open a new connection for each request.
     pub passing: Vec<IpAddr>,
-    /// Pause between two visits.
+    /// The pause between two requests of a passing client.
     pub passing_pause: Duration,
-    /// As `standing_retry`.
+    /// How long a passing client waits for a reply before it retries on another connection.
     pub passing_retry: Duration,
 }
 
 impl CrowdSpec {
-    /// The first `standing` of these addresses keep a connection.
+    /// Returns a crowd with one client for each address. The first `standing` clients keep their
+    /// connection open.
     pub fn of(addresses: &[IpAddr], standing: usize) -> Self {
         let (standing, passing) = addresses.split_at(standing.min(addresses.len()));
         Self {
@@ -75,41 +79,42 @@ impl CrowdSpec {
 #[derive(Debug, Clone)]
 pub struct AnsweredRequest {
     pub client: IpAddr,
-    /// When the client first asked.
+    /// When the client first sent the request.
     pub asked: Instant,
     pub answered: Instant,
     /// The node that answered.
     pub node: String,
-    /// Number of the request that was answered.
+    /// The number of the request that was answered.
     pub request: u64,
-    /// Whether the client had to ask again, because its first request was not answered in time.
+    /// Whether the client had to retry because its first request was not answered in time.
     pub again: bool,
     /// Whether the request went over a connection that was already open.
     pub standing: bool,
 }
 
-/// A connection that ended before its client wanted it to.
+/// A connection that ended although the client had not closed it.
 #[derive(Debug, Clone)]
 pub struct BrokenConnection {
     pub client: IpAddr,
     /// The node at the other end.
     pub node: String,
-    /// When it was noticed.
+    /// When the client noticed that the connection was broken.
     pub at: Instant,
 }
 
-/// Everything that the clients saw.
+/// Everything that the clients observed.
 #[derive(Debug, Clone, Default)]
 pub struct CrowdRecord {
-    /// Answered requests, in the order of the answers.
+    /// The answered requests, in the order of their replies.
     pub visits: Vec<AnsweredRequest>,
     /// Connections that broke.
     pub broken: Vec<BrokenConnection>,
 }
 
 impl CrowdRecord {
-    /// Time from a fault until the last of the clients chosen by `whose` was served again; `None`:
-    /// none of them noticed the fault. Answers from `dead` do not count.
+    /// Returns how long after a fault all selected clients were served again. `whose` selects the
+    /// clients. Returns `None` if none of them noticed the fault. Replies from the node `dead` are
+    /// ignored.
     pub fn served_again(
         &self,
         fault: Instant,
@@ -125,7 +130,8 @@ impl CrowdRecord {
         noticed.map(|visit| visit.answered - fault).max()
     }
 
-    /// The clients that a node answered last before a moment.
+    /// Returns the clients that `node` was serving at the time `before`, judged by each client's
+    /// last reply.
     pub fn clients_of(&self, node: &str, before: Instant) -> BTreeSet<IpAddr> {
         let mut last: BTreeMap<IpAddr, &str> = BTreeMap::new();
         for visit in self.visits.iter().filter(|visit| visit.answered < before) {
@@ -134,7 +140,7 @@ impl CrowdRecord {
         last.into_iter().filter(|(_, by)| *by == node).map(|(client, _)| client).collect()
     }
 
-    /// Connections that broke with other nodes than this one.
+    /// Returns the broken connections to all nodes except `dead`.
     pub fn broken_elsewhere(&self, dead: &str) -> impl Iterator<Item = &BrokenConnection> {
         self.broken.iter().filter(move |broken| broken.node != dead)
     }
@@ -157,7 +163,7 @@ struct CrowdState {
 
 impl CrowdState {
     fn seen(&self) -> MutexGuard<'_, CrowdRecord> {
-        // A panic between two statements leaves the lists consistent: a poisoned lock does no harm.
+        // A poisoned lock is harmless, because the lists are consistent after every statement.
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -167,11 +173,11 @@ impl CrowdState {
 }
 
 impl Crowd {
-    /// Starts the clients in the network `place`. Their first requests are spread over
+    /// Starts the clients in the network namespace `place`. Their first requests are spread over
     /// `standing_pause` and `passing_pause`.
     ///
     /// # Errors
-    /// The kernel refuses a thread or a descriptor.
+    /// Fails if a thread or a file descriptor cannot be created.
     pub fn start(place: ClientNamespace, to: SocketAddr, spec: CrowdSpec) -> Result<Self> {
         let common = Arc::new(CrowdState {
             to,
@@ -183,27 +189,27 @@ impl Crowd {
         let here = Arc::clone(&common);
         let thread = std::thread::Builder::new().name("crowd".to_owned()).spawn(move || {
             place.move_in().expect("root may enter a namespace that it made");
-            runtime.block_on(come(&here, &spec));
+            runtime.block_on(run_clients(&here, &spec));
         });
-        Ok(Self { common, thread: thread.context("a thread for the clients")? })
+        Ok(Self { common, thread: thread.context("cannot start a thread for the clients")? })
     }
 
-    /// Requests answered so far.
+    /// Returns the number of requests that have been answered so far.
     pub fn answered(&self) -> usize {
         self.common.seen().visits.len()
     }
 
-    /// Number of clients whose lasting connection is open now.
+    /// Returns the number of standing clients whose connection is open now.
     pub fn standing(&self) -> u64 {
         self.common.standing.load(Ordering::Relaxed)
     }
 
-    /// What was seen so far.
+    /// Returns what the clients have observed so far.
     pub fn seen(&self) -> CrowdRecord {
         self.common.seen().clone()
     }
 
-    /// Ends all clients.
+    /// Stops all clients and returns what they observed.
     pub fn stop(self) -> CrowdRecord {
         self.common.ending.store(true, Ordering::Relaxed);
         if let Err(panic) = self.thread.join() {
@@ -213,7 +219,7 @@ impl Crowd {
     }
 }
 
-async fn come(common: &Arc<CrowdState>, spec: &CrowdSpec) {
+async fn run_clients(common: &Arc<CrowdState>, spec: &CrowdSpec) {
     let mut clients = JoinSet::new();
     for (all, pause, retry, stays) in [
         (&spec.standing, spec.standing_pause, spec.standing_retry, true),
@@ -221,18 +227,18 @@ async fn come(common: &Arc<CrowdState>, spec: &CrowdSpec) {
     ] {
         for (index, from) in all.iter().enumerate() {
             let client = CrowdClient { common: Arc::clone(common), from: *from, pause, retry };
-            // Spread over the pause, so that they do not all ask at the same moment.
+            // Spread the clients over the pause, so that they do not all send at the same moment.
             let begin = pause.mul_f64(index as f64 / all.len() as f64);
             clients.spawn(async move {
                 sleep(begin).await;
-                client.live(stays).await;
+                client.run(stays).await;
             });
         }
     }
     while !common.is_ending() {
         sleep(Duration::from_millis(20)).await;
     }
-    // Requests under way are dropped without a record.
+    // Requests in flight are dropped and not recorded.
     clients.abort_all();
 }
 
@@ -252,35 +258,35 @@ struct AnsweredConnection {
 }
 
 impl CrowdClient {
-    async fn live(self, stays: bool) {
+    async fn run(self, stays: bool) {
         let mut asked = None;
         loop {
             let since = asked.take().unwrap_or_else(Instant::now);
-            let entered = self.enter().await;
-            self.note(since, &entered, false);
+            let connection = self.connect_with_retries().await;
+            self.record_reply(since, &connection, false);
             if stays {
-                asked = Some(self.stay(entered).await);
+                asked = Some(self.keep_connection(connection).await);
             } else {
-                drop(entered);
+                drop(connection);
                 sleep(self.pause).await;
             }
         }
     }
 
-    fn note(&self, asked: Instant, entered: &AnsweredConnection, standing: bool) {
+    fn record_reply(&self, asked: Instant, connection: &AnsweredConnection, standing: bool) {
         self.common.seen().visits.push(AnsweredRequest {
             client: self.from,
             asked,
             answered: Instant::now(),
-            node: entered.node.clone(),
-            request: entered.request,
-            again: entered.again,
+            node: connection.node.clone(),
+            request: connection.request,
+            again: connection.again,
             standing,
         });
     }
 
-    /// Tries on one connection after the other until a node has answered on one.
-    async fn enter(&self) -> AnsweredConnection {
+    /// Opens one connection after another until a node replies on one of them.
+    async fn connect_with_retries(&self) -> AnsweredConnection {
         let mut attempts = JoinSet::new();
         let mut again = false;
         loop {
@@ -303,51 +309,53 @@ impl CrowdClient {
         }
     }
 
-    /// Asks on a connection until it breaks. Returns since when the client has lacked an answer.
-    async fn stay(&self, entered: AnsweredConnection) -> Instant {
+    /// Sends requests on a connection until the connection breaks. Returns the time when the client
+    /// began to wait for the missing reply.
+    async fn keep_connection(&self, connection: AnsweredConnection) -> Instant {
         self.common.standing.fetch_add(1, Ordering::Relaxed);
-        let mut entered = entered;
+        let mut connection = connection;
         let since = loop {
-            // The server sends nothing unasked: if this read returns, the connection has ended.
-            let end = timeout(self.pause, entered.stream.read(&mut [0; 16])).await;
+            // The server sends nothing without a request, so if this read returns, the connection
+            // has ended.
+            let end = timeout(self.pause, connection.stream.read(&mut [0; 16])).await;
             let asked = Instant::now();
             if end.is_ok() {
-                self.broke(entered.node);
+                self.record_broken(connection.node);
                 break asked;
             }
-            entered.request = next_request();
-            entered.again = false;
-            let node = entered.node.clone();
-            let asking = ask_on(entered);
+            connection.request = next_request();
+            connection.again = false;
+            let node = connection.node.clone();
+            let asking = ask_on(connection);
             tokio::pin!(asking);
             let answer = match timeout(self.retry, &mut asking).await {
                 Ok(answer) => answer,
                 Err(_) => tokio::select! {
                     biased;
-                    answer = &mut asking => answer.map(|mut entered| {
-                        entered.again = true;
-                        entered
+                    answer = &mut asking => answer.map(|mut connection| {
+                        connection.again = true;
+                        connection
                     }),
-                    mut other = self.enter() => {
+                    mut other = self.connect_with_retries() => {
                         other.again = true;
-                        self.note(asked, &other, false);
-                        // Another connection answered first. If this one answers too, it was slow
-                        // and not broken.
+                        self.record_reply(asked, &other, false);
+                        // Another connection got a reply first. If the old connection gets a reply
+                        // too, it was only slow and does not count as broken.
                         if !matches!(timeout(WAIT_LIMIT_FIRST, &mut asking).await, Ok(Ok(_))) {
-                            self.broke(node);
+                            self.record_broken(node);
                         }
-                        entered = other;
+                        connection = other;
                         continue;
                     }
                 },
             };
             match answer {
                 Ok(answered) => {
-                    self.note(asked, &answered, true);
-                    entered = answered;
+                    self.record_reply(asked, &answered, true);
+                    connection = answered;
                 }
                 Err(_) => {
-                    self.broke(node);
+                    self.record_broken(node);
                     break asked;
                 }
             }
@@ -356,26 +364,26 @@ impl CrowdClient {
         since
     }
 
-    fn broke(&self, node: String) {
+    fn record_broken(&self, node: String) {
         let at = Instant::now();
         self.common.seen().broken.push(BrokenConnection { client: self.from, node, at });
     }
 }
 
-async fn ask_on(mut entered: AnsweredConnection) -> io::Result<AnsweredConnection> {
-    let name = exchange(&mut entered.stream, entered.request).await?;
-    if name != entered.node {
-        let text = format!("a connection moved from {} to {name}", entered.node);
+async fn ask_on(mut connection: AnsweredConnection) -> io::Result<AnsweredConnection> {
+    let name = exchange(&mut connection.stream, connection.request).await?;
+    if name != connection.node {
+        let text = format!("a connection moved from {} to {name}", connection.node);
         return Err(io::Error::other(text));
     }
-    Ok(entered)
+    Ok(connection)
 }
 
 /// Sends one request on a new connection. Returns the connection, the name of the node that
-/// answered, and the request's number.
+/// replied, and the request's number.
 ///
 /// # Errors
-/// The connection cannot be made or breaks.
+/// Fails if the connection cannot be opened or breaks.
 pub async fn connect(from: IpAddr, to: SocketAddr) -> io::Result<(TcpStream, String, u64)> {
     let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.bind((from, 0).into())?;
@@ -386,10 +394,10 @@ pub async fn connect(from: IpAddr, to: SocketAddr) -> io::Result<(TcpStream, Str
     Ok((stream, node, request))
 }
 
-/// Sends one request; returns the name of the node that answered.
+/// Sends one request and returns the name of the node that replied.
 ///
 /// # Errors
-/// The connection breaks.
+/// Fails if the connection breaks.
 pub async fn exchange(stream: &mut TcpStream, request: u64) -> io::Result<String> {
     stream.write_all(format!("GET /{request} HTTP/1.1\r\nhost: farm\r\n\r\n").as_bytes()).await?;
     let (mut answer, mut buffer) = (Vec::new(), [0; 1024]);
@@ -409,11 +417,11 @@ pub async fn exchange(stream: &mut TcpStream, request: u64) -> io::Result<String
     }
 }
 
-/// Sends one request for every client, on new connections. Returns for each the node that answered
-/// and the request's number. Runs in the calling thread's network.
+/// Sends one request for every client, on new connections from the calling thread's network
+/// namespace. Returns, for each client, the node that replied and the request's number.
 ///
 /// # Errors
-/// The kernel refuses a descriptor.
+/// Fails if a file descriptor cannot be created.
 pub fn ask_each(from: &[IpAddr], to: SocketAddr) -> io::Result<Vec<io::Result<(String, u64)>>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -421,7 +429,7 @@ pub fn ask_each(from: &[IpAddr], to: SocketAddr) -> io::Result<Vec<io::Result<(S
             (0..from.len()).map(|_| Err(io::ErrorKind::TimedOut.into())).collect();
         let (mut asking, mut next) = (JoinSet::new(), 0);
         loop {
-            while next < from.len() && asking.len() < AT_ONCE {
+            while next < from.len() && asking.len() < CONCURRENT_CLIENTS {
                 let (index, client) = (next, from[next]);
                 let asked = timeout(WAIT_LIMIT_ONCE, connect(client, to));
                 asking.spawn(async move { (index, asked.await) });
@@ -436,17 +444,18 @@ pub fn ask_each(from: &[IpAddr], to: SocketAddr) -> io::Result<Vec<io::Result<(S
     })
 }
 
-/// The requests that the web servers of a farm have noted, and how often.
+/// The requests that the web servers of a farm have logged. Also counts how often each request was
+/// logged.
 #[derive(Debug, Clone, Default)]
 pub struct RequestLedger {
     counts: BTreeMap<u64, u32>,
 }
 
 impl RequestLedger {
-    /// Reads the notes of every node; a node that was never asked has none.
+    /// Reads the request log of every node. A node that never received a request may have no log.
     ///
     /// # Errors
-    /// A file cannot be read.
+    /// Fails if a log file cannot be read.
     pub fn read<'a>(files: impl IntoIterator<Item = &'a Path>) -> io::Result<Self> {
         let mut counts = BTreeMap::new();
         for file in files {
@@ -464,17 +473,18 @@ impl RequestLedger {
         Ok(Self { counts })
     }
 
-    /// How often a request was answered.
+    /// Returns how many times a request was answered.
     pub fn count(&self, request: u64) -> u32 {
         self.counts.get(&request).copied().unwrap_or(0)
     }
 
-    /// Number of requests that were answered more than once, by one server or by several.
+    /// Returns the number of requests that were answered more than once, by one server or by
+    /// several.
     pub fn repeated(&self) -> usize {
         self.counts.values().filter(|count| **count > 1).count()
     }
 
-    /// Number of different requests.
+    /// Returns the number of distinct requests.
     pub fn len(&self) -> usize {
         self.counts.len()
     }
@@ -518,18 +528,26 @@ mod tests {
         assert_eq!(seen.served_again(fault, "dead", |_| true), Some(Duration::from_millis(1_020)));
         assert_eq!(seen.served_again(fault, "dead", |c| c == client(2)), None);
         let third = seen.served_again(fault, "dead", |c| c == client(3));
-        assert_eq!(third, Some(Duration::from_millis(900)), "later troubles are others");
+        assert_eq!(
+            third,
+            Some(Duration::from_millis(900)),
+            "a later delay is not attributed to this fault"
+        );
     }
 
     #[test]
-    fn requests_that_two_nodes_noted_are_repeated() {
+    fn a_request_that_two_nodes_logged_counts_as_repeated() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (one, two) = (directory.path().join("one"), directory.path().join("two"));
         fs::write(&one, "/1\n/2\n/3").expect("writes");
         fs::write(&two, "/2\n/4\n").expect("writes");
         let gone = directory.path().join("gone");
         let ledger = RequestLedger::read([one.as_path(), &two, &gone]).expect("reads");
-        assert_eq!((ledger.repeated(), ledger.len()), (1, 3), "a half line is no request");
+        assert_eq!(
+            (ledger.repeated(), ledger.len()),
+            (1, 3),
+            "an incomplete line is not a request"
+        );
         assert_eq!((ledger.count(2), ledger.count(4), ledger.count(5)), (2, 1, 0));
     }
 }

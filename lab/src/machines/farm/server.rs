@@ -1,4 +1,4 @@
-//! A small web server for farms on machines without nginx: one thread per connection.
+//! A small web server for farms on hosts without nginx. It uses one thread per connection.
 
 use std::{
     fs::File,
@@ -8,14 +8,14 @@ use std::{
     sync::Arc,
 };
 
-/// The hidden command that runs it.
+/// The hidden command that runs the server.
 pub const COMMAND: &str = "lab-web";
 
-/// Answers every request with `name` until the process is killed, and adds what was asked for to
-/// the file `notes`, a line each.
+/// Replies to every request with `name` until the process is killed. Appends the path of each
+/// request to the file `notes`, one per line.
 ///
 /// # Errors
-/// The port or the file cannot be had.
+/// Fails if the address cannot be bound or the file cannot be opened.
 pub fn serve(name: &str, address: SocketAddr, notes: Option<&Path>) -> std::io::Result<()> {
     let length = name.len() + 1;
     let answer: Arc<str> =
@@ -25,30 +25,30 @@ pub fn serve(name: &str, address: SocketAddr, notes: Option<&Path>) -> std::io::
     for client in TcpListener::bind(address)?.incoming() {
         let (client, answer, notes) = (client?, Arc::clone(&answer), notes.clone());
         std::thread::Builder::new().stack_size(128 * 1024).spawn(move || {
-            // An error means that the client went away, which ends this connection only.
-            let _ = converse(&client, &answer, notes.as_deref());
+            // An error means that the client has disconnected, which ends only this connection.
+            let _ = serve_client(&client, &answer, notes.as_deref());
         })?;
     }
     Ok(())
 }
 
-fn converse(client: &TcpStream, answer: &str, notes: Option<&File>) -> std::io::Result<()> {
-    let mut asked = String::new();
+fn serve_client(client: &TcpStream, answer: &str, notes: Option<&File>) -> std::io::Result<()> {
+    let mut request_line = String::new();
     for line in BufReader::new(client).lines() {
         let line = line?;
         if !line.is_empty() {
-            if asked.is_empty() {
-                asked = line;
+            if request_line.is_empty() {
+                request_line = line;
             }
             continue;
         }
         if let Some(mut notes) = notes {
-            // The line is `GET PATH HTTP/1.1`. One write per note, because other threads append
-            // too.
-            let path = asked.split(' ').nth(1).unwrap_or_default();
+            // The request line is `GET PATH HTTP/1.1`. Log it with a single write, because other
+            // threads append to the same file.
+            let path = request_line.split(' ').nth(1).unwrap_or_default();
             notes.write_all(format!("{path}\n").as_bytes())?;
         }
-        asked.clear();
+        request_line.clear();
         (&*client).write_all(answer.as_bytes())?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-# Builds the root of a server and becomes its systemd. The first process of new namespaces.
+# Builds the root file system of a server and executes its systemd. Runs as PID 1 of new namespaces.
 # Arguments: NAME NUMBER LABORATORY ROOT PROGRAM [DATA-DIRECTORY...]
 # The disks are mounted at LABORATORY/system and LABORATORY/data.
 # Source: systemd's "Container Interface"; Linux 6.1 Documentation/filesystems/overlayfs.rst.
@@ -11,8 +11,8 @@ umask 022
 mount -t proc proc /proc
 cd "$laboratory/system"
 
-# Lays a writable layer over the part $1 of the root. The options hold no path of the user's, in
-# which a comma or colon would mean something.
+# Mounts a writable overlay over the directory $1 of the root file system. The mount options contain
+# no path from the user, because a comma or a colon in such a path would be read as a separator.
 layer() {
     mkdir -p "lower-$1" "upper-$1" "work-$1" "root/$1"
     mount --bind "$lower/$1" "lower-$1"
@@ -27,7 +27,7 @@ done
 
 mkdir -p root/proc root/sys root/dev root/run root/tmp root/.lab/shared
 mount -t proc proc root/proc
-# Of the kernel's settings, only those of the network are the server's own.
+# Only the network settings in /proc/sys belong to the server, so the rest is read-only.
 mount --bind root/proc/sys/net root/proc/sys/net
 mount --rbind root/proc/sys root/proc/sys
 mount -o remount,bind,ro root/proc/sys
@@ -47,7 +47,7 @@ done
 mount -t devpts -o newinstance,ptmxmode=666,gid=5,mode=620 devpts root/dev/pts
 ln -s pts/ptmx root/dev/ptmx
 
-# The network outlives a power cut; bridges and firewall rules of the last life must not.
+# The network namespace survives a power cut, so remove the previous boot's bridges and firewall.
 if command -v nft >/dev/null; then nft flush ruleset || true; fi
 if command -v ip >/dev/null; then
     for link in root/sys/class/net/*; do
@@ -67,14 +67,14 @@ mkdir -p state root/.lab/state root/.lab/data root/.lab/outside
 mount --bind state root/.lab/state
 mount --bind "$laboratory/data" root/.lab/data
 
-# From here on no path leads to the machine that runs the laboratory, whatever links the root has.
+# After this step no path leads to the host's files, not even through symbolic links in the root.
 cd root
 pivot_root . .lab/outside
 hash -r
 cd /
 umount --lazy /.lab/outside
 
-# Nothing starts that the root has enabled, except what services count on.
+# Disables every unit that is enabled in ROOT, except the basic units that services depend on.
 first_boot() {
     units=/lib/systemd/system
     rm -rf /etc/systemd/system/*.target.wants /etc/systemd/system/*.target.requires \
@@ -108,7 +108,7 @@ done
 sync -f / /.lab/data
 umount /.lab/state /.lab/data
 
-# As on a real machine: services with mounts of their own see what is mounted later.
+# As on a real machine, let later mounts propagate to services that have their own mount namespace.
 mount --make-rshared /
 exec setpriv --bounding-set -sys_module,-sys_time,-sys_rawio,-mac_admin \
     env -i container=havre-lab /lib/systemd/systemd --system --unit=multi-user.target \

@@ -1,4 +1,4 @@
-//! Makes the data disk of a running server fail or hang. Its system disk goes on working.
+//! Makes the data disk of a running server fail or hang. The server's system disk keeps working.
 
 use std::{
     fs::{self, File},
@@ -12,24 +12,26 @@ use anyhow::{Context, Result, ensure};
 
 use super::{DISKS, Servers, output_of};
 
-/// Its place in [`DISKS`].
+/// The index of the data disk in [`DISKS`].
 const DATA_DISK: usize = 1;
-/// Freezes the file system of its standard error, and thaws it when its standard input closes.
-/// Processes that wait for a frozen file system cannot be killed, so the thaw must also happen when
-/// the laboratory itself is killed.
+/// A script that freezes a file system, and thaws it when the script's standard input is closed.
+/// The file system is passed as an open directory on standard error.
+///
+/// The thaw must happen even if the laboratory itself is killed, because a process that waits for a
+/// frozen file system cannot be killed.
 const FREEZER: &str = "trap '' HUP INT PIPE TERM; exec 3<&2 2>&1
     fsfreeze --freeze /dev/fd/3 || exit; echo frozen; read -r _; fsfreeze --unfreeze /dev/fd/3";
 
-/// A data disk on which every write waits, until this value is dropped.
+/// A data disk on which every write blocks until this value is dropped.
 #[derive(Debug)]
 pub struct HangingDisk(Child);
 
 impl Servers {
     /// Aborts the file system of a server's data disk, as ext4 does after an I/O error. The disk
-    /// works again when the server boots.
+    /// works again after the server's next boot.
     ///
     /// # Errors
-    /// The server is off, or the kernel refuses.
+    /// Fails if the server is off or the remount fails.
     pub fn fail_data_disk(&self, number: usize) -> Result<()> {
         self.open_data_disk(number)?;
         let first = self.lab.machine(number).first_process().context("the server is off")?;
@@ -42,19 +44,20 @@ impl Servers {
     /// Freezes the file system of a server's data disk.
     ///
     /// # Errors
-    /// The server is off, or `fsfreeze` fails.
+    /// Fails if the server is off or `fsfreeze` fails.
     pub fn hang_data_disk(&self, number: usize) -> Result<HangingDisk> {
         let mut command = Command::new("sh");
         command.args(["-c", FREEZER]).envs(super::ENVIRONMENT).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(self.open_data_disk(number)?);
         let mut disk = HangingDisk(command.spawn()?);
-        let mut said = String::new();
-        BufReader::new(disk.0.stdout.take().expect("it is piped")).read_line(&mut said)?;
-        ensure!(said == "frozen\n", "the data disk cannot be frozen: {}", said.trim_end());
+        let mut reply = String::new();
+        BufReader::new(disk.0.stdout.take().expect("it is piped")).read_line(&mut reply)?;
+        ensure!(reply == "frozen\n", "the data disk cannot be frozen: {}", reply.trim_end());
         Ok(disk)
     }
 
-    /// Opens the top of the data disk, and makes sure that it is none of this machine's own.
+    /// Opens the root directory of the data disk, and checks that it really is on the server's
+    /// image and not on one of the host's file systems.
     fn open_data_disk(&self, number: usize) -> Result<File> {
         let top = File::open(self.on_disk(number, DISKS[DATA_DISK])?)?;
         let device = top.metadata()?.dev();
@@ -74,7 +77,8 @@ impl Servers {
 
 impl Drop for HangingDisk {
     fn drop(&mut self) {
-        // This closes the standard input first. A disk that stays frozen fails the next wait.
+        // `wait` first closes the script's standard input, which thaws the disk. If the disk stays
+        // frozen, the next step that waits for the server fails.
         let _ = self.0.wait();
     }
 }

@@ -1,4 +1,5 @@
-//! Havre on the servers of a laboratory, installed by an administrator's commands.
+//! Installs Havre on the servers of a laboratory, with the commands that an administrator would
+//! use.
 
 use std::fs;
 
@@ -15,7 +16,8 @@ const UNITS: [(&str, &str); 2] = [
     ),
 ];
 
-/// The `cluster.xml` of the first machines of a laboratory; [`WITNESS_NAME`] is the witness.
+/// Returns a `cluster.xml` for the first machines of a laboratory. `names` lists the names of these
+/// machines. The machine called [`WITNESS_NAME`] is the witness.
 pub fn cluster_xml(names: &[&str], lans: &[String]) -> String {
     let lan = |(network, lan): (u8, &String)| {
         let nodes = names.iter().enumerate().filter(|(_, name)| **name != WITNESS_NAME);
@@ -31,10 +33,11 @@ pub fn cluster_xml(names: &[&str], lans: &[String]) -> String {
 }
 
 impl Servers {
-    /// Gives a server the laboratory's program and its units; nothing is enabled.
+    /// Installs the laboratory's `havre` executable and its systemd units on a server, but enables
+    /// nothing.
     ///
     /// # Errors
-    /// The server is off.
+    /// Fails if the server is off.
     pub fn install_program(&self, number: usize) -> Result<()> {
         for (name, text) in UNITS {
             fs::write(self.shared().join(name), text)?;
@@ -46,10 +49,10 @@ impl Servers {
         self.shell(number, &script).map(drop)
     }
 
-    /// Makes all servers members of one cluster, with daemons that run and start at boot.
+    /// Makes all servers members of one cluster. Starts their daemons and enables them at boot.
     ///
     /// # Errors
-    /// One of the commands fails.
+    /// Fails if one of the commands fails.
     pub fn form_cluster(&self) -> Result<()> {
         let names: Vec<&str> = (0..self.managers.len()).map(|number| self.name(number)).collect();
         fs::write(self.shared().join("cluster.xml"), cluster_xml(&names, &self.spec.lans))?;

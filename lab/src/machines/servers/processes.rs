@@ -1,30 +1,30 @@
-//! The processes of a server, seen from outside through its control groups: those in containers
-//! too, and without starting anything there.
+//! Lists the processes of a server from the host, by reading the server's control groups. This also
+//! finds processes in containers, and starts nothing on the server.
 
 use std::{fs, path::Path};
 
 use rustix::process::Pid;
 
-/// What the kernel keeps of a program's name.
+/// The length to which the kernel truncates a process's name.
 const NAME_BYTES_MAX: usize = 15;
 
-/// Which processes of a server are meant.
+/// Selects some of a server's processes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProcessSelection {
     Named(Vec<String>),
     OfServices(Vec<String>),
 }
 
-/// A process that has not ended.
+/// A process that has not exited.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerProcess {
-    /// As seen from outside the server.
+    /// The PID as the host sees it.
     pub pid: Pid,
     pub name: String,
 }
 
 impl ProcessSelection {
-    /// Those in a control group and below it.
+    /// Returns the selected processes in a control group and its descendants.
     pub fn within(&self, group: &Path) -> Vec<ServerProcess> {
         let (mut found, mut groups) = (Vec::new(), vec![group.to_owned()]);
         while let Some(group) = groups.pop() {
@@ -51,8 +51,9 @@ impl ProcessSelection {
 }
 
 impl ServerProcess {
-    /// Whether it has ended or was killed. A killed process stays while it waits for a disk that
-    /// hangs, but runs none of its own code any more. Source: proc_pid_stat(5), proc_pid_status(5).
+    /// Returns whether the process has exited or has been killed. A killed process continues to
+    /// exist while it waits for a hanging disk, but no longer runs its own code. Source:
+    /// proc_pid_stat(5), proc_pid_status(5).
     pub fn is_dying(&self) -> bool {
         const PF_EXITING: u64 = 0x4;
         const SIGKILL: u64 = 1 << 8;
@@ -73,7 +74,7 @@ fn process(pid: &str) -> Option<ServerProcess> {
     Some(ServerProcess { pid: Pid::from_raw(pid.parse().ok()?)?, name })
 }
 
-/// The names of processes, each once.
+/// Returns the distinct names of the processes, separated by commas.
 pub fn names_of(processes: &[ServerProcess]) -> String {
     let mut names: Vec<&str> = processes.iter().map(|process| process.name.as_str()).collect();
     names.sort_unstable();

@@ -1,14 +1,16 @@
-//! What each checker of a scenario looks at on real machines, and the module's configuration that
-//! makes it look there.
+//! Gives each checker of a scenario something real to monitor, called its *subject*. Also writes
+//! the module configuration that points the checker at that subject.
 //!
-//! | checker | really |
+//! A checker's *class* says in which states of the module the checker runs.
+//!
+//! | checker | subject |
 //! |---|---|
-//! | `process`, `tcp` of class `prim` | the application: its process, its port |
-//! | the same of other classes | a program beside it that the class's start script starts |
-//! | `tcp` of class `pre`, `ping` | an address, and a service, on a machine of its own |
-//! | `interface` | the cable of the network with that name |
-//! | `address` | the virtual address |
-//! | `custom` | a script that fails while a file is there |
+//! | `process`, `tcp` of class `prim` | the application's process or port |
+//! | `process`, `tcp` of other classes | a helper program, run by that class's start script |
+//! | `tcp` of class `pre`, `ping` | a service or an address on a machine outside the cluster |
+//! | `interface` | the cable of the network that the checker names |
+//! | `address` | the virtual IP address |
+//! | `custom` | a script that fails while a certain file exists |
 //! | `module` | another module on the same node |
 //! | `service` | a unit of the machine's own systemd |
 
@@ -23,27 +25,29 @@ use havre_sim::plan::ClusterSetup;
 
 use crate::machines::{Lab, address_v4, cluster::ModuleSpec, services};
 
-/// Port of the services on the machine outside.
+/// The port of the services on the machine outside the cluster.
 pub(super) const OUTSIDE_PORT: u16 = 7_200;
-/// Port of the first program beside the application.
+/// The port of the first helper program.
 const HELPER_PORT: u16 = 7_100;
-/// Last byte of the first address of the machine outside.
+/// The machine outside the cluster gets a separate address for each checker that monitors it. The
+/// last byte of that address is this value plus the checker's number.
 const OUTSIDE_HOST: u8 = 150;
-/// Checkers that have an address of their own to look at.
+/// The maximum number of checkers. There are no more separate addresses for checkers to monitor.
 pub(in crate::scenario) const SUBJECTS_MAX: usize = 50;
-/// Shortest time limit of a checker here: many machines share the processors.
+/// The minimum timeout of a checker in the laboratory, where many machines share the CPUs.
 const LIMIT_MIN: Duration = Duration::from_secs(2);
-/// Shortest period that a configuration may give.
+/// The shortest period that a configuration accepts.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
-/// What a checker looks at.
+/// The thing that a checker monitors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum CheckerSubject {
     /// The application itself.
     Application,
-    /// A program beside it, with the name of its file.
+    /// A helper program that runs next to the application. The string is the name of the helper's
+    /// data file.
     Helper(String),
-    /// An address of the machine outside of the cluster, and whether a service listens there.
+    /// An address of the machine outside the cluster, and whether a service listens there.
     Outside {
         addr: Ipv4Addr,
         service: bool,
@@ -53,52 +57,52 @@ pub(super) enum CheckerSubject {
     VirtualAddress,
     /// A script of the module.
     Program,
-    /// Another module on the same node.
+    /// Another module on the same node. The string is that module's name.
     Neighbour(String),
     /// A unit of systemd.
     Service(String),
-    /// It cannot be made here; the text says why.
+    /// The laboratory cannot provide the subject. The text gives the reason.
     Nothing(&'static str),
 }
 
-/// The checkers of a scenario as this laboratory has them.
+/// The checkers of a scenario, translated for the laboratory.
 #[derive(Debug, Clone, Default)]
 pub(in crate::scenario) struct CheckerSetup {
-    /// By name of the resource.
+    /// The subject of each checker, by resource name.
     pub(super) subjects: BTreeMap<String, CheckerSubject>,
-    /// Attributes of `<service>`.
+    /// The XML attributes for `<service>`.
     pub(in crate::scenario) service: String,
-    /// Elements within it.
+    /// The XML elements that go inside `<service>`.
     pub(in crate::scenario) elements: String,
-    /// Further scripts of the module.
+    /// Additional scripts of the module.
     pub(in crate::scenario) scripts: Vec<(String, String)>,
-    /// The beginnings of its `start_prim` and `stop_prim`.
+    /// The text that goes at the beginning of the module's `start_prim` and `stop_prim`.
     pub(in crate::scenario) services: [String; 2],
 }
 
 impl CheckerSetup {
-    /// Reads the checkers of a setup; `application` is the port of the application.
+    /// Translates the checkers of a setup. `application` is the port of the application.
     pub(in crate::scenario) fn new(
         setup: &ClusterSetup,
         program: &Path,
         application: u16,
         scale: f64,
     ) -> Self {
-        let mut found = Self { service: watchdog(setup, scale), ..Self::default() };
+        let mut found = Self { service: restart_limit_attributes(setup, scale), ..Self::default() };
         let helpers = HelperPrograms { program, application, started: Vec::new() };
         let mut writer = CheckerWriter { setup, helpers, scale, number: 0 };
         let checks = &setup.checks;
         if let Some(errd) = &checks.errd {
             let _ = write!(found.elements, "<errd polltimer=\"{}\">", writer.period(errd.poll));
             for proc in &errd.procs {
-                writer.watched(proc, &mut found);
+                writer.write_process_checker(proc, &mut found);
             }
             found.elements.push_str("</errd>");
         }
         if !checks.checkers.is_empty() {
             found.elements.push_str("<check>");
             for checker in &checks.checkers {
-                writer.checked(checker, &mut found);
+                writer.write_checker(checker, &mut found);
             }
             found.elements.push_str("</check>");
         }
@@ -110,13 +114,13 @@ impl CheckerSetup {
         found
     }
 
-    /// Whether a machine outside is needed.
+    /// Returns whether a machine outside the cluster is needed.
     pub(in crate::scenario) fn needs_target(&self) -> bool {
         let outside = |subject: &CheckerSubject| matches!(subject, CheckerSubject::Outside { .. });
         self.subjects.values().any(outside)
     }
 
-    /// The other modules.
+    /// Returns the other modules that checkers monitor.
     pub(in crate::scenario) fn neighbours(&self) -> Vec<ModuleSpec> {
         let names = self.subjects.values().filter_map(|subject| match subject {
             CheckerSubject::Neighbour(name) => Some(name),
@@ -141,15 +145,16 @@ impl CheckerSetup {
         names.filter_map(|(resource, _)| resource.strip_prefix("proc.")).collect()
     }
 
-    /// The units of systemd that checkers look at.
+    /// Returns the systemd units that checkers monitor.
     pub(in crate::scenario) fn units(&self) -> Vec<(String, String)> {
         let text = "[Unit]\nDefaultDependencies=no\n[Service]\nExecStart=/bin/sleep infinity\n";
         let unit = |name| (format!("{name}.service"), text.to_owned());
         self.service_names().into_iter().map(unit).collect()
     }
 
-    /// The beginning of a script that starts or stops units. With `-Services LIST` it does so with
-    /// those listed and ends; otherwise with all, and the script goes on.
+    /// Returns the first lines of a start or stop script. These lines start or stop the systemd
+    /// units. If the script is called with `-Services LIST`, it acts on the listed units and exits.
+    /// Otherwise it acts on all units and continues.
     fn for_services(&self, verb: &str) -> String {
         let names = self.service_names().join(" ");
         if names.is_empty() {
@@ -163,12 +168,12 @@ impl CheckerSetup {
     }
 }
 
-/// The loop guard's attributes of `<service>`.
-fn watchdog(setup: &ClusterSetup, scale: f64) -> String {
-    let watchdog = &setup.watchdog;
+/// Returns the attributes of `<service>` that configure the restart limit.
+fn restart_limit_attributes(setup: &ClusterSetup, scale: f64) -> String {
+    let limit = &setup.restart_limit;
     let seconds = |span: Duration| span.mul_f64(scale).as_secs();
-    let retry = watchdog.retry.map_or("off".to_owned(), |retry| seconds(retry).max(1).to_string());
-    let failure = match watchdog.on_start_failure {
+    let retry = limit.retry.map_or("off".to_owned(), |retry| seconds(retry).max(1).to_string());
+    let failure = match limit.on_start_failure {
         StartFailure::Stop => "stop",
         StartFailure::Failover => "failover",
         StartFailure::Ignore => "ignore",
@@ -176,16 +181,16 @@ fn watchdog(setup: &ClusterSetup, scale: f64) -> String {
     format!(
         " maxloop=\"{}\" loop_interval=\"{}s\" maxloop_retry=\"{retry}\" \
          onstartfailure=\"{failure}\"",
-        watchdog.maxloop,
-        seconds(watchdog.interval)
+        limit.maxloop,
+        seconds(limit.interval)
     )
 }
 
-/// The programs beside the application.
+/// The helper programs that run next to the application.
 struct HelperPrograms<'p> {
     program: &'p Path,
     application: u16,
-    /// Class, name and port.
+    /// The class, name and port of each helper.
     started: Vec<(&'static str, String, u16)>,
 }
 
@@ -223,7 +228,7 @@ struct CheckerWriter<'p> {
     setup: &'p ClusterSetup,
     helpers: HelperPrograms<'p>,
     scale: f64,
-    /// Number of checkers written so far.
+    /// The number of checkers written so far.
     number: usize,
 }
 
@@ -232,7 +237,7 @@ impl CheckerWriter<'_> {
         format!("{}ms", span.mul_f64(self.scale).max(PERIOD_MIN).as_millis())
     }
 
-    fn watched(&mut self, proc: &ProcConfig, found: &mut CheckerSetup) {
+    fn write_process_checker(&mut self, proc: &ProcConfig, found: &mut CheckerSetup) {
         let (subject, expressions) = if proc.service {
             let missing = services::is_possible().err();
             let subject =
@@ -257,7 +262,8 @@ impl CheckerWriter<'_> {
         found.subjects.insert(format!("proc.{name}"), subject);
     }
 
-    /// A process, and the expressions by which it is found.
+    /// Returns the subject of a process checker, and the XML attributes that identify the process
+    /// by regular expressions.
     fn process(&mut self, proc: &ProcConfig) -> (CheckerSubject, String) {
         let command = self.helpers.program.file_name().unwrap_or_default().to_string_lossy();
         let by_line = |line: &str| format!(" nameregex=\"^{command}$\" argregex=\"{line}\"");
@@ -275,11 +281,11 @@ impl CheckerWriter<'_> {
         }
     }
 
-    fn checked(&mut self, checker: &CheckerConfig, found: &mut CheckerSetup) {
+    fn write_checker(&mut self, checker: &CheckerConfig, found: &mut CheckerSetup) {
         self.number += 1;
         let spec = checker.kind.spec();
         let Some(scenario) = &spec.scenario else { return };
-        let (subject, mut values) = self.aim(checker, scenario.target, found);
+        let (subject, mut values) = self.choose_subject(checker, scenario.target, found);
         let limit = checker.timeout.mul_f64(self.scale).max(LIMIT_MIN).as_millis();
         values.extend([
             ("ident", checker.ident.clone()),
@@ -293,8 +299,8 @@ impl CheckerWriter<'_> {
         found.subjects.insert(checker.resource(), subject);
     }
 
-    /// What a checker looks at, and the attributes that make it look there.
-    fn aim(
+    /// Returns the subject of a checker, and the attributes that point the checker at it.
+    fn choose_subject(
         &mut self,
         checker: &CheckerConfig,
         target: LaboratoryTarget,
@@ -329,7 +335,8 @@ impl CheckerWriter<'_> {
                 let text = "#!/bin/sh\n[ ! -e \"$SAFEUSERVAR/fails-$2\" ] && exit 0\n\
                             echo the site is gone\nexit 1\n";
                 found.scripts.push((format!("check-{ident}"), text.to_owned()));
-                // A program that a busy machine starts late has not failed.
+                // Use a long timeout, so that a program which starts late on a busy host does not
+                // count as failed.
                 let limit = ("timeout", "60".to_owned());
                 (CheckerSubject::Program, vec![("exec", format!("check-{ident}")), limit])
             }
@@ -339,7 +346,8 @@ impl CheckerWriter<'_> {
         }
     }
 
-    /// The address and port to which a checker connects, and what listens there.
+    /// Returns the address and port to which a checker connects, and the subject that listens
+    /// there.
     fn port(
         &mut self,
         checker: &CheckerConfig,
@@ -371,8 +379,9 @@ impl CheckerWriter<'_> {
     }
 }
 
-/// Writes an element with every attribute that has a value; the first value of a name counts. A
-/// child element is written if a value is known for one of its required attributes.
+/// Returns an XML element with every attribute that has an entry in `values`. If a name occurs
+/// twice, its first value is used. A child element is included if one of its required attributes
+/// has a value.
 fn element(spec: &ElementSpec, values: &[(&str, String)]) -> String {
     let value = |name: &str| values.iter().find(|(known, _)| *known == name);
     let given = spec.attributes.iter().filter_map(|attribute| value(attribute.name));

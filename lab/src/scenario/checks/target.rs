@@ -1,8 +1,7 @@
-//! The machine outside: hosts that checkers ping, and services that they connect to. It is no
-//! member of the cluster.
+//! A machine outside the cluster. Checkers ping its addresses and connect to its services.
 //!
-//! What fails for every node fails there: the service ends. For one node alone, packets from its
-//! address are dropped or refused, by `nft` in that machine's network.
+//! To make an address or a service fail for one node, `nft` on this machine drops or rejects the
+//! packets from that node. If a service must fail for every node, the service is also stopped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,21 +22,21 @@ use havre_linux::network::{
 use super::subject::{CheckerSetup, CheckerSubject, OUTSIDE_PORT};
 use crate::machines::{LaboratoryMachine, firewall::nft_here, wiring};
 
-/// Name of the machine outside of the cluster.
+/// The name of the machine outside the cluster.
 pub(in crate::scenario) const TARGET: &str = "target";
 const TABLE: &str = "havre_target";
-/// Prefix of the laboratory's networks.
+/// The prefix length of the laboratory's networks.
 const PREFIX: u8 = 24;
-/// How long a service may take to listen.
+/// How long a service may take to start listening.
 const LISTEN_LIMIT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 
-/// Addresses and services of the machine, and the nodes for which they fail.
+/// The machine's addresses and services, and the nodes for which they fail.
 #[derive(Debug, Default)]
 pub(super) struct OutsideMachine {
-    /// Address of each resource, and the service there if it has one.
+    /// For each resource, its address and the service at that address, if there is one.
     outside: BTreeMap<String, (Ipv4Addr, Option<OutsideService>)>,
-    /// Which of them fail for the node with that address.
+    /// The failing resources, each with the address of the node for which it fails.
     failing: BTreeSet<(String, Ipv4Addr)>,
 }
 
@@ -50,7 +49,7 @@ struct OutsideService {
 }
 
 impl OutsideMachine {
-    /// Sets the addresses and starts the services.
+    /// Adds the addresses to the machine and starts the services.
     pub(super) fn open(
         machine: &LaboratoryMachine,
         watching: &CheckerSetup,
@@ -75,8 +74,8 @@ impl OutsideMachine {
         Ok(target)
     }
 
-    /// Makes something fail for a node, or work again; `nodes`: the addresses of all nodes. False
-    /// if nothing changes.
+    /// Makes a resource fail for one node, or work again. `nodes` holds the addresses of all nodes.
+    /// Returns false if nothing changed.
     pub(super) fn change(
         &mut self,
         machine: &LaboratoryMachine,
@@ -100,7 +99,9 @@ impl OutsideMachine {
             }
         }
         let table = self.table();
-        machine.in_network(|| nft_here(&["-f", "-"], &table)).context("the machine outside")?;
+        machine
+            .in_network(|| nft_here(&["-f", "-"], &table))
+            .context("cannot change the firewall of the machine outside the cluster")?;
         Ok(true)
     }
 
@@ -136,7 +137,7 @@ impl OutsideService {
         let address = &self.address;
         while machine.in_network(|| std::net::TcpStream::connect(address)).is_err() {
             if begun.elapsed() > LISTEN_LIMIT {
-                bail!("nothing listens at {address} of the machine outside");
+                bail!("nothing listens at {address} on the machine outside the cluster");
             }
             std::thread::sleep(POLL);
         }
@@ -150,8 +151,8 @@ impl OutsideService {
     }
 }
 
-/// Removes an address from the interfaces of this network, as an administrator may by mistake;
-/// false if no interface has it.
+/// Removes an address from the interfaces in the calling thread's network namespace, as an
+/// administrator might by mistake. Returns false if no interface has the address.
 pub(super) fn take_away(addr: IpAddr) -> io::Result<bool> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let all = interface::addresses(&mut netlink)?;

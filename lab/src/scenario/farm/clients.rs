@@ -1,5 +1,6 @@
-//! The clients of a scenario's farm: new ones come all the time, each tries until a node takes it,
-//! stays connected for a while, and asks now and then. One thread carries all of them.
+//! The clients of a scenario's farm. New clients arrive continuously. Each client retries until a
+//! node accepts it, stays connected for a while, and sends a request from time to time. All clients
+//! run on one thread.
 
 use std::{
     io,
@@ -28,28 +29,30 @@ use tokio::{
 use super::{PORT, ScenarioCluster};
 use crate::machines::farm::clients::add_addresses;
 
-/// Addresses from which clients come.
+/// The number of source addresses that the clients use.
 const ADDRESSES: usize = 1_000;
-/// Clients that wait for a node at most; as in the simulator.
+/// The maximum number of clients that wait for a node. The simulator uses the same value.
 const WAITING_MAX: usize = 64;
 /// How long a client waits before it tries again.
 const RETRY: Duration = Duration::from_millis(250);
 /// Pause between two requests on a connection.
 const PAUSE: Duration = Duration::from_millis(400);
-/// Shortest and longest connection, in microseconds; as in the simulator.
+/// The shortest and the longest duration of a connection, in microseconds. The simulator uses the
+/// same values.
 const LASTS_US: (u64, u64) = (100_000, 12_000_000);
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: farm\r\n\r\n";
 
-/// What became of a client, with its number; an address is the client's own.
+/// Something that happened to a client. Each event carries the client's number, and some carry its
+/// source address.
 #[derive(Debug)]
 pub(super) enum ClientEvent {
-    /// The node of that name took it.
+    /// The node with this name accepted the client.
     Taken(u32, String),
-    /// Its connection was refused.
+    /// The client's connection was refused.
     Refused(u32, IpAddr),
-    /// It closed its connection as planned.
+    /// The client closed its connection as planned.
     Ended(u32),
-    /// Its connection broke, and how.
+    /// The client's connection broke with this error.
     Broken(u32, IpAddr, io::Error),
 }
 
@@ -57,7 +60,7 @@ pub(super) enum ClientEvent {
 #[derive(Debug)]
 pub(super) struct ScenarioClients {
     common: Arc<ClientsState>,
-    event: mpsc::Receiver<ClientEvent>,
+    events: mpsc::Receiver<ClientEvent>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -69,16 +72,16 @@ struct ClientsState {
     ending: AtomicBool,
     waiting: AtomicUsize,
     answered: AtomicU64,
-    event: mpsc::Sender<ClientEvent>,
+    events: mpsc::Sender<ClientEvent>,
 }
 
 impl ScenarioClients {
-    /// Prepares them; none comes before [`switch`](Self::switch).
+    /// Starts the clients' thread. No client arrives until [`switch`](Self::switch) turns them on.
     pub(super) fn start(stage: &ScenarioCluster, every: Duration, scale: f64) -> Result<Self> {
         let machine = stage.node(HostId::C);
         let addresses = add_addresses(&stage.cluster, machine, ADDRESSES)?;
         let place = stage.cluster.place(machine)?;
-        let (sender, event) = mpsc::channel();
+        let (sender, events) = mpsc::channel();
         let common = Arc::new(ClientsState {
             to: (ScenarioCluster::virtual_address(), PORT).into(),
             scale,
@@ -86,16 +89,20 @@ impl ScenarioClients {
             ending: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
             answered: AtomicU64::new(0),
-            event: sender,
+            events: sender,
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let here = Arc::clone(&common);
         let every = micros(every.mul_f64(scale)).max(1_000);
         let thread = std::thread::Builder::new().name("clients".to_owned()).spawn(move || {
             place.move_in().expect("root may enter a namespace that it made");
-            runtime.block_on(come(&here, &addresses, every));
+            runtime.block_on(run_clients(&here, &addresses, every));
         });
-        Ok(Self { common, event, thread: Some(thread.context("a thread for the clients")?) })
+        Ok(Self {
+            common,
+            events,
+            thread: Some(thread.context("cannot start a thread for the clients")?),
+        })
     }
 
     pub(super) fn switch(&self, on: bool) {
@@ -106,12 +113,12 @@ impl ScenarioClients {
         self.common.answered.load(Ordering::Relaxed)
     }
 
-    /// News since the last call.
-    pub(super) fn event(&self) -> Vec<ClientEvent> {
-        self.event.try_iter().collect()
+    /// Returns the events since the previous call.
+    pub(super) fn events(&self) -> Vec<ClientEvent> {
+        self.events.try_iter().collect()
     }
 
-    /// Ends all clients and waits for their thread.
+    /// Stops all clients and waits for their thread.
     pub(super) fn stop(&mut self) {
         self.common.ending.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take()
@@ -128,8 +135,8 @@ impl Drop for ScenarioClients {
     }
 }
 
-/// Starts new clients, one in about `every` microseconds, until the run ends.
-async fn come(common: &Arc<ClientsState>, addresses: &[std::net::Ipv4Addr], every: u64) {
+/// Starts a new client about once in `every` microseconds, until the run ends.
+async fn run_clients(common: &Arc<ClientsState>, addresses: &[std::net::Ipv4Addr], every: u64) {
     let chance = Chance::new(0, DrawPurpose::Load, 1);
     let mut number: u32 = 0;
     while !common.ending.load(Ordering::Relaxed) {
@@ -149,7 +156,7 @@ async fn come(common: &Arc<ClientsState>, addresses: &[std::net::Ipv4Addr], ever
             lasts: Duration::from_micros(lasts).mul_f64(common.scale),
             common: Arc::clone(common),
         };
-        tokio::spawn(client.live());
+        tokio::spawn(client.run());
     }
 }
 
@@ -161,27 +168,27 @@ struct ScenarioClient {
 }
 
 impl ScenarioClient {
-    async fn live(self) {
+    async fn run(self) {
         self.common.waiting.fetch_add(1, Ordering::Relaxed);
-        let (stream, node) = self.enter().await;
+        let (stream, node) = self.connect_with_retries().await;
         self.common.waiting.fetch_sub(1, Ordering::Relaxed);
-        self.tell(ClientEvent::Taken(self.number, node));
-        let stayed = self.stay(stream).await;
-        self.tell(match stayed {
+        self.report(ClientEvent::Taken(self.number, node));
+        let stayed = self.keep_connection(stream).await;
+        self.report(match stayed {
             Ok(()) => ClientEvent::Ended(self.number),
             Err(error) => ClientEvent::Broken(self.number, self.from, error),
         });
     }
 
-    /// Tries until a node has answered.
-    async fn enter(&self) -> (TcpStream, String) {
+    /// Retries until a node replies.
+    async fn connect_with_retries(&self) -> (TcpStream, String) {
         let retry = RETRY.mul_f64(self.common.scale);
         loop {
             match timeout(retry, self.first_answer()).await {
-                Ok(Ok(entered)) => return entered,
+                Ok(Ok(connection)) => return connection,
                 Ok(Err(error)) => {
                     if error.kind() == io::ErrorKind::ConnectionRefused {
-                        self.tell(ClientEvent::Refused(self.number, self.from));
+                        self.report(ClientEvent::Refused(self.number, self.from));
                     }
                     sleep(retry).await;
                 }
@@ -200,13 +207,15 @@ impl ScenarioClient {
         Ok((stream, node))
     }
 
-    /// Sends requests until the client's time is over; a late answer is waited for until then.
-    async fn stay(&self, mut stream: TcpStream) -> io::Result<()> {
+    /// Sends requests until the planned end of the connection. If a reply is late, the client waits
+    /// for it no longer than that.
+    async fn keep_connection(&self, mut stream: TcpStream) -> io::Result<()> {
         let ends = Instant::now() + self.lasts;
         let pause = PAUSE.mul_f64(self.common.scale);
         loop {
             let left = ends.saturating_duration_since(Instant::now());
-            // The server sends nothing unasked: if this read returns, the connection has ended.
+            // The server sends nothing without a request, so if this read returns, the connection
+            // has ended.
             if let Ok(end) = timeout(left.min(pause), stream.read(&mut [0; 16])).await {
                 return match end {
                     Ok(_) => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -225,7 +234,7 @@ impl ScenarioClient {
         }
     }
 
-    /// Reads one answer: the name of the node.
+    /// Reads one reply and returns the node name that it contains.
     async fn answer(&self, stream: &mut TcpStream) -> io::Result<String> {
         let (mut answer, mut buffer) = (Vec::new(), [0; 512]);
         loop {
@@ -245,8 +254,8 @@ impl ScenarioClient {
         }
     }
 
-    fn tell(&self, event: ClientEvent) {
-        // At the end of the run nobody receives it any more.
-        let _ = self.common.event.send(event);
+    fn report(&self, event: ClientEvent) {
+        // Sending fails at the end of the run, when the receiver is gone.
+        let _ = self.common.events.send(event);
     }
 }

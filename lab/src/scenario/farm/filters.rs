@@ -1,4 +1,4 @@
-//! The packet filters of a farm's nodes, read from their kernels.
+//! Reads the packet filters of a farm's nodes directly from the kernel.
 
 use std::{
     collections::BTreeMap,
@@ -23,10 +23,12 @@ use havre_sim::net::HostId;
 
 use super::ScenarioCluster;
 
-/// Most readings of all filters in search of two that agree.
+/// The filters are read repeatedly until two successive readings agree, but at most this many
+/// times.
 const READS_MAX: u32 = 5;
 
-/// What each node takes, as last seen.
+/// The buckets that each node accepted at the latest poll. The clients are divided into 256
+/// buckets.
 #[derive(Debug)]
 pub(super) struct FilterObserver {
     nodes: Vec<ObservedFilter>,
@@ -36,7 +38,7 @@ pub(super) struct FilterObserver {
 #[derive(Debug)]
 struct ObservedFilter {
     host: HostId,
-    /// Kernel's number of the interface with the virtual address.
+    /// The index of the interface that has the virtual IP address.
     interface: u32,
     state_dir: PathBuf,
     attached: Option<(u64, FilterMapReader)>,
@@ -48,30 +50,30 @@ impl FilterObserver {
         Ok(Self { nodes: nodes.collect::<Result<_>>()?, taken: BTreeMap::new() })
     }
 
-    /// The buckets in which a node takes new clients.
+    /// Returns the buckets for which a node accepts new clients.
     pub(super) fn taken(&self, host: HostId) -> BucketSet {
         self.taken.get(&host).copied().unwrap_or(BucketSet::EMPTY)
     }
 
-    /// Whether a filter is attached on a node.
+    /// Returns whether a filter is attached on a node.
     pub(super) fn is_attached(&self, host: HostId) -> bool {
-        self.nodes.iter().any(|sight| sight.host == host && sight.attached.is_some())
+        self.nodes.iter().any(|filter| filter.host == host && filter.attached.is_some())
     }
 
-    /// Reads all filters; returns the nodes that take other buckets than before.
+    /// Reads all filters. Returns the nodes whose buckets have changed.
     pub(super) fn look(
         &mut self,
         stage: &ScenarioCluster,
         holds: &dyn Fn(HostId) -> bool,
     ) -> Result<Vec<HostId>> {
         let mut seen = self.taken.clone();
-        // A bucket that moves from one node to another between two reads would be seen on both:
-        // only what two reads of all nodes agree on stood so in one moment.
+        // A bucket that moves between two nodes during a reading could appear on both. A reading is
+        // a consistent snapshot only if the next reading of all nodes agrees with it.
         for _ in 0..READS_MAX {
             let mut again = BTreeMap::new();
-            for sight in &mut self.nodes {
-                let own = if holds(sight.host) { sight.read(stage)? } else { BucketSet::EMPTY };
-                again.insert(sight.host, own);
+            for filter in &mut self.nodes {
+                let own = if holds(filter.host) { filter.read(stage)? } else { BucketSet::EMPTY };
+                again.insert(filter.host, own);
             }
             if again == seen {
                 break;
@@ -91,9 +93,9 @@ impl ObservedFilter {
         let machine = stage.cluster.lab().machine(number);
         let all = machine
             .in_network(|| interface::interfaces(&mut Netlink::open(NetlinkFamily::Route)?))
-            .context("the node's interfaces")?;
+            .context("cannot list the node's interfaces")?;
         let found = all.into_iter().find(|interface| interface.name == "net0");
-        let interface = found.context("a node has an interface net0")?.index;
+        let interface = found.context("the node has no interface net0")?.index;
         let state_dir = stage.cluster.state_dir(number);
         Ok(Self { host, interface, state_dir, attached: None })
     }
@@ -104,7 +106,8 @@ impl ObservedFilter {
             self.attached = None;
             return Ok(BucketSet::EMPTY);
         };
-        // The BPF file system with the pinned maps is mounted for the machine's processes only.
+        // The BPF file system with the pinned maps is mounted only in the machine's mount
+        // namespace.
         let seen_from = |path: &Path| {
             let path = path.strip_prefix("/").unwrap_or(path);
             PathBuf::from(format!("/proc/{first}/root")).join(path)
@@ -115,11 +118,12 @@ impl ObservedFilter {
             return Ok(BucketSet::EMPTY);
         };
         if self.attached.as_ref().is_none_or(|(known, _)| *known != attachment) {
-            // Pins are removed one after the other: a filter without its maps is about to go.
+            // The filter's pinned objects are removed one at a time. If the maps are already gone,
+            // the filter is about to be detached.
             self.attached = FilterMapReader::open(&place).ok().map(|reader| (attachment, reader));
         }
         let Some((_, reader)) = &mut self.attached else { return Ok(BucketSet::EMPTY) };
         let own: io::Result<BucketSet> = reader.own(clock::now());
-        own.with_context(|| format!("the packet filter of {}", self.host))
+        own.with_context(|| format!("cannot read the packet filter of {}", self.host))
     }
 }

@@ -1,8 +1,10 @@
-//! Compares regions with the target's, and sends the pieces that differ.
+//! The resync of a block volume on the source: compares regions with the target's copy and sends
+//! the pieces that differ.
 //!
-//! A region is compared once in a resynchronisation. From then on the pieces that are written are
-//! known, and later passes send only those. A full resync leaves out the regions that are holes in
-//! both copies: both nodes survey their images for the next regions with data.
+//! Each region is compared only once during a resync. After that the source tracks which pieces are
+//! written, and later passes send only those pieces. A full resync skips the regions that are holes
+//! in both copies. To find the holes, both nodes run a *survey*, which lists the next regions of
+//! the image that hold data.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +27,8 @@ use crate::{
     driver::SourceDriver as _,
 };
 
-/// Fewer than there are threads for the disk, so that the application has some too.
+/// The maximum number of resync reads at the same time. It is less than the number of disk threads,
+/// so that some threads stay free for the application.
 const READS_MAX: usize = 4;
 const ALL_LISTED: (u8, u64) = (u8::MAX, 0);
 
@@ -48,20 +51,21 @@ struct CopiedRegion {
 pub(super) struct RegionCopies {
     geometry: BlockGeometry,
     copies: Vec<CopiedRegion>,
-    /// For each region whose copy has begun: the pieces that were written since.
+    /// The pieces that have been written in each region since the copy of that region began.
     written: BTreeMap<DirtyRegionId, u64>,
     buffers: Vec<BlockBuffer>,
-    /// Counts resynchronisations, so that the reads of an earlier one are ignored.
+    /// The number of the current resync. Reads that belong to an earlier resync are ignored.
     round: u64,
-    /// Disk and region that are listed next.
+    /// The disk and the region at which the listing of regions continues.
     listed: (u8, u64),
-    /// The survey that begins there, until it has a buffer.
+    /// The survey that starts at `listed`. It is stored here until a buffer is free.
     survey_due: Option<DiskWork>,
-    /// What it has found here, until the target has answered.
+    /// The regions that the local survey found. They are stored until the target replies with the
+    /// result of its survey.
     surveyed: Option<Vec<u64>>,
-    /// Regions that the listing has left out.
+    /// The number of regions that the listing has skipped because they are holes.
     holes: u64,
-    /// The step that the machine is being told of, with its data.
+    /// The step that is being reported to the state machine, with its data.
     step: Option<(BlockStep, DiskExtent, BlockBuffer)>,
 }
 
@@ -91,13 +95,13 @@ impl RegionCopies {
     }
 
     pub(super) fn begin(&mut self, region: DiskExtent) {
-        let written = self.written.insert(self.geometry.mark_at(region), 0);
+        let written = self.written.insert(self.geometry.dirty_region_at(region), 0);
         let stage = written.map_or(CopyStage::Due, |pieces| CopyStage::Sending { pieces });
         self.copies.push(CopiedRegion { region, stage, reads: 0, bytes_copied: 0 });
     }
 
     pub(super) fn note_change(&mut self, region: DiskExtent, extent: DiskExtent) {
-        let written = self.written.entry(self.geometry.mark_at(region));
+        let written = self.written.entry(self.geometry.dirty_region_at(region));
         written.and_modify(|set| *set |= self.geometry.pieces(region, extent));
     }
 
@@ -110,7 +114,7 @@ impl RegionCopies {
     }
 
     fn find(&mut self, item: DirtyRegionId) -> Option<&mut CopiedRegion> {
-        self.copies.iter_mut().find(|copy| self.geometry.mark_at(copy.region) == item)
+        self.copies.iter_mut().find(|copy| self.geometry.dirty_region_at(copy.region) == item)
     }
 }
 
@@ -143,11 +147,13 @@ impl CopiedRegion {
 }
 
 impl<H: BlockSourceHost> BlockSource<H> {
-    /// Reports the copies that have ended, and reads on as far as the stream has room.
+    /// Reports the regions whose copy has finished, and queues further reads while the stream can
+    /// accept more data.
     pub fn go_on_copying(&mut self) {
         while let Some(index) = self.copies.copies.iter().position(CopiedRegion::is_done) {
             let CopiedRegion { region, bytes_copied, .. } = self.copies.copies.remove(index);
-            let (item, bytes_compared) = (self.copies.geometry.mark_at(region), region.len.into());
+            let (item, bytes_compared) =
+                (self.copies.geometry.dirty_region_at(region), region.len.into());
             self.input(SourceInput::Resync(ResyncInput::Done {
                 item,
                 bytes_compared,
@@ -161,7 +167,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
                 .take()
                 .or_else(|| copies.iter_mut().find_map(|copy| copy.next_read(*geometry)))
         {
-            let buffer = buffers.pop().expect("there is one");
+            let buffer = buffers.pop().expect("a buffer is free");
             self.jobs.push(JobPurpose::Copy { round: *round }, work, buffer);
         }
     }
@@ -193,7 +199,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
             self.copies.surveyed = Some(found);
             DirtyRegionId::EVERYTHING
         } else {
-            let item = geometry.mark_at(extent);
+            let item = geometry.dirty_region_at(extent);
             let copy = self.copies.find(item).expect("a copy outlives its reads");
             copy.reads -= 1;
             copy.bytes_copied += if step == BlockStep::Write { extent.len.into() } else { 0 };
@@ -206,14 +212,14 @@ impl<H: BlockSourceHost> BlockSource<H> {
     }
 
     pub(super) fn ship_step(&mut self, seq: Seq) {
-        let (step, extent, buffer) = self.copies.step.as_ref().expect("it is being told");
+        let (step, extent, buffer) = self.copies.step.as_ref().expect("a step is being reported");
         let data = &buffer[..step.data_bytes(*extent, self.copies.geometry)];
         let element = StreamElement::Item { item: Default::default(), body: Vec::new() };
         self.host.ship(seq, element, [&step.encode(*extent), data]);
     }
 
-    /// Adds what the machine does not know of: the holes that a full resync has skipped, and what
-    /// it has not listed yet.
+    /// Completes the state machine's progress figures with two amounts that it does not know: the
+    /// holes that a full resync has skipped, and the regions that have not been listed yet.
     pub(super) fn whole_progress(&self, counted: ResyncProgress) -> ResyncProgress {
         let ((disk, region), bytes) = (self.copies.listed, self.copies.geometry.region_bytes);
         let shapes = (disk..u8::MAX).map_while(|disk| self.host.disks().shape(disk));
@@ -236,21 +242,25 @@ impl<H: BlockSourceHost> BlockSource<H> {
         self.copies.survey_due = Some(DiskWork::Survey { region, shape: None });
     }
 
-    /// Takes the regions in which the target has data. `None`: it was not asked for these.
+    /// Handles the target's reply to a survey, which lists the regions where the target has data.
+    /// Returns `None` if no survey is pending or a region lies outside the surveyed range.
     ///
-    /// A hole that the application has filled since the survey is dirty for the next pass.
+    /// If the application has written into a hole after the survey, that region is dirty and the
+    /// next pass copies it.
     pub(super) fn survey_answered(&mut self, mut regions: Vec<u64>) -> Option<()> {
         regions.extend(self.copies.surveyed.take()?);
         regions.sort_unstable();
         regions.dedup();
-        // Beyond this number, one of the two lists may be incomplete.
+        // Each node lists at most this many regions, so the merged list may be incomplete beyond
+        // that length.
         regions.truncate(ENUMERATE_MAX);
         let (disk, first) = self.copies.listed;
         let asked = first..self.host.disks().regions(disk);
         regions.iter().all(|region| asked.contains(region)).then(|| self.list(regions))
     }
 
-    /// Gives the machine the next regions to compare. Fewer than it takes are the last of the disk.
+    /// Passes the next regions to compare to the state machine. A list shorter than `ENUMERATE_MAX`
+    /// means that the end of the disk has been reached.
     fn list(&mut self, regions: Vec<u64>) {
         let ((disk, first), disks) = (self.copies.listed, self.host.disks());
         let end = regions.get(ENUMERATE_MAX - 1).map_or(disks.regions(disk), |last| last + 1);

@@ -1,4 +1,5 @@
-//! The initiator's requests on their way through the source's machine.
+//! Passes the initiator's requests through the source's state machine, which decides when each
+//! request is applied, sent to the target and completed.
 
 use havre_core::{
     effect::VolumeEvent,
@@ -22,8 +23,9 @@ use crate::{
     driver::SourceDriver as _,
 };
 
-/// How often a failing disk is reported while the application keeps trying.
-const COMPLAINT_PERIOD: std::time::Duration = std::time::Duration::from_secs(60);
+/// The minimum time between two warnings about a failing disk. The application's retries would
+/// otherwise repeat the warning.
+const WARNING_PERIOD: std::time::Duration = std::time::Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
 pub(super) struct TakenRequest {
@@ -52,8 +54,10 @@ impl<H: BlockSourceHost> BlockSource<H> {
         let change = match operation {
             _ if self.is_fenced => return self.complete(ticket, RequestDisposition::Fenced),
             BlockOperation::Read => return self.apply(ticket),
-            // Formatting frees a whole disk, which would mark all of it, one sync at a time. The
-            // target has these zeros, or they are marked, or on their way.
+            // Skip a request that frees blocks which are already a hole. Formatting frees the whole
+            // disk, and would otherwise mark every region as dirty, with one sync each. Skipping is
+            // safe in all three cases: the target already has these zeros, the region is dirty, or
+            // the zeros are being sent.
             BlockOperation::Zero
                 if !self.jobs.changes(extent) && self.host.disks().is_hole(extent) =>
             {
@@ -100,7 +104,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
         let applied = match failure {
             None => ApplyOutcome::Changed,
             Some(Full) if extent.len as usize == geometry.block_bytes => ApplyOutcome::Refused,
-            // Shipping what the disk made of it keeps the secondary in sync.
+            // The buffer now holds what is really on the disk. Sending that keeps the secondary in
+            // sync.
             Some(Full) if operation != BlockOperation::Zero => ApplyOutcome::Changed,
             Some(Broken) => ApplyOutcome::DiskFailed,
             Some(_) => ApplyOutcome::Unsure,
@@ -111,7 +116,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
         }
         self.input(SourceInput::Applied { ticket, applied });
         if applied == ApplyOutcome::Unsure && self.machine().ships() {
-            // What the disk made of it is known only after comparing.
+            // The content of these blocks is now unknown, so a resync must compare them.
             let dirty_regions = dirty_regions.as_slice().to_vec();
             self.input(SourceInput::Marked {
                 dirty_regions,
@@ -121,8 +126,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
     }
 
     pub(super) fn warn(&mut self, text: String) {
-        if self.now >= self.complain_at {
-            self.complain_at = self.now + COMPLAINT_PERIOD;
+        if self.now >= self.next_warning_at {
+            self.next_warning_at = self.now + WARNING_PERIOD;
             self.event(VolumeEvent::Warning(text));
         }
     }
@@ -130,7 +135,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
     pub(super) fn ship_request(&mut self, ticket: RequestTicket, seq: Seq, sync: bool) {
         let TakenRequest { request, result } =
             self.taken[ticket.0 as usize].as_ref().expect("the ticket is open");
-        // A hole that could not be filled here must not need room on the target.
+        // A failed write into a hole leaves zeros on this node. Send those zeros as a hole, so that
+        // the target needs no space for them.
         let is_hole = result.is_err() && is_zero(&request.buffer[..request.extent.len as usize]);
         let step = if is_hole { BlockStep::Zero } else { step_of(request.operation) };
         let data = &request.buffer[..step.data_bytes(request.extent, self.host.disks().geometry())];

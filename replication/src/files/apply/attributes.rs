@@ -1,4 +1,5 @@
-//! Changes of mode, owner, times and extended attributes, which hold access control lists.
+//! Applies changes to the mode, owner, times and extended attributes of an entry. Access control
+//! lists are stored in extended attributes.
 
 use std::io;
 
@@ -19,8 +20,8 @@ pub(super) fn set((dir, entry): EntryOf<'_>, change: &ReplicatedChange) -> io::R
     }
 }
 
-/// Gives a directory the extended attributes that a new one would have: only the access control
-/// lists that it inherits. The caller sets the mode afterwards.
+/// Resets a directory's extended attributes to those of a newly created directory, which has only
+/// the access control lists that it inherits. The caller sets the mode afterwards.
 pub(super) fn renew((parent, name): EntryOf<'_>) -> io::Result<()> {
     let inherited = parent.xattrs(ITSELF)?.into_iter().filter(|(key, _)| key == DEFAULT_ACL);
     let lists =

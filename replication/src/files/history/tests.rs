@@ -1,4 +1,4 @@
-//! Which pages are known.
+//! Tests of when the changed pages of a region are known.
 
 use havre_core::replication::{item::REGION_BYTES, record::Location};
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 
 const PAGE_BYTES: u64 = 4096;
-const MARK: DirtyRegionId = DirtyRegionId(1);
+const DIRTY_REGION: DirtyRegionId = DirtyRegionId(1);
 
 fn region() -> DirtyItem {
     DirtyItem::Region { file: Location::new(0, *b"f"), index: 1 }
@@ -14,12 +14,12 @@ fn region() -> DirtyItem {
 
 fn write(changes: &mut DirtyChanges, page: u64) {
     let start = REGION_BYTES + page * PAGE_BYTES;
-    changes.changed(MARK, &region(), Some(&(start..start + 1)));
+    changes.changed(DIRTY_REGION, &region(), Some(&(start..start + 1)));
 }
 
-/// First page and end of each run.
+/// Takes the changed pages, and returns the first page and the end of each run of pages.
 fn taken(changes: &mut DirtyChanges) -> Option<Vec<(u64, u64)>> {
-    let pages = changes.take(MARK, region()).pages?;
+    let pages = changes.take(DIRTY_REGION, region()).pages?;
     Some(
         pages
             .runs(FileGeometry::SERVER)
@@ -29,7 +29,7 @@ fn taken(changes: &mut DirtyChanges) -> Option<Vec<(u64, u64)>> {
 }
 
 #[test]
-fn a_mark_of_unknown_origin_is_compared_once() {
+fn a_dirty_region_of_unknown_origin_is_compared_once() {
     let mut changes = DirtyChanges::default();
     write(&mut changes, 3);
     assert_eq!(taken(&mut changes), None);
@@ -38,9 +38,9 @@ fn a_mark_of_unknown_origin_is_compared_once() {
 }
 
 #[test]
-fn pages_outlive_a_lost_connection_unless_they_were_on_their_way() {
+fn pages_stay_known_after_a_lost_connection_unless_a_copy_had_begun() {
     let mut changes = DirtyChanges::default();
-    changes.begin(MARK, &region());
+    changes.begin(DIRTY_REGION, &region());
     write(&mut changes, 3);
     changes.discard();
     assert_eq!(taken(&mut changes), Some(vec![(3, 4)]));
@@ -55,9 +55,9 @@ proptest! {
         writes in prop::collection::vec((0..3 * REGION_BYTES, 1..300_000_u64), 0..8),
     ) {
         let mut changes = DirtyChanges::default();
-        changes.begin(MARK, &region());
+        changes.begin(DIRTY_REGION, &region());
         for (start, len) in &writes {
-            changes.changed(MARK, &region(), Some(&(*start..start + len)));
+            changes.changed(DIRTY_REGION, &region(), Some(&(*start..start + len)));
         }
         let touched = |page: &u64| {
             let at = REGION_BYTES + page * PAGE_BYTES;

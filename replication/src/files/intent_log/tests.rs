@@ -1,4 +1,5 @@
-//! The intent log keeps what it acknowledged, across torn tails, rot and compaction.
+//! Tests that the write-intent log keeps acknowledged records across torn appends and compaction,
+//! and that it detects corruption.
 
 use std::sync::{Arc, Mutex};
 
@@ -50,7 +51,7 @@ impl Disk {
         IntentLog::open(place, Rng::new(seed)).expect("the log opens")
     }
 
-    /// Spoils a byte of the file that holds the newest generation.
+    /// Corrupts one byte of the file that holds the newest generation.
     fn damage(&self, log: &IntentLog, offset: u64) {
         self.files[log.active].0.lock().expect("lock")[offset as usize] ^= 0x40;
     }
@@ -68,7 +69,7 @@ fn appended_records_are_found_again_in_order() {
 }
 
 #[test]
-fn a_log_longer_than_what_is_read_at_once_is_read_whole() {
+fn a_log_longer_than_the_read_window_is_read_completely() {
     let disk = Disk::new((4 * WINDOW_BLOCKS * BLOCK) as u64);
     let reopen = || disk.open();
     let mut log = reopen().log;
@@ -81,7 +82,7 @@ fn a_log_longer_than_what_is_read_at_once_is_read_whole() {
     assert!(!loaded.rotten);
     assert_eq!(loaded.records.len(), 12);
     assert_eq!(loaded.records[10], records[5]);
-    // The last frame is whole, the one before is damaged.
+    // The last frame is intact, but the frame before it is damaged.
     log.append(&[&records[6]]).expect("append");
     disk.damage(&log, ((tail - 1) * BLOCK) as u64);
     assert!(reopen().rotten);
@@ -96,7 +97,7 @@ fn a_torn_tail_loses_only_the_unacknowledged_batch() {
     log.append(&[vec![7u8; 3 * BLOCK]]).expect("append");
     disk.damage(&log, ((tail + 2) * BLOCK) as u64);
     let loaded = disk.open();
-    assert!(!loaded.rotten, "a torn tail is no rot");
+    assert!(!loaded.rotten, "a torn append does not count as corruption");
     assert_eq!(loaded.records, [b"kept".to_vec()]);
     let mut log = loaded.log;
     log.append(&["after"]).expect("append");
@@ -104,7 +105,7 @@ fn a_torn_tail_loses_only_the_unacknowledged_batch() {
 }
 
 #[test]
-fn rot_in_an_acknowledged_batch_is_detected() {
+fn corruption_in_an_acknowledged_batch_is_detected() {
     let disk = Disk::new(CAPACITY);
     let mut log = disk.open().log;
     for n in 0..5 {
@@ -115,7 +116,7 @@ fn rot_in_an_acknowledged_batch_is_detected() {
 }
 
 #[test]
-fn rot_in_the_newest_header_is_detected() {
+fn corruption_in_the_newest_header_is_detected() {
     let disk = Disk::new(CAPACITY);
     let mut log = disk.open().log;
     log.append(&["old"]).expect("append");
@@ -136,7 +137,7 @@ fn a_missing_file_is_detected() {
 }
 
 #[test]
-fn a_full_log_refuses_and_takes_a_snapshot() {
+fn a_full_log_refuses_an_append_but_accepts_a_snapshot() {
     let disk = Disk::new(CAPACITY);
     let mut log = disk.open().log;
     let mut accepted = 0;
@@ -195,7 +196,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-    /// Power cuts inside an append lose whole batches from the end of that append, nothing else.
+    /// A power cut during an append may lose the batch that was being appended, but nothing else.
     #[test]
     fn the_log_equals_its_model_after_cuts(steps in prop::collection::vec(step(), 1..25)) {
         let disk = Disk::new(CAPACITY);

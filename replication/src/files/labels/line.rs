@@ -1,4 +1,5 @@
-//! Labels and notes as text of one length: overwritten in place, within one sector.
+//! Encodes labels and notes as text lines of a fixed length, so that each line can be overwritten
+//! in place within one disk sector.
 
 use std::path::Path;
 
@@ -7,23 +8,23 @@ use havre_core::replication::{
     record::FileTime,
 };
 
-/// Length of a line, with its end.
+/// The length of a line, including the newline.
 pub const LINE_BYTES: usize = 256;
 const LABEL: &str = "havre-label 1";
 const NOTE: &str = "havre-note 1";
 
-/// What this node knows of a directory's label.
+/// This node's record of a directory's label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LabelNote {
     /// Digest of the directory's path.
     pub(super) place: u64,
-    /// The label as it was written last.
+    /// The label that was written last.
     pub(super) label: CopyLabel,
-    /// Inode of the label's file: a label that was copied has another one.
+    /// The inode number of the label file. A copy of the file has a different inode number.
     pub(super) inode: u64,
-    /// A file system began at the directory.
+    /// Whether the directory was a mount point.
     pub(super) mounted: bool,
-    /// The data path ended in order, and nothing was written since.
+    /// Whether the data path shut down cleanly and nothing has been written since.
     pub(super) at_rest: bool,
     /// When the edition was written.
     pub(super) until: FileTime,
@@ -33,7 +34,7 @@ pub(super) fn encode(label: CopyLabel) -> Vec<u8> {
     line(format!("{LABEL} copy {:016x} edition {}", label.copy, label.edition))
 }
 
-/// `None`: the label is missing or damaged.
+/// Decodes a label. Returns `None` if the label is missing or damaged.
 pub(super) fn decode(bytes: &[u8]) -> Option<CopyLabel> {
     let mut words = words(bytes, LABEL)?;
     let copy = u64::from_str_radix(words.nth(1)?, 16).ok()?;
@@ -42,14 +43,14 @@ pub(super) fn decode(bytes: &[u8]) -> Option<CopyLabel> {
 }
 
 impl LabelNote {
-    /// Of a directory of which nothing is known.
+    /// Returns the note for a directory about which nothing is known.
     pub(super) fn blank(place: u64) -> Self {
         let until = FileTime { seconds: 0, nanoseconds: 0 };
         let label = CopyLabel { copy: 0, edition: 0 };
         Self { place, label, inode: 0, mounted: false, at_rest: false, until }
     }
 
-    /// What the decision needs.
+    /// Returns the fields that are needed to decide which copy the directory holds.
     pub(super) fn noted(&self) -> NotedLabel {
         NotedLabel { label: self.label, at_rest: self.at_rest }
     }
@@ -83,14 +84,14 @@ impl LabelNote {
     }
 }
 
-/// A text with its digest, filled up to the length of a line.
+/// Appends a digest to `text` and pads the result to the length of a line.
 fn line(text: String) -> Vec<u8> {
     let text = format!("{text} # {:016x}", short(text.as_bytes()));
-    assert!(text.len() < LINE_BYTES, "every field has a longest form");
+    assert!(text.len() < LINE_BYTES, "every field has a maximum length");
     format!("{text:<width$}\n", width = LINE_BYTES - 1).into_bytes()
 }
 
-/// The words after the heading, if the line is undamaged.
+/// Returns the words after the heading, or `None` if the line is damaged or has another heading.
 fn words<'a>(bytes: &'a [u8], heading: &str) -> Option<impl Iterator<Item = &'a str>> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (text, digest) = text.trim_end().rsplit_once(" # ")?;

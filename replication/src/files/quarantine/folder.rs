@@ -14,11 +14,13 @@ use crate::{
 
 /// The folder in [`HOUSEKEEPING`] that holds the quarantine folders.
 pub const DIVERGED: &[u8] = b"diverged";
-/// The file in [`HOUSEKEEPING`] that is being copied. One that a crash left behind is replaced.
+/// The temporary file in [`HOUSEKEEPING`] into which a file is copied. If a crash left this file
+/// behind, it is replaced.
 const DRAFT: &[u8] = b"quarantine-draft";
-/// Versions of one path that a quarantine folder can hold.
+/// The maximum number of versions of one path in a quarantine folder.
 const VERSIONS_MAX: u32 = 10_000;
-/// Bytes of a name that leave room for a version number within the limit of 255.
+/// A name is cut to this length before a version number is added, so that it stays within the limit
+/// of 255 bytes.
 const STEM_BYTES_MAX: usize = 240;
 
 /// An unused name in a quarantine folder.
@@ -28,8 +30,8 @@ pub(super) struct QuarantinePlace {
 }
 
 impl QuarantinePlace {
-    /// Creates the directories above the entry's place in the quarantine. A name that is taken gets
-    /// a suffix, as in `report.txt.~1~`.
+    /// Finds an unused name for `entry` in the quarantine, and creates its parent directories. If
+    /// the name is already taken, it gets a suffix, as in `report.txt.~1~`.
     pub(super) fn free_for(
         places: &ReplicatedDirectories,
         folder: &[u8],
@@ -56,7 +58,8 @@ impl QuarantinePlace {
 
     fn enter(self, name: &[u8]) -> io::Result<Self> {
         for name in versions(name) {
-            // Otherwise a file of this name was quarantined earlier.
+            // If the name cannot be opened as a directory, a file was quarantined under that name
+            // earlier. Try the next version of the name.
             if let Some(dir) = found(open_or_create(&*self.dir, &name))? {
                 return Ok(Self { dir, location: self.location.join(&name) });
             }
@@ -71,7 +74,8 @@ fn versions(name: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     std::iter::once(name.to_vec()).chain(numbered)
 }
 
-/// A new directory is durable before anything is moved into it.
+/// Opens a directory, and creates it if necessary. A new directory is made durable before anything
+/// is moved into it.
 fn open_or_create(parent: &dyn FileHandle, name: &[u8]) -> io::Result<Handle> {
     if found(parent.status(name))?.is_none() {
         parent.make(name, NewEntry::Directory)?;
@@ -104,14 +108,15 @@ impl DraftCopy {
         Ok(draft)
     }
 
-    /// Gives the copy its name, durably.
+    /// Durably renames the copy to its final name.
     pub(super) fn rename_to(&self, to: EntryOf<'_>) -> io::Result<()> {
         self.housekeeping.rename(DRAFT, to, RenameMode::NoReplace)?;
         to.0.sync()
     }
 
     fn remove(&self) {
-        // Usually there is no draft. If one cannot be removed, creating the next one fails.
+        // Usually there is no draft to remove. If a draft exists and cannot be removed, creating
+        // the next draft reports the error.
         let _ = self.housekeeping.unlink(DRAFT);
     }
 }

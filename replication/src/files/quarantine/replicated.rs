@@ -1,21 +1,25 @@
-//! Remembers which files a resync has created or found equal. Those are replicated data, so a later
-//! pass or a later attempt may overwrite them without quarantining them.
+//! Remembers the files that a resync has created, and the files that it has found to be equal to
+//! the primary's. These files hold replicated data, so a later pass or a later attempt may
+//! overwrite them without quarantining them.
 //!
-//! The list is appended to a file that is never synced. If a power cut loses its end, some
-//! replicated files are quarantined needlessly, but no other file is ever taken for one of them.
+//! The list is appended to a file that is never synced. If a power cut loses the end of the list,
+//! some replicated files are quarantined needlessly. An unreplicated file is never mistaken for a
+//! replicated file.
 
 use std::{collections::HashSet, fmt::Debug, io::Write};
 
 use crate::fs::FileIdentity;
 
-/// Files that are remembered; further ones are quarantined if they change during the resync.
+/// The maximum number of files in the list. Any further files are quarantined if they change during
+/// the resync.
 const FILES_MAX: usize = 10_000_000;
 
-/// Where the list is appended to.
+/// The file to which the list is appended.
 pub trait ReplicatedList: Write + Debug + Send {}
 impl<T: Write + Debug + Send> ReplicatedList for T {}
 
-/// The default list is empty and is kept in memory only.
+/// The set of files that are known to hold replicated data. The default set is empty and exists
+/// only in memory.
 #[derive(Debug, Default)]
 pub struct ReplicatedFiles {
     known: HashSet<FileIdentity>,
@@ -26,7 +30,8 @@ impl ReplicatedFiles {
     /// The length of one entry of the list.
     pub const ENTRY_BYTES: usize = 24;
 
-    /// Takes what earlier attempts noted, and where further entries go.
+    /// Creates the set from `noted`, the entries that earlier attempts stored. New entries are
+    /// appended to `list`.
     pub fn new(noted: &[u8], list: Option<Box<dyn ReplicatedList>>) -> Self {
         let decode = |entry: &[u8; Self::ENTRY_BYTES]| {
             let number = |at: usize| u64::from_le_bytes(entry.as_chunks().0[at]);
@@ -41,7 +46,8 @@ impl ReplicatedFiles {
     }
 
     pub(super) fn insert(&mut self, file: FileIdentity) {
-        // Without a time of birth, another file could get this identity later.
+        // Store the entry only if the file has a birth time. Without one, another file could get
+        // the same identity later.
         if self.known.len() < FILES_MAX && self.known.insert(file) && file.birth_ns != 0 {
             let entry = [file.device, file.inode, file.birth_ns].map(u64::to_le_bytes);
             self.list.take_if(|list| list.write_all(entry.as_flattened()).is_err());

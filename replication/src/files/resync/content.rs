@@ -1,5 +1,6 @@
-//! Makes the content of one file equal on the target: sent whole, compared region by region, or by
-//! the pages that are known to differ.
+//! Makes the content of one file on the target (the secondary) equal to the source's. There are
+//! three ways: send the whole file, compare it region by region, or send only the pages that are
+//! known to differ.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -17,14 +18,16 @@ use crate::{
     fs::{ACCESS_ACL, FileHandle, Handle, ITSELF, InodeStatus},
 };
 
-/// Regions of the smallest file whose holes are worth looking for.
+/// A file of at least this many regions is checked for consisting almost entirely of holes. For
+/// smaller files, the check does not pay.
 const SPARSE_REGIONS_MIN: u32 = 64;
-/// Regions of one file about which questions are open at once.
-const QUESTIONS_MAX: usize = 8;
+/// The maximum number of comparison requests for one file that may await a reply. Each request
+/// covers one region.
+const PENDING_REQUESTS_MAX: usize = 8;
 
 /// Whether the target has a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[must_use = "a file that is absent must be brought"]
+#[must_use = "a file that the target lacks must be sent"]
 pub(super) enum Presence {
     There,
     Absent,
@@ -37,18 +40,18 @@ pub(super) struct CopiedFile {
     open: Handle,
     pub(super) status: InodeStatus,
     geometry: FileGeometry,
-    /// The target has been sent `ResyncStep::Link` for it.
+    /// Whether `ResyncStep::Link` has been sent to the target for this file.
     is_linked: bool,
 }
 
-/// A region about which the target was asked.
+/// A region whose comparison request has been sent to the target.
 #[derive(Debug)]
 pub(super) struct AskedRegion {
     question: Question,
     index: u32,
-    /// Blocks whose digests were sent.
+    /// The number of blocks whose digests were sent.
     blocks: usize,
-    /// What is sent whatever the answer is.
+    /// The pages that are sent regardless of the target's reply.
     pages: ChangedPages,
 }
 
@@ -70,7 +73,7 @@ impl CopiedFile {
         &*self.open
     }
 
-    /// Its replicated directory and its inode number.
+    /// Returns the number of the file's replicated directory and the file's inode number.
     pub(super) const fn key(&self) -> (u8, u64) {
         (self.place.root, self.status.identity.inode)
     }
@@ -79,18 +82,20 @@ impl CopiedFile {
         self.status.size
     }
 
-    /// Whether it has more than one region.
+    /// Returns whether the file has more than one region.
     pub(super) const fn is_large(&self) -> bool {
         self.size() > self.geometry.region_bytes
     }
 
-    /// Whether it has so little data between its holes that all of it may as well be sent.
+    /// Returns whether the file consists almost entirely of holes. Sending all its data is then
+    /// cheaper than comparing.
     fn is_nearly_empty(&self) -> bool {
         self.geometry.regions(self.size()) >= SPARSE_REGIONS_MIN
             && self.status.allocated <= self.size() / 4096
     }
 
-    /// A file that is small and takes all its room is not asked.
+    /// Returns whether the file may have holes. A small, fully allocated file is not searched for
+    /// holes.
     const fn may_have_holes(&self) -> bool {
         self.size() > self.geometry.block_bytes || self.status.allocated < self.size()
     }
@@ -99,13 +104,14 @@ impl CopiedFile {
         self.geometry.region(index, self.size())
     }
 
-    /// A range in the pieces that travel in one step each.
+    /// Splits a range into pieces that each fit in one step.
     fn pieces(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> + use<> {
         let (end, step) = (range.end, self.geometry.payload_bytes());
         range.step_by(step as usize).map(move |at| at..end.min(at + step))
     }
 
-    /// Asks which blocks of a region differ; if that is known, only whether the file is there.
+    /// Asks the target which blocks of a region differ. If the changed `pages` are already known,
+    /// it asks only whether the file exists.
     pub(super) fn ask(
         &self,
         index: u32,
@@ -122,8 +128,9 @@ impl CopiedFile {
         Ok(AskedRegion { question, index, blocks, pages: pages.unwrap_or_default() })
     }
 
-    /// Sends what differs in a region. [`finish`](Self::finish) must follow.
-    pub(super) fn mend(
+    /// Waits for the reply to a comparison and sends the parts of the region that differ. The
+    /// caller must call [`finish`](Self::finish) afterwards.
+    pub(super) fn send_differences(
         &self,
         AskedRegion { question, index, blocks, mut pages }: AskedRegion,
         talk: &mut Conversation<'_>,
@@ -135,7 +142,7 @@ impl CopiedFile {
         };
         for block in differing {
             if usize::from(block) >= blocks {
-                return Err(CopyStop::Peer("a block that was not compared"));
+                return Err(CopyStop::Peer("the reply names a block that was not compared"));
             }
             let start = u64::from(block) * self.geometry.block_bytes;
             pages.add(self.geometry, start..start + self.geometry.block_bytes);
@@ -148,17 +155,19 @@ impl CopiedFile {
         Ok(Presence::There)
     }
 
-    /// Compares the first region.
+    /// Compares the first region and sends the parts that differ.
     pub(super) fn compare_start(&self, talk: &mut Conversation<'_>) -> Result<Presence, CopyStop> {
         let asked = self.ask(0, None, talk)?;
-        self.mend(asked, talk)
+        self.send_differences(asked, talk)
     }
 
-    /// Compares the other regions of a file that the target has; holes ask nothing.
+    /// Compares the remaining regions of a file that exists on the target, and sends the parts that
+    /// differ. A region that is a hole is zeroed on the target without a comparison.
     pub(super) fn compare_rest(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         let file = || self.place.clone();
         if self.is_nearly_empty() {
-            // Sending the little data there is costs less than telling of every hole.
+            // It is cheaper to empty the target's file and send the little data than to send one
+            // step for every hole.
             let attributes = self.status.attributes;
             talk.tell(&ResyncStep::Finish { file: file(), size: 0, attributes }, Vec::new())?;
             return self.send_data(talk);
@@ -176,38 +185,39 @@ impl CopiedFile {
                 talk.passed(end - start);
                 continue;
             }
-            // Removed meanwhile: comparing its directory removes it on the target too.
+            // The file has been deleted in the meantime. The comparison of its directory will
+            // delete it on the target too.
             if self.open.status(ITSELF)?.links == 0 {
                 break;
             }
             asked.push_back(self.ask(index, None, talk)?);
-            self.mend_down_to(QUESTIONS_MAX, &mut asked, talk)?;
+            self.send_differences_down_to(PENDING_REQUESTS_MAX, &mut asked, talk)?;
         }
-        self.mend_down_to(0, &mut asked, talk)
+        self.send_differences_down_to(0, &mut asked, talk)
     }
 
-    fn mend_down_to(
+    fn send_differences_down_to(
         &self,
         left: usize,
         asked: &mut VecDeque<AskedRegion>,
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
         for region in asked.drain(..asked.len().saturating_sub(left)) {
-            if self.mend(region, talk)? == Presence::Absent {
+            if self.send_differences(region, talk)? == Presence::Absent {
                 return Err(CopyStop::VANISHED);
             }
         }
         Ok(())
     }
 
-    /// Sends the whole file in place of whatever the target has.
+    /// Sends the whole file, which replaces any entry of that name on the target.
     pub(super) fn replace(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         talk.tell(&ResyncStep::Create { file: self.place.clone() }, Vec::new())?;
         self.send_data(talk)?;
         self.finish(talk)
     }
 
-    /// Sends what is no hole, to a file that is empty on the target.
+    /// Sends all data except the holes. The file must be empty on the target.
     fn send_data(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         let (open, size) = (&self.open, self.size());
         let mut done = 0;
@@ -236,7 +246,7 @@ impl CopiedFile {
             let (file, len) = (self.place.clone(), end - offset);
             let mut bytes = talk.buffer(len);
             let read = self.open.read_at(&mut bytes, offset)?;
-            // The file became shorter meanwhile: the next pass compares it again.
+            // If the file has become shorter in the meantime, the next pass compares it again.
             bytes.truncate(read);
             if bytes.chunks(256).all(|part| part.iter().fold(0, |any, byte| any | byte) == 0) {
                 talk.tell(&ResyncStep::Zero { file, offset, len }, Vec::new())?;
@@ -247,25 +257,28 @@ impl CopiedFile {
         Ok(())
     }
 
-    /// Ends the writing of some regions, or of a file that the target has made anew.
+    /// Finishes a file. Call this after some regions were written, or after the target has
+    /// recreated the file.
     pub(super) fn finish(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         self.end(false, talk)
     }
 
-    /// Ends the comparison of all regions. An interrupted resync may have left the target's file
-    /// with attributes that it had inherited.
+    /// Finishes a file after all its regions were compared. The list of extended attributes is sent
+    /// even if it is empty, because an interrupted resync may have left inherited attributes on the
+    /// target's file.
     pub(super) fn finish_all(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         self.end(true, talk)
     }
 
-    /// Writes and a change of the owner take file capabilities away, so extended attributes come
-    /// last.
+    /// Sends the file's size and attributes. The extended attributes are sent last, because a write
+    /// or a change of owner removes file capabilities.
     fn end(&self, with_empty_xattrs: bool, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         let (file, mut attributes) = (self.place.clone(), self.status.attributes);
         let xattrs = self.open.xattrs(ITSELF)?;
         if xattrs.iter().any(|(name, _)| name == ACCESS_ACL) {
-            // The list brings these bits with it. Before it arrives they would grant its mask to
-            // the group.
+            // Leave the permission bits of the group and of others to the ACL. With an ACL, the
+            // group bits hold the ACL's mask. If they were set before the ACL arrives, the owning
+            // group would get the mask's permissions.
             attributes.mode &= 0o7700;
         }
         talk.tell(&ResyncStep::Finish { file, size: self.size(), attributes }, Vec::new())?;

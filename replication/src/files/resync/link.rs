@@ -1,41 +1,42 @@
-//! The source's way to the target during a resynchronisation: steps go, answers come in their
-//! order. Several questions may be open, so that both nodes work at the same time.
+//! The source's channel to the target during a resync. The source sends *steps*. Some steps are
+//! requests, and the target replies to those in the order of arrival. Several requests may be
+//! pending, so that both nodes work at the same time.
 
 use std::{collections::HashMap, fmt, io};
 
 use havre_core::replication::item::{ResyncStep, StepAnswer};
 
-/// The way to the target's [`ResyncTarget`](super::ResyncTarget).
+/// The channel to the target's [`ResyncTarget`](super::ResyncTarget).
 pub trait StepLink {
-    /// Sends a step, now or together with later ones.
+    /// Sends a step, either immediately or in a batch with later steps.
     fn send(&mut self, step: &ResyncStep, payload: Vec<u8>) -> Result<(), CopyStop>;
 
-    /// Waits for the answer to the oldest step that asks and has none.
+    /// Waits for the reply to the oldest pending request.
     fn answer(&mut self) -> Result<StepAnswer, CopyStop>;
 
-    /// Memory for a payload, with any content.
+    /// Returns a buffer for a payload. Its content is arbitrary.
     fn buffer(&mut self, len: usize) -> Vec<u8> {
         vec![0; len]
     }
 
-    /// So many more bytes are dealt with: compared, sent, or passed over as holes.
+    /// Reports progress: this many more bytes have been compared, sent, or skipped as holes.
     fn passed(&mut self, _bytes: u64) {}
 }
 
-/// Why copying an item ended early.
+/// The reason why the copy of an item ended early.
 #[derive(Debug)]
 pub enum CopyStop {
-    /// The resynchronisation was given up.
+    /// The resync was cancelled.
     Cancelled,
     /// The local copy cannot be read.
     Local(io::Error),
-    /// The target's answers make no sense.
+    /// The target's replies are not valid.
     Peer(&'static str),
 }
 
 impl CopyStop {
-    pub(super) const MISFIT: Self = Self::Peer("an answer to another step");
-    pub(super) const VANISHED: Self = Self::Peer("something is missing that was there just now");
+    pub(super) const MISFIT: Self = Self::Peer("the reply does not match the request");
+    pub(super) const VANISHED: Self = Self::Peer("an entry that existed a moment ago is missing");
 }
 
 impl From<io::Error> for CopyStop {
@@ -47,14 +48,14 @@ impl From<io::Error> for CopyStop {
 impl fmt::Display for CopyStop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Cancelled => f.write_str("given up"),
+            Self::Cancelled => f.write_str("cancelled"),
             Self::Local(error) => error.fmt(f),
             Self::Peer(what) => f.write_str(what),
         }
     }
 }
 
-/// What copying took.
+/// The number of bytes that a copy has compared and sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CopyTally {
     pub compared: u64,
@@ -62,16 +63,16 @@ pub struct CopyTally {
     pub copied: u64,
 }
 
-/// Stands for the answer to a step that was sent.
+/// Identifies a request that was sent, so that its reply can be fetched later.
 #[derive(Debug)]
 pub(super) struct Question(u64);
 
-/// Steps over a link, whose answers can be taken in any order.
+/// Sends steps over a link, and lets the caller fetch the replies in any order.
 pub(super) struct Conversation<'a> {
     link: &'a mut dyn StepLink,
     asked: u64,
     answered: u64,
-    /// Answers that came while a later one was waited for.
+    /// Replies that arrived while the caller was waiting for a later reply.
     early: HashMap<u64, StepAnswer>,
     tally: CopyTally,
 }
@@ -81,7 +82,7 @@ impl<'a> Conversation<'a> {
         Self { link, asked: 0, answered: 0, early: HashMap::new(), tally: CopyTally::default() }
     }
 
-    /// Sends a step that does not ask.
+    /// Sends a step that has no reply.
     pub(super) fn tell(&mut self, step: &ResyncStep, payload: Vec<u8>) -> Result<(), CopyStop> {
         if matches!(step, ResyncStep::Write { .. }) {
             self.tally.copied += payload.len() as u64;
@@ -89,7 +90,7 @@ impl<'a> Conversation<'a> {
         self.link.send(step, payload)
     }
 
-    /// Sends a step that asks, and goes on.
+    /// Sends a request without waiting for its reply.
     pub(super) fn ask_ahead(&mut self, step: &ResyncStep) -> Result<Question, CopyStop> {
         self.ask_ahead_with(step, Vec::new())
     }
@@ -109,10 +110,10 @@ impl<'a> Conversation<'a> {
             self.answered += 1;
             self.early.insert(self.answered, self.link.answer()?);
         }
-        Ok(self.early.remove(&number).expect("a question is answered once"))
+        Ok(self.early.remove(&number).expect("each reply is fetched once"))
     }
 
-    /// Sends a step that asks, and waits for the answer.
+    /// Sends a request and waits for its reply.
     pub(super) fn ask(&mut self, step: &ResyncStep) -> Result<StepAnswer, CopyStop> {
         let question = self.ask_ahead(step)?;
         self.answer(question)
@@ -128,7 +129,8 @@ impl<'a> Conversation<'a> {
         self.link.passed(bytes);
     }
 
-    /// Takes the answers that nobody wants any more, so that the next questions get their own.
+    /// Discards the outstanding replies, so that they are not mistaken for replies to later
+    /// requests.
     pub(super) fn end(self) -> Result<CopyTally, CopyStop> {
         (self.answered..self.asked).try_for_each(|_| self.link.answer().map(drop))?;
         Ok(self.tally)

@@ -1,4 +1,5 @@
-//! Reads what is compared: attributes, digests of contents, and the size of a whole copy.
+//! Reads the information that a resync compares: attributes, content digests, and the total size of
+//! a copy.
 
 use std::{io, sync::LazyLock};
 
@@ -13,17 +14,18 @@ use crate::{
     fs::{EntryOf, FileHandle, Handle, ITSELF, InodeKind, InodeStatus, OpenFor, Xattrs, found},
 };
 
-/// The digest of a server's block in a hole.
+/// The digest of a block of zeros, with the block size that servers use.
 static ZEROS: LazyLock<Digest> = LazyLock::new(|| digest(&vec![0; BLOCK_BYTES as usize]));
-/// Most entries have no extended attributes.
+/// The digest of empty input. It is cached because most entries have no extended attributes.
 static EMPTY: LazyLock<Digest> = LazyLock::new(|| digest(&[]));
 
-/// First half of a BLAKE3 hash.
+/// Returns the first half of the BLAKE3 hash of `bytes`.
 pub(crate) fn digest(bytes: &[u8]) -> Digest {
     *blake3::hash(bytes).as_bytes().first_chunk().expect("a hash has 32 bytes")
 }
 
-/// Describes an entry. A file of at most `digest_bytes_max` gets the digest of its content.
+/// Describes an entry. If the entry is a file of at most `digest_bytes_max` bytes, the description
+/// includes a digest of its content.
 pub(super) fn entry_at(
     (dir, name): EntryOf<'_>,
     digest_bytes_max: Option<u64>,
@@ -48,7 +50,7 @@ pub(super) fn entry_at(
     Ok((ListedEntry { name: name.to_vec(), kind, attributes: status.attributes, xattrs }, status))
 }
 
-/// The digest of a small file's whole content.
+/// Returns the digest of a small file's whole content.
 pub(super) fn small_digest((dir, name): EntryOf<'_>, size: u64) -> io::Result<Digest> {
     let mut bytes = vec![0; usize::try_from(size).unwrap_or(0)];
     let len = match name {
@@ -62,7 +64,8 @@ pub(super) fn xattrs_digest(xattrs: &Xattrs) -> Digest {
     if xattrs.is_empty() { *EMPTY } else { digest(&encode_xattrs(xattrs)) }
 }
 
-/// For each attribute: length of name (u16), name, length of value (u32), value.
+/// Encodes extended attributes. Each attribute consists of the length of its name (u16), the name,
+/// the length of its value (u32) and the value.
 pub(crate) fn encode_xattrs(xattrs: &Xattrs) -> Vec<u8> {
     let mut all = Vec::new();
     for (name, value) in xattrs {
@@ -74,7 +77,7 @@ pub(crate) fn encode_xattrs(xattrs: &Xattrs) -> Vec<u8> {
     all
 }
 
-/// `None` if the bytes do not come from [`encode_xattrs`].
+/// Decodes the output of [`encode_xattrs`]. Returns `None` if the bytes are malformed.
 pub(super) fn decode_xattrs(mut bytes: &[u8]) -> Option<Xattrs> {
     let mut all = Vec::new();
     while !bytes.is_empty() {
@@ -89,7 +92,7 @@ pub(super) fn decode_xattrs(mut bytes: &[u8]) -> Option<Xattrs> {
     Some(all)
 }
 
-/// Digests of the blocks of one region of a file of this size.
+/// Returns the digest of each block in region `index` of a file with the given size.
 pub(super) fn region_digests(
     file: &dyn FileHandle,
     geometry: FileGeometry,
@@ -119,7 +122,8 @@ pub(super) fn region_digests(
     Ok(digests)
 }
 
-/// Bytes of all files of a copy; `None` if `go_on` has ended the count.
+/// Returns the total size of all files in a copy. Returns `None` if `go_on` stopped the count by
+/// returning `false`.
 pub fn copy_size(places: &mut ReplicatedDirectories, go_on: impl Fn() -> bool) -> Option<u64> {
     let tops: Vec<Location> = places.tops().collect();
     let sizes = tops.into_iter().map(|top| tree_size(places, top, &go_on));
@@ -127,7 +131,8 @@ pub fn copy_size(places: &mut ReplicatedDirectories, go_on: impl Fn() -> bool) -
     go_on().then_some(bytes)
 }
 
-/// The size of everything below a directory, as far as it is counted while `go_on` holds.
+/// Returns the size of everything below a directory. If `go_on` returns `false`, the count stops
+/// and the result is flagged as partial.
 pub fn tree_size(
     places: &mut ReplicatedDirectories,
     top: Location,
@@ -136,7 +141,7 @@ pub fn tree_size(
     let (mut due, mut size) = (vec![top], CopySize::default());
     while let Some(directory) = due.pop() {
         let listed = places.directory(&directory);
-        // The resync itself reports what cannot be read.
+        // Read errors are not reported here, because the resync itself reports them.
         let Ok((entries, dir)) = listed.and_then(|dir| Ok((dir.entries()?, dir))) else {
             size.is_partial = true;
             continue;
@@ -159,7 +164,7 @@ pub fn tree_size(
     size
 }
 
-/// Opens a regular file for reading; `None` if there is none at this place.
+/// Opens a regular file for reading. Returns `None` if there is no regular file at this location.
 pub(crate) fn open_file(
     places: &ReplicatedDirectories,
     file: &Location,
@@ -167,7 +172,7 @@ pub(crate) fn open_file(
     open_file_at((&**places.root(file.root)?, &file.path))
 }
 
-/// The same below an open directory.
+/// Works like [`open_file`], for a path relative to an open directory.
 pub(super) fn open_file_at((dir, path): EntryOf<'_>) -> io::Result<Option<(Handle, InodeStatus)>> {
     let Some(file) = found(dir.open(path, OpenFor::Reading))? else { return Ok(None) };
     let status = file.status(ITSELF)?;

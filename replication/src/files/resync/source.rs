@@ -1,7 +1,8 @@
-//! The primary's half of a resync: reads items, asks the target what differs, and sends that.
+//! The primary's half of a resync. It reads each dirty item, asks the target (the secondary) what
+//! differs, and sends the differences.
 //!
-//! Directories are in `source/directories.rs`, hard links in `source/linked.rs`, and the content of
-//! a file in `content.rs`.
+//! `source/directories.rs` handles directories, `source/linked.rs` handles hard links, and
+//! `content.rs` handles the content of a file.
 
 use std::{collections::HashMap, iter::successors};
 
@@ -23,7 +24,7 @@ use super::{
 use crate::{
     files::{
         directories::ReplicatedDirectories,
-        history::{ChangeCount, ChangeCounter, CopyOrder},
+        history::{ChangeCount, ChangeCounter, CopyRequest},
     },
     fs::{InodeKind, InodeStatus, found},
 };
@@ -33,51 +34,57 @@ mod linked;
 #[cfg(test)]
 mod tests;
 
-/// Trees and large files that are remembered as copied; further ones may be compared once more.
+/// The maximum number of trees and large files that are remembered as copied. Further ones may be
+/// compared a second time.
 const WHOLE_MAX: usize = 100_000;
 
-/// How much of an entry is made equal.
+/// How much of an entry the resync makes equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CopyDepth {
-    /// A file's first region; a directory's entries.
+    /// Only the first region of a file, or only the direct entries of a directory.
     Shallow,
-    /// Everything in it.
+    /// The whole file, or the whole tree below a directory.
     Deep,
-    /// Everything in a directory that the target has just made.
+    /// The whole tree below a directory that the target has just created, and that is therefore
+    /// empty.
     Fresh,
 }
 
-/// Copies items of the local copy in one resync.
+/// Copies items from this node to the target during one resync.
 #[derive(Debug)]
 pub struct ResyncSource {
     places: ReplicatedDirectories,
     counter: ChangeCounter,
-    /// Whether the target knows the steps of version 4 of the stream.
+    /// Whether the target supports the steps that were added in version 4 of the stream protocol.
     is_exact: bool,
-    /// Trees and large files that were copied with everything in them, and the last change that
-    /// this has certainly carried.
+    /// The trees and large files that were copied completely. The value is the number of the last
+    /// change that the copy is certain to include.
     whole: HashMap<Location, ChangeCount>,
-    /// For an older target: the last change that the listing of each directory has carried.
+    /// For each listed directory, the number of the last change that the listing includes. It is
+    /// used only if the target has an older protocol version.
     listed: HashMap<Location, ChangeCount>,
-    /// The last change under the items that are being copied.
+    /// The number of the last change to the items that are being copied.
     changed: ChangeCount,
     links: KnownLinks,
 }
 
 impl ResyncSource {
-    /// `protocol` is the version of the stream that the nodes have agreed on.
+    /// Creates the source's half of a resync. `protocol` is the version of the stream protocol that
+    /// the nodes have agreed on.
     pub fn new(places: ReplicatedDirectories, counter: ChangeCounter, protocol: u16) -> Self {
         let is_exact = protocol >= STREAM_PROTOCOL_LINKS;
         let (whole, listed, changed) = Default::default();
         Self { places, counter, is_exact, whole, listed, changed, links: KnownLinks::default() }
     }
 
-    /// Has the target repeat renames and links, before anything is copied.
+    /// Sends the hints before anything is copied. Hints are renames and links, which the target
+    /// repeats on its own copy.
     pub fn hint(&mut self, hints: &[ResyncStep], link: &mut dyn StepLink) -> Result<(), CopyStop> {
         for hint in hints {
             link.send(hint, Vec::new())?;
             let ResyncStep::Linked { from, to } = hint else { continue };
-            // They may spare the walk that finds all names of a file.
+            // Add these names to the index. That may save the directory walk that finds all names
+            // of a file.
             for place in [from, to].into_iter().filter(|place| !self.places.excludes(place)) {
                 if let Some(status) = self.places.status(place)? {
                     self.links.index.add(place, status.identity.inode);
@@ -87,25 +94,29 @@ impl ResyncSource {
         Ok(())
     }
 
-    /// Makes the target's copy of each item equal to the local one, as of some moment after it was
-    /// ordered for each byte and attribute. An item that is gone here is removed there at once,
-    /// because its mark is spent, and something new may take its name without such a mark.
+    /// Makes the target's copy of each item equal to the local copy. Every byte and attribute that
+    /// is sent was read after the copy was requested.
+    ///
+    /// If an item no longer exists here, it is removed on the target immediately. The removal
+    /// cannot wait, because the item counts as clean afterwards. A new entry may take the name
+    /// without making the same item dirty again.
     pub fn copy(
         &mut self,
-        commands: &[CopyOrder],
+        requests: &[CopyRequest],
         link: &mut dyn StepLink,
     ) -> Result<CopyTally, CopyStop> {
         let mut talk = Conversation::new(link);
-        let is_region = |command: &CopyOrder| matches!(command.item, DirtyItem::Region { .. });
-        for run in commands.chunk_by(|one, next| is_region(one) && is_region(next)) {
-            // A cached descriptor follows its directory when that is renamed, but an item names a
-            // path.
+        let is_region = |request: &CopyRequest| matches!(request.item, DirtyItem::Region { .. });
+        for run in requests.chunk_by(|one, next| is_region(one) && is_region(next)) {
+            // Drop the cached descriptors. An item refers to a path, but a descriptor stays with
+            // its directory when that directory is renamed.
             self.places.forget_parents();
             self.links.compared.clear();
             self.links.compared_upto = self.counter.now();
-            let due: Vec<&CopyOrder> = run.iter().filter(|command| self.is_due(command)).collect();
+            let due: Vec<&CopyRequest> =
+                run.iter().filter(|request| self.is_due(request)).collect();
             let (Some(first), talk) = (due.first(), &mut talk) else { continue };
-            let changed = due.iter().map(|command| command.changed).max().unwrap_or_default();
+            let changed = due.iter().map(|request| request.changed).max().unwrap_or_default();
             self.changed = changed.min(self.counter.now());
             match (&first.item, &first.names) {
                 (DirtyItem::Region { .. }, _) => self.regions(&due, talk),
@@ -125,8 +136,9 @@ impl ResyncSource {
         talk.end()
     }
 
-    /// Whether an item is replicated, and has not come with a tree or file since its last change.
-    fn is_due(&self, CopyOrder { item, changed, .. }: &CopyOrder) -> bool {
+    /// Returns whether an item must be copied. An excluded item is not copied. Nor is an item that
+    /// has not changed since it was copied as part of a whole tree or file.
+    fn is_due(&self, CopyRequest { item, changed, .. }: &CopyRequest) -> bool {
         let place = item.place();
         let carried = |place: &Location| self.whole.get(place).is_some_and(|upto| upto >= changed);
         let came = match item {
@@ -142,9 +154,11 @@ impl ResyncSource {
         }
     }
 
-    /// `upto` was read before the file was opened.
+    /// Remembers a large file as completely copied. `upto` is the change count from before the file
+    /// was opened.
     fn note_whole_file(&mut self, file: &CopiedFile, upto: ChangeCount) {
-        // The target may still join a name to another file of its own.
+        // A file with several links is not remembered, because the target may still relink one of
+        // its names to a different file.
         if file.is_large() && file.status.links == 1 {
             self.note_whole(&file.place, upto);
         }
@@ -156,45 +170,46 @@ impl ResyncSource {
         Ok(open_file(&self.places, place)?.map(file))
     }
 
-    /// Whether a file takes the way of `source/linked.rs`.
+    /// Returns whether a file must be handled by `source/linked.rs`.
     fn is_linked(&self, status: &InodeStatus) -> bool {
         self.is_exact && status.is_linked()
     }
 
-    /// Asks about all regions first. No name changes on the target until all are mended.
+    /// Copies regions of files. All comparison requests are sent first. No name changes on the
+    /// target until all the compared regions have been repaired.
     fn regions(
         &mut self,
-        commands: &[&CopyOrder],
+        requests: &[&CopyRequest],
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
         let (mut asked, mut others, mut linked) = (Vec::new(), Vec::new(), Vec::new());
-        for command in commands {
-            let DirtyItem::Region { file, index } = &command.item else { continue };
+        for request in requests {
+            let DirtyItem::Region { file, index } = &request.item else { continue };
             match self.open(file)? {
-                Some(file) if self.is_linked(&file.status) => linked.push((file, *index, command)),
+                Some(file) if self.is_linked(&file.status) => linked.push((file, *index, request)),
                 Some(file) => {
-                    asked.push((file.ask(*index, command.pages.clone(), talk)?, file, command))
+                    asked.push((file.ask(*index, request.pages.clone(), talk)?, file, request))
                 }
-                None => others.push(command),
+                None => others.push(request),
             }
         }
-        for (region, file, command) in asked {
-            match file.mend(region, talk)? {
+        for (region, file, request) in asked {
+            match file.send_differences(region, talk)? {
                 Presence::There => file.finish(talk)?,
-                Presence::Absent => others.push(command),
+                Presence::Absent => others.push(request),
             }
         }
-        for (file, index, command) in linked {
-            if let Some(file) = self.join(command.item.place(), Some(file), talk)? {
-                match file.mend(file.ask(index, command.pages.clone(), talk)?, talk)? {
+        for (file, index, request) in linked {
+            if let Some(file) = self.join(request.item.place(), Some(file), talk)? {
+                match file.send_differences(file.ask(index, request.pages.clone(), talk)?, talk)? {
                     Presence::There => file.finish(talk)?,
                     Presence::Absent => return Err(CopyStop::VANISHED),
                 }
             }
         }
-        for command in others {
-            if self.is_due(command) {
-                self.replace(command.item.place(), InodeKind::File, talk)?;
+        for request in others {
+            if self.is_due(request) {
+                self.replace(request.item.place(), InodeKind::File, talk)?;
             }
         }
         Ok(())
@@ -225,8 +240,9 @@ impl ResyncSource {
         file.finish_all(talk)
     }
 
-    /// Deals with a place where one of the two nodes did not have an entry of the `expected` kind.
-    /// If there is one now, it may differ completely.
+    /// Handles a path where one of the two nodes had no entry of the `expected` kind. If this node
+    /// has such an entry by now, it may be a completely different one, so it is copied from
+    /// scratch.
     fn replace(
         &mut self,
         place: &Location,
@@ -240,7 +256,8 @@ impl ResyncSource {
         self.inspect_as(place, described, talk)
     }
 
-    /// Removes a place on the target. An older target is told by a listing of the directory.
+    /// Removes an entry on the target. An older protocol version has no step for that, so such a
+    /// target gets a listing of the parent directory instead.
     fn gone(&mut self, place: &Location, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         match place.split() {
             None => Ok(()),
@@ -261,14 +278,14 @@ impl ResyncSource {
         }
     }
 
-    /// What is at a place; `None` if nothing is.
+    /// Describes the entry at a location. Returns `None` if there is no entry.
     fn describe(&mut self, at: &Location) -> Result<Option<(ListedEntry, InodeStatus)>, CopyStop> {
         let described = self.places.entry(at).and_then(|(dir, name)| entry_at((&*dir, name), None));
         let unnamed = |(entry, status)| (ListedEntry { name: Vec::new(), ..entry }, status);
         Ok(found(described)?.map(unnamed))
     }
 
-    /// Makes the target have this entry with these attributes.
+    /// Ensures that the target has this entry, with the same attributes.
     fn inspect(&mut self, at: &Location, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         let described = self.describe(at)?;
         self.inspect_as(at, described, talk)
@@ -293,8 +310,8 @@ impl ResyncSource {
         }
     }
 
-    /// Brings a place whose directory the target lacks: the uppermost missing directory comes with
-    /// everything in it.
+    /// Copies an entry whose parent directory is missing on the target. To do so, it copies the
+    /// topmost missing directory with everything in it.
     fn bring_parent(
         &mut self,
         place: &Location,
@@ -306,7 +323,8 @@ impl ResyncSource {
             let Some((entry, _)) =
                 self.describe(&at)?.filter(|it| it.1.kind == InodeKind::Directory)
             else {
-                // The place has gone with its directory, so it is dirty again.
+                // The entry has been removed together with its directory. That removal has made the
+                // entry dirty again.
                 return Ok(());
             };
             let StepAnswer::Wanted(wants) =
@@ -322,7 +340,7 @@ impl ResyncSource {
         Ok(())
     }
 
-    /// Sends all of what the target wants of an entry.
+    /// Sends the part of an entry that the target has asked for.
     fn satisfy(
         &mut self,
         place: &Location,

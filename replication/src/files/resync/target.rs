@@ -1,4 +1,5 @@
-//! The secondary's half of a resync: carries out steps, and says what it needs.
+//! The secondary's half of a resync. It executes the steps that the source (the primary) sends, and
+//! replies with the parts that it needs.
 
 use std::{
     collections::HashSet,
@@ -35,27 +36,30 @@ use self::{linked::LinkGroups, writing::RewrittenFile};
 /// The mode of a file until it is complete.
 const PRIVATE: u16 = 0o600;
 
-/// Carries out the steps of one resynchronisation.
+/// Executes the steps of one resync.
 #[derive(Debug, Default)]
 pub struct ResyncTarget {
-    aside: Option<FileQuarantine>,
-    /// Whether reading here proves nothing, so that every block is asked for.
+    quarantine: Option<FileQuarantine>,
+    /// Whether local reads cannot be trusted, so that every block is requested from the source.
     rewriting: bool,
-    /// Whether the source sends the steps of version 4 of the stream.
+    /// Whether the source sends the steps that were added in version 4 of the stream protocol.
     is_exact: bool,
     links: LinkGroups,
-    /// Files with several names that were made empty, so that their other names could join them,
-    /// and whose content is still to come.
+    /// Hard-linked files whose content has not arrived yet. They were created empty, so that their
+    /// other names could be linked to them.
     empty: HashSet<Location>,
     /// The file that is being written.
     open: Option<RewrittenFile>,
-    /// The file that is being compared, and how many of its first bytes were found equal.
+    /// The file that is being compared, and how many bytes from its start were found to be equal.
     equal: Option<(Location, u64)>,
-    /// Directories with excluded files that were in the way.
+    /// The number of *displaced* directories. These held excluded files, and were quarantined
+    /// because another entry needed their name.
     displaced: u64,
-    /// Makes the name of their quarantine folder new: an earlier one may have been acknowledged.
+    /// A timestamp that is part of the name of the quarantine folder for displaced directories. An
+    /// earlier folder must not be reused, because an administrator may already have acknowledged
+    /// it.
     stamp: u64,
-    /// Entries of the directory that is being listed.
+    /// The directory that is being listed, with the names of its local entries.
     listed: Option<(Location, Vec<Vec<u8>>)>,
 }
 
@@ -72,24 +76,25 @@ pub(crate) struct SecondaryCopy<'a> {
 }
 
 impl ResyncTarget {
-    /// Makes one; `aside` quarantines what differs. `stamp` is the time in seconds since 1970.
-    pub fn new(aside: Option<FileQuarantine>, stamp: u64, protocol: u16) -> Self {
-        Self { aside, stamp, is_exact: protocol >= STREAM_PROTOCOL_LINKS, ..Self::default() }
+    /// Creates the target's half of a resync. If a quarantine is given, files that differ are
+    /// quarantined before they are changed. `stamp` is the current time in seconds since 1970.
+    pub fn new(quarantine: Option<FileQuarantine>, stamp: u64, protocol: u16) -> Self {
+        Self { quarantine, stamp, is_exact: protocol >= STREAM_PROTOCOL_LINKS, ..Self::default() }
     }
 
-    /// Asks for everything instead of comparing it, if `rewriting`: what is read here may be in the
-    /// cache and not on the disk.
+    /// If `rewriting` is true, makes the target request all data instead of comparing it. This is
+    /// needed when local reads may return data that is in the cache but not on the disk.
     #[must_use]
     pub fn rewriting(self, rewriting: bool) -> Self {
         Self { rewriting, ..self }
     }
 
-    /// How many files were quarantined.
+    /// Returns the number of files that were quarantined.
     pub fn kept(&self) -> u64 {
-        self.aside.as_ref().map_or(0, FileQuarantine::count) + self.displaced
+        self.quarantine.as_ref().map_or(0, FileQuarantine::count) + self.displaced
     }
 
-    /// Carries out one step. Steps come in order, and one after the other.
+    /// Executes one step. The caller must pass the steps in order, one at a time.
     pub fn step(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -163,7 +168,8 @@ impl ResyncTarget {
         let own = if self.rewriting {
             Vec::new()
         } else {
-            // `Finish` cuts a longer file. The blocks that a shorter one lacks get no digest.
+            // If the local file is longer, `Finish` truncates it. If it is shorter, its missing
+            // blocks have no digest and count as different.
             region_digests(&*open, places.geometry(), index, status.size.min(size))?
         };
         if own == digests && !own.is_empty() {
@@ -173,10 +179,11 @@ impl ResyncTarget {
         Ok(StepAnswer::Blocks(blocks.filter_map(|at| u16::try_from(at).ok()).collect()))
     }
 
-    /// Follows how far a file is equal, so that a wholly equal one is never quarantined later.
+    /// Tracks how much of a file has been found to be equal, so that a completely equal file is
+    /// never quarantined later.
     fn found_equal(&mut self, file: &Location, range: Range<u64>) {
         match &mut self.equal {
-            _ if self.aside.is_none() => {}
+            _ if self.quarantine.is_none() => {}
             _ if range.start == 0 => self.equal = Some((file.clone(), range.end)),
             Some((known, end)) if known == file && *end == range.start => *end = range.end,
             _ => {}
@@ -188,11 +195,13 @@ impl ResyncTarget {
         places: &mut ReplicatedDirectories,
         place: &Location,
     ) -> io::Result<()> {
-        self.aside.as_mut().map_or(Ok(()), |aside| aside.note_replicated(places, place))
+        self.quarantine
+            .as_mut()
+            .map_or(Ok(()), |quarantine| quarantine.note_replicated(places, place))
     }
 
     fn is_protected(&self, places: &mut ReplicatedDirectories, at: &Location) -> io::Result<bool> {
-        self.aside.as_ref().map_or(Ok(false), |aside| aside.protects(places, at))
+        self.quarantine.as_ref().map_or(Ok(false), |quarantine| quarantine.protects(places, at))
     }
 
     fn renamed(
@@ -242,13 +251,14 @@ impl ResyncTarget {
             !is_left && !places.excludes_as(place, || entry.kind == EntryKind::Directory)
         };
         let due: Vec<_> = places_of.filter(is_due).collect();
-        // An interrupted listing is repeated, but it would take a new directory for a complete one.
+        // Mark new directories as dirty first. Otherwise, if the resync is interrupted, the
+        // repeated listing would treat a partly filled directory as complete.
         let is_new = |((_, entry), _): &&((Location, &ListedEntry), u32)| {
             entry.kind == EntryKind::Directory
                 && !dir.status(&entry.name).is_ok_and(|own| own.kind == InodeKind::Directory)
         };
         let trees = due.iter().filter(is_new).map(|((directory, _), _)| directory.clone());
-        self.widen(dirty, trees.map(|directory| DirtyItem::Tree { directory }))?;
+        self.mark_dirty(dirty, trees.map(|directory| DirtyItem::Tree { directory }))?;
         let (mut wants, mut large) = (Vec::new(), Vec::new());
         let region_bytes = places.geometry().region_bytes;
         for ((place, entry), index) in due {
@@ -260,7 +270,7 @@ impl ResyncTarget {
                 large.push(DirtyItem::File { file: place });
             }
         }
-        self.widen(dirty, large)?;
+        self.mark_dirty(dirty, large)?;
         Ok(StepAnswer::Wanted(wants))
     }
 
@@ -283,7 +293,7 @@ impl ResyncTarget {
             Some((own, status)) if self.can_stay(own, status, entry) => {}
             _ if entry.kind == EntryKind::Directory => {
                 let place = at.clone();
-                self.widen(
+                self.mark_dirty(
                     dirty,
                     [
                         DirtyItem::Attributes { at: place },
@@ -291,13 +301,14 @@ impl ResyncTarget {
                     ],
                 )?;
             }
-            _ => self.widen(dirty, [DirtyItem::File { file: at.clone() }])?,
+            _ => self.mark_dirty(dirty, [DirtyItem::File { file: at.clone() }])?,
         }
         self.fit(places, at, entry, false, &mut |want| wants.push((0, want)))?;
         Ok(StepAnswer::Wanted(wants))
     }
 
-    /// Whether an entry here can become the source's without being made anew.
+    /// Returns whether a local entry can be updated to match the source's entry, without being
+    /// recreated.
     fn can_stay(&self, own: &ListedEntry, status: &InodeStatus, entry: &ListedEntry) -> bool {
         match (&own.kind, &entry.kind) {
             (EntryKind::File { .. }, EntryKind::File { .. }) => {
@@ -307,7 +318,8 @@ impl ResyncTarget {
         }
     }
 
-    /// Makes an entry what the source says, and names what is missing for that.
+    /// Makes an entry match the source's description, and calls `want` for each part that the
+    /// source must still send.
     fn fit(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -331,7 +343,8 @@ impl ResyncTarget {
             self.make_room(places, place)?;
             return self.make(places, place, entry, want);
         }
-        // A change of the owner takes file capabilities away.
+        // A change of owner removes file capabilities, so the extended attributes must be set
+        // again.
         let owner = |entry: &ListedEntry| (entry.attributes.uid, entry.attributes.gid);
         let xattrs_differ = own.xattrs != entry.xattrs || owner(&own) != owner(entry);
         if let (
@@ -349,8 +362,8 @@ impl ResyncTarget {
                 None if size != own_size && self.is_protected(places, place)? => Some(false),
                 None => None,
             };
-            // A file that is replaced gets its attributes with its content, and the original goes
-            // into the quarantine with its own.
+            // A replaced file receives its attributes together with its content. The original file
+            // goes into the quarantine with its attributes unchanged.
             let is_replaced =
                 same_small == Some(false) && !is_shared(&own.kind) && !is_shared(&entry.kind);
             if xattrs_differ && !(is_replaced && self.is_protected(places, place)?) {
@@ -362,8 +375,8 @@ impl ResyncTarget {
                     return set_entry_attributes((&*dir, name), entry, &own);
                 }
                 Some(false) if is_replaced => want(MissingPart::Content),
-                // It may have another name, here or in what is listed next: it must stay the
-                // same file.
+                // The file may have another name, either here or later in the listing, so it must
+                // be updated in place.
                 Some(false) | None => want(MissingPart::Comparison),
             }
             return Ok(());
@@ -393,8 +406,8 @@ impl ResyncTarget {
         self.note_replicated(places, place)
     }
 
-    /// Joins a name to the first one of its file that an older source has listed. Such a source
-    /// compares the file under each name.
+    /// Links a name to the first name that was listed for the same file. This is used if the source
+    /// has an older protocol version. Such a source compares the file under each of its names.
     fn join_listed(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -413,7 +426,8 @@ impl ResyncTarget {
         Ok(())
     }
 
-    /// Frees a name. A directory that still holds excluded files is quarantined with them.
+    /// Removes an entry so that its name can be reused. If the entry is a directory that still
+    /// holds excluded files, it is quarantined together with those files.
     fn make_room(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -429,7 +443,8 @@ impl ResyncTarget {
         Ok(())
     }
 
-    /// Removes what the source does not have. A directory that holds excluded files stays.
+    /// Removes an entry that the source does not have. A directory that holds excluded files is not
+    /// removed, and is marked as dirty instead.
     fn discard(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -444,14 +459,14 @@ impl ResyncTarget {
         dirty.persist_own([leftover], OwnDirtyRegion::Leftover).map_err(io::Error::other)
     }
 
-    /// Returns whether the entry is gone.
+    /// Removes an entry, after quarantining it if necessary. Returns whether the entry is gone.
     fn remove(&mut self, places: &mut ReplicatedDirectories, place: &Location) -> io::Result<bool> {
         if places.excludes(place) {
             return Ok(false);
         }
         self.open = None;
-        if let Some(aside) = &mut self.aside {
-            aside.before_removal(places, place)?;
+        if let Some(quarantine) = &mut self.quarantine {
+            quarantine.before_removal(places, place)?;
         }
         let (dir, name) = places.parent(place)?;
         places.forget_parents();
@@ -459,8 +474,8 @@ impl ResyncTarget {
     }
 }
 
-/// The directories and names of both ends of a rename or a link. `None`: one end is not
-/// replicated, or its directory is not there yet.
+/// Returns the parent directory and the name for both paths of a rename or link. Returns `None` if
+/// either path is excluded, or if its parent directory does not exist yet.
 fn ends<'a>(
     places: &mut ReplicatedDirectories,
     from: &'a Location,
@@ -485,12 +500,12 @@ fn tolerating(kinds: &[ErrorKind], done: io::Result<()>) -> io::Result<()> {
     done.or_else(|error| if kinds.contains(&error.kind()) { Ok(()) } else { Err(error) })
 }
 
-/// Whether a file has several names.
+/// Returns whether the entry is a file with several names.
 const fn is_shared(kind: &EntryKind) -> bool {
     matches!(kind, EntryKind::File { identity: Some(_), .. })
 }
 
-/// Makes an entry that is not there.
+/// Creates a missing entry. For a regular file, it only requests the content from the source.
 fn make(at: EntryOf<'_>, entry: &ListedEntry, want: &mut dyn FnMut(MissingPart)) -> io::Result<()> {
     let new = match &entry.kind {
         EntryKind::File { .. } => {
@@ -515,7 +530,8 @@ fn make(at: EntryOf<'_>, entry: &ListedEntry, want: &mut dyn FnMut(MissingPart))
     set_entry_attributes(at, entry, &own)
 }
 
-/// Sets what differs. The modification time of a directory follows its entries, not the source.
+/// Sets the attributes that differ. The modification time of a directory is not copied, because it
+/// changes whenever the directory's entries change.
 fn set_entry_attributes(
     (dir, name): EntryOf<'_>,
     entry: &ListedEntry,

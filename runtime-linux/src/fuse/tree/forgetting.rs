@@ -1,8 +1,9 @@
-//! What becomes of nodes that the kernel has forgotten.
+//! Handles nodes (FUSE inodes) that the kernel has forgotten.
 //!
-//! A process may ask for a file by its number alone later on (`open_by_handle_at`, the kernel's NFS
-//! server), and a time may still have to be set. So a node with a name is kept for a while, without
-//! a descriptor; one without a name is dropped.
+//! A process may later request a file by its number alone, through `open_by_handle_at` or the
+//! kernel's NFS server. The file may also have a deferred modification time that is not set yet. A
+//! node with a name is therefore kept for a while, without a descriptor. A node without a name is
+//! dropped.
 
 use havre_core::replication::record::FileId;
 use rustix::io::Errno;
@@ -10,15 +11,15 @@ use rustix::io::Errno;
 use super::{FileInode, InodeTree, ROOT, SharedDescriptor};
 use crate::storage::volume::unnamed;
 
-/// Forgotten nodes that are kept at most: about 500 bytes each.
+/// The maximum number of forgotten nodes to keep. Each takes about 500 bytes.
 const IDLE_MAX: usize = 32_768;
 
-/// A node whose file id or descriptor nobody needs any more.
+/// A node whose file ID or descriptor is no longer needed.
 #[derive(Debug, Clone)]
 pub(in crate::fuse) struct DroppedInode {
     pub(in crate::fuse) number: u64,
     pub(in crate::fuse) file: Option<FileId>,
-    /// Its descriptor, if only that has kept the file.
+    /// The descriptor, if it was the only thing that kept the file alive.
     pub(in crate::fuse) orphan: Option<SharedDescriptor>,
 }
 
@@ -28,7 +29,8 @@ impl FileInode {
         self.lookups > 0 || self.children > 0 || self.held > 0 || awaits_times()
     }
 
-    /// A file may have hard links that the kernel has never looked up.
+    /// Returns whether the file has a name. A hard link counts even if the kernel has never looked
+    /// it up.
     pub(super) fn has_name(&self) -> bool {
         let links = || self.handle.as_ref().and_then(|file| rustix::fs::fstat(&**file).ok());
         !self.names.is_empty() || links().is_some_and(|it| it.st_nlink > self.stowed.into())
@@ -36,7 +38,7 @@ impl FileInode {
 }
 
 impl InodeTree {
-    /// Takes `count` lookups off a node, as the kernel asks with FORGET.
+    /// Subtracts `count` from a node's lookup count, as a FORGET request asks.
     pub(in crate::fuse) fn forget(&mut self, number: u64, count: u64) -> Result<(), Errno> {
         if number == ROOT {
             return Ok(());
@@ -47,14 +49,14 @@ impl InodeTree {
         self.let_go(number)
     }
 
-    /// Keeps a node for an operation that belongs to no request of the kernel.
+    /// Keeps a node alive for an operation that does not belong to a kernel request.
     pub(in crate::fuse) fn hold(&mut self, number: u64) {
         if let Some(node) = self.nodes.get_mut(&number) {
             node.held += 1;
         }
     }
 
-    /// Ends [`hold`](Self::hold).
+    /// Undoes [`hold`](Self::hold).
     pub(in crate::fuse) fn release(&mut self, number: u64) -> Result<(), Errno> {
         if let Some(node) = self.nodes.get_mut(&number) {
             node.held = node.held.saturating_sub(1);
@@ -62,13 +64,13 @@ impl InodeTree {
         self.let_go(number)
     }
 
-    /// The nodes that were dropped since the last call.
+    /// Returns the nodes that were dropped since the last call.
     pub(in crate::fuse) fn take_gone(&mut self) -> Vec<DroppedInode> {
         std::mem::take(&mut self.gone)
     }
 
-    /// Drops a node that is not used, or sets it aside; then the directories that it alone has
-    /// kept.
+    /// Drops an unused node, or moves it to the idle list if it has a name. Then does the same for
+    /// parent directories that were kept only for that node.
     pub(super) fn let_go(&mut self, number: u64) -> Result<(), Errno> {
         let mut next = Some(number);
         let mut due = Vec::new();
@@ -110,7 +112,8 @@ impl InodeTree {
         Ok(())
     }
 
-    /// Forgets a node for good. Adds the directories that may have been kept only for it to `due`.
+    /// Removes a node permanently. Adds its parent directories to `due`, because they may now be
+    /// unused.
     pub(super) fn drop_node(&mut self, number: u64, due: &mut Vec<u64>) -> Result<(), Errno> {
         let Some(node) = self.nodes.remove(&number) else { return Ok(()) };
         if let Some(id) = node.file {

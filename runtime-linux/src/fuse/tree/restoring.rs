@@ -1,5 +1,5 @@
-//! The nodes of a daemon that died, perhaps between two writes to its table, or between a change
-//! of the directory and the write that notes it.
+//! Restores the nodes (FUSE inodes) that a dead daemon had recorded. The daemon may have died
+//! between two writes to its table, or between changing the directory and recording that change.
 
 use std::{os::fd::OwnedFd, sync::Arc};
 
@@ -16,7 +16,8 @@ use crate::{
 };
 
 impl InodeTree {
-    /// Takes over what an earlier daemon knew. `orphans` are files without a known name.
+    /// Loads the nodes and names of an earlier daemon. `orphans` are the files without a known
+    /// name.
     pub(in crate::fuse) fn restore(
         &mut self,
         nodes: Vec<NodeRow>,
@@ -44,7 +45,7 @@ impl InodeTree {
             }
             let has_parent = self.nodes.contains_key(&parent);
             let Some(node) = self.nodes.get_mut(&child).filter(|_| has_parent) else {
-                // Left in the table, it would name the next file that gets this number.
+                // Remove the stale name, or it would attach to the next file with this number.
                 self.arena.remove(slot, &name)?;
                 continue;
             };
@@ -60,7 +61,9 @@ impl InodeTree {
                 self.pinned += 1;
             }
         }
-        // The table cannot tell: a node without a name may be about to get its first.
+        // Read the hidden names from disk, because the table does not record them. A hidden name
+        // keeps an open, deleted file on disk. A nameless node in the table may have one, or may be
+        // a new file that is about to get its first name.
         for number in unnamed::numbers(self.top()) {
             self.nodes.entry(number).and_modify(|node| node.stowed = true);
         }
@@ -69,7 +72,8 @@ impl InodeTree {
         unused.into_iter().try_for_each(|number| self.let_go(number))
     }
 
-    /// Takes a name from the node that lost it under the earlier daemon. `owner` has it now.
+    /// Removes a stale name from the table. The earlier daemon took this name away from a node, but
+    /// did not record that. `owner` is the node that has the name now, if any.
     pub(in crate::fuse) fn remove_lost_name(
         &mut self,
         DirectoryEntry { parent, name }: &DirectoryEntry,

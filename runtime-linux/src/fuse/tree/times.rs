@@ -1,9 +1,11 @@
-//! Times of regular files while the kernel keeps them itself (write-back cache).
+//! Tracks the times of regular files when the write-back cache is used. With that cache, the kernel
+//! maintains the times itself.
 //!
-//! The kernel reports a file's times some time after it has handed the bytes over, and writing
-//! those has moved the times of the file beneath. Until the reported times are set there, and
-//! afterwards for as long as the node is known, replies carry the kernel's times: no application
-//! sees a time change that did not happen. A [`ChangeTimeTable`] keeps the change time longer.
+//! The kernel first writes a file's data back, which changes the backing file's times. Only later
+//! does it report its own times. Replies therefore carry the kernel's times for as long as the node
+//! is known, whether or not they have been set on the backing file yet. This prevents an
+//! application from seeing a time change for no reason. A [`ChangeTimeTable`] preserves the change
+//! time after the node is forgotten.
 
 use havre_core::replication::record::FileTime;
 use rustix::fs::Statx;
@@ -11,14 +13,15 @@ use rustix::fs::Statx;
 use super::{FileInode, InodeTree, REGULAR};
 use crate::fuse::{action::NotedTime, change_times::ChangeTimeTable};
 
-/// Nanoseconds since 1970 in one word, because each node has three.
+/// A time in nanoseconds since 1970. It is packed into one word to save memory, because each node
+/// stores three times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CompactTime(i64);
 
 impl CompactTime {
     const UNKNOWN: Self = Self(i64::MIN);
 
-    /// A time too far from 1970 becomes `UNKNOWN`.
+    /// Converts a time. A time that is too far from 1970 becomes `UNKNOWN`.
     fn new(seconds: i64, nanoseconds: u32) -> Self {
         let time = seconds.checked_mul(1_000_000_000);
         time.and_then(|time| time.checked_add(nanoseconds.into())).map_or(Self::UNKNOWN, Self)
@@ -38,21 +41,21 @@ impl CompactTime {
 /// What is known of a file's times.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FileTimes {
-    /// Time of the last change of its content, as the kernel has it.
+    /// The kernel's modification time (`mtime`).
     modified: CompactTime,
-    /// Time of the last change of any kind, as the kernel has it.
+    /// The kernel's change time (`ctime`).
     changed: CompactTime,
-    /// Time of the last change of any kind that the file beneath had when those were set on it.
+    /// The backing file's change time just after the kernel's times were set on it.
     beneath: CompactTime,
     noted: Option<PendingTime>,
 }
 
-/// What is to be done about the modification time.
+/// Why a modification time is pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PendingTime {
-    /// The kernel has reported it; the file beneath does not have it yet.
+    /// The kernel has reported a time that is not yet set on the backing file.
     Told,
-    /// A write has moved the time of the file beneath.
+    /// A write has changed the backing file's time.
     Moved,
 }
 
@@ -64,14 +67,14 @@ impl FileTimes {
         noted: None,
     };
 
-    /// Whether something is still to be done.
+    /// Returns whether a modification time is pending.
     pub(super) const fn are_noted(&self) -> bool {
         self.noted.is_some()
     }
 }
 
 impl InodeTree {
-    /// Notes that the kernel keeps the times of regular files itself.
+    /// Records that the kernel maintains the times of regular files itself.
     pub(in crate::fuse) const fn trust_kernel_with_times(&mut self) {
         self.kernel_keeps_times = true;
     }
@@ -85,8 +88,9 @@ impl InodeTree {
         self.nodes.get_mut(&number).filter(|node| trusted && node.kind == REGULAR)
     }
 
-    /// Notes times that the kernel has reported after a write, to be set later. False if it cannot.
-    pub(in crate::fuse) fn note_told(
+    /// Records the times that the kernel has reported after a write. They are set on the backing
+    /// file later. Returns `false` if they cannot be deferred.
+    pub(in crate::fuse) fn note_reported(
         &mut self,
         number: u64,
         modified: FileTime,
@@ -104,8 +108,8 @@ impl InodeTree {
         true
     }
 
-    /// Notes that a write has moved the time of the file beneath at its own moment; the peer's copy
-    /// got another one.
+    /// Records that a write has changed the backing file's time. The peer's copy was written at a
+    /// different moment, so its time differs.
     pub(in crate::fuse) fn note_moved(&mut self, number: u64) {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         if node.times.noted.is_none() {
@@ -114,10 +118,11 @@ impl InodeTree {
         }
     }
 
-    /// What to do about the time before a file is made durable with all its attributes.
+    /// Returns the pending time that must be handled before a file is synced with all its
+    /// attributes.
     ///
-    /// A time that a write has moved is only told to the peer: setting it here each time would cost
-    /// more than the write.
+    /// If only a write has changed the time, the time is just sent to the peer. Setting it locally
+    /// on every sync would cost more than the write.
     pub(in crate::fuse) fn time_before_sync(&mut self, number: u64) -> Option<NotedTime> {
         let times = &mut self.nodes.get_mut(&number)?.times;
         match times.noted? {
@@ -129,26 +134,26 @@ impl InodeTree {
         }
     }
 
-    /// Takes what is noted of a node, to be done for good.
+    /// Removes and returns a node's pending time, which the caller must then apply.
     pub(in crate::fuse) fn take_time(&mut self, number: u64) -> Option<NotedTime> {
         let times = &mut self.nodes.get_mut(&number)?.times;
         times.noted.take()?;
         Some(times.modified.get().map_or(NotedTime::Beneath, NotedTime::Told))
     }
 
-    /// Nodes of which something is noted; the caller takes them out.
+    /// Returns the list of nodes with a pending time. The caller empties the list.
     pub(in crate::fuse) const fn noted(&mut self) -> &mut Vec<u64> {
         &mut self.noted
     }
 
-    /// The modification time that the kernel has and the file beneath may not have.
+    /// Returns the kernel's modification time, if the backing file may not have it yet.
     pub(in crate::fuse) fn modified(&self, number: u64) -> Option<FileTime> {
         let times = &self.nodes.get(&number)?.times;
         times.noted.and_then(|_| times.modified.get())
     }
 
-    /// Notes that an application has set times, or that what was noted has been set, and what the
-    /// file beneath is like now.
+    /// Records that times were set on the backing file. They came either from an application or
+    /// from a pending time. `about` holds the backing file's attributes afterwards.
     pub(in crate::fuse) fn times_are_set(
         &mut self,
         number: u64,
@@ -172,8 +177,8 @@ impl InodeTree {
         }
     }
 
-    /// The attributes of a node as the kernel is told them.
-    pub(in crate::fuse) fn as_told(&mut self, number: u64, mut about: Statx) -> Statx {
+    /// Returns a node's attributes as they are reported to the kernel.
+    pub(in crate::fuse) fn as_reported(&mut self, number: u64, mut about: Statx) -> Statx {
         let keeps_times = self.kernel_keeps_times;
         let Some(node) = self.nodes.get_mut(&number) else { return about };
         about.stx_nlink = about.stx_nlink.saturating_sub(node.stowed.into());
@@ -187,7 +192,7 @@ impl InodeTree {
                 about.stx_mtime.tv_sec = time.seconds;
                 about.stx_mtime.tv_nsec = time.nanoseconds;
             }
-            // The kernel is told these now, and keeps them itself from here on.
+            // The kernel gets these times now, and maintains them itself from here on.
             None => {
                 times.modified = CompactTime::new(about.stx_mtime.tv_sec, about.stx_mtime.tv_nsec);
                 let table = self.change_times.as_ref();
@@ -196,8 +201,8 @@ impl InodeTree {
                 times.beneath = beneath;
             }
         }
-        // The kernel's time holds while it has yet to be set beneath, or nothing changed there
-        // since.
+        // The kernel's change time is valid while a time is pending, or while the backing file is
+        // unchanged.
         if (times.noted.is_some() || times.beneath == beneath)
             && let Some(time) = times.changed.get()
         {
@@ -213,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_the_time_it_was_made_of() {
+    fn a_compact_time_round_trips() {
         for (seconds, nanoseconds) in [(0, 0), (-5, 7), (1 << 31, 999_999_999), (-1, 0)] {
             let time = FileTime { seconds, nanoseconds };
             assert_eq!(CompactTime::of(time).get(), Some(time));

@@ -1,8 +1,8 @@
-//! Asks the network whether another host has an address.
+//! Duplicate address detection: probes the network to see whether another host has a given address.
 //!
-//! RFC 5227 waits 2 to 6 s and RFC 4862 one second, which no failover can afford; on one switched
-//! network a living host answers within a millisecond. Three probes within 24 ms and 45 ms in all
-//! leave room for a lost frame and for a busy host.
+//! RFC 5227 waits 2 to 6 s and RFC 4862 waits one second. Both are too long for a failover. On a
+//! switched network, a live host replies within a millisecond. Havre therefore sends three probes
+//! within 24 ms and waits 45 ms in total. That tolerates a lost frame and a busy host.
 
 use std::{
     io,
@@ -19,33 +19,35 @@ use crate::network::{
     packet::{ETHERTYPE_ARP, ETHERTYPE_IPV6, PacketSocket},
 };
 
-/// How many probes are sent, the time between them, and how long to listen in all.
-const fn timing(look: DuplicateDetection) -> (u32, Duration, Duration) {
-    match look {
+/// Returns the number of probes, the interval between them, and the total time to listen.
+const fn timing(detection: DuplicateDetection) -> (u32, Duration, Duration) {
+    match detection {
         DuplicateDetection::Thorough => (3, Duration::from_millis(12), Duration::from_millis(45)),
         DuplicateDetection::Quick => (2, Duration::from_millis(2), Duration::from_millis(6)),
     }
 }
 
-/// Frames looked at per question, so that a flooded network cannot hold up a failover.
+/// The maximum number of frames that one detection examines, so that a flooded network cannot delay
+/// a failover.
 const FRAMES_MAX: u32 = 10_000;
 
-/// The Ethernet address of another host that claims `addr`, if one answers in time.
+/// Returns the Ethernet address of another host that claims `addr`, if one replies in time.
 ///
-/// An interface that is down, or that needs no resolution of addresses, has no other claimant.
+/// Returns `None` without probing if the interface is down or does not use address resolution.
 pub(crate) fn claimant(
     interface: &Interface,
     addr: IpAddr,
-    look: DuplicateDetection,
+    detection: DuplicateDetection,
 ) -> io::Result<Option<EthernetAddress>> {
-    claimant_except(interface, addr, look, &|_| false)
+    claimant_except(interface, addr, detection, &|_| false)
 }
 
-/// The same, not counting the hosts that may claim it beside this node.
+/// Like [`claimant`], but skips the `ignored` hosts. They are allowed to hold the address at the
+/// same time as this node.
 pub(crate) fn claimant_except(
     interface: &Interface,
     addr: IpAddr,
-    look: DuplicateDetection,
+    detection: DuplicateDetection,
     ignored: &dyn Fn(EthernetAddress) -> bool,
 ) -> io::Result<Option<EthernetAddress>> {
     let (Some(own), true, true) = (interface.mac, interface.resolves, interface.running) else {
@@ -57,13 +59,13 @@ pub(crate) fn claimant_except(
     };
     let socket = PacketSocket::open(interface.index, ethertype)?;
     if let IpAddr::V6(addr) = addr {
-        // Probes of other hosts are sent to this group.
+        // Other hosts send their probes to this group.
         socket.join(nd::multicast_mac(nd::solicited_node(addr)))?;
     }
     let begun = Instant::now();
     let mut buffer = [0; 256];
     let mut frames = 0;
-    let (probes, period, listen) = timing(look);
+    let (probes, period, listen) = timing(detection);
     for sent in 0..=probes {
         let end = if sent < probes {
             socket.send(&probe)?;

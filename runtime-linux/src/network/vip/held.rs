@@ -1,4 +1,5 @@
-//! One held address: where it is, and when it is announced.
+//! The state of one virtual IP address that this node holds: its interface and its schedule of
+//! announcements (gratuitous ARP or neighbour advertisements).
 
 use std::{
     io,
@@ -21,22 +22,23 @@ use crate::network::{
 pub(super) struct HeldAddress {
     pub(super) vip: VirtualIp,
     pub(super) place: AddressPlace,
-    /// Moments of the repetitions, earliest last.
+    /// When the announcement is to be repeated. The list is in reverse order, so the earliest time
+    /// is last.
     due: Vec<Instant>,
     repetition: Option<AnnouncementRepetition>,
     reroute: Option<(Duration, Instant)>,
-    /// When the next announcement of `reroute` is due.
+    /// When the next periodic announcement for `arp_reroute` is due.
     rerouted: Option<Instant>,
-    /// Whether this node tells others where the address is.
+    /// Whether this node announces the address.
     announces: bool,
     pub(super) allowed: AddressPermission,
-    /// The last error that was logged, while it lasts.
+    /// The last renewal error that was logged. It is cleared when a renewal succeeds.
     pub(super) trouble: Option<String>,
 }
 
 impl HeldAddress {
-    /// An address that was just set. If other nodes have it too, this one keeps silent until it is
-    /// told to announce it.
+    /// Creates the state for an address that has just been added. If the address is shared with
+    /// other nodes, this node does not announce it until [`speak`](Self::speak) is called.
     pub(super) fn new(
         vip: &VirtualIp,
         place: &AddressPlace,
@@ -61,26 +63,27 @@ impl HeldAddress {
         held
     }
 
-    /// Begins to announce the address, for as long as `arp_reroute` asks.
+    /// Starts announcing the address, including the periodic announcements that `arp_reroute`
+    /// requests.
     pub(super) fn speak(&mut self, now: Instant) {
         self.announces = true;
         self.reroute = self.repetition.map(|r| (r.interval, now + r.elapse));
         self.repeat(now);
     }
 
-    /// Stops announcing the address: another node does.
+    /// Stops announcing the address, because another node does so.
     pub(super) fn keep_silent(&mut self) {
         self.announces = false;
         self.due.clear();
         self.rerouted = None;
     }
 
-    /// Whether this node tells others where the address is.
+    /// Returns whether this node announces the address.
     pub(super) const fn announces(&self) -> bool {
         self.announces
     }
 
-    /// Plans the repetitions that follow an announcement made now.
+    /// Schedules the repetitions that follow an announcement made at `now`.
     pub(super) fn repeat(&mut self, now: Instant) {
         if !self.announces {
             return;
@@ -89,7 +92,8 @@ impl HeldAddress {
         self.rerouted = self.reroute_after(now);
     }
 
-    /// Announces the address at once and as often as at first: what other hosts know may be wrong.
+    /// Schedules an immediate announcement with all its repetitions, because other hosts may have
+    /// cached a wrong Ethernet address.
     pub(super) fn announce_again(&mut self, now: Instant) {
         self.repeat(now);
         if self.announces {
@@ -102,12 +106,12 @@ impl HeldAddress {
         Some(at + interval).filter(|next| *next <= end && *next > at)
     }
 
-    /// When the next announcement is due.
+    /// Returns when the next announcement is due.
     pub(super) fn next(&self) -> Option<Instant> {
         self.due.last().copied().into_iter().chain(self.rerouted).min()
     }
 
-    /// Removes the announcements that are due from the plan; returns whether there was one.
+    /// Removes all due announcements from the schedule. Returns whether there were any.
     pub(super) fn take_due(&mut self, now: Instant) -> bool {
         let mut was_due = false;
         while self.due.pop_if(|at| *at <= now).is_some() {
@@ -120,8 +124,8 @@ impl HeldAddress {
         was_due
     }
 
-    /// Sends one announcement, with the Ethernet address that the interface has now: a bond or a
-    /// bridge may change it at any time. An interface that is not in operation sends none.
+    /// Sends one announcement, unless the interface is down. The interface's Ethernet address is
+    /// read each time, because a bond or a bridge may change it at any moment.
     pub(super) fn announce(&self) -> io::Result<()> {
         let index = self.place.interface.index;
         let nic = interface::interface(&mut Netlink::open(NetlinkFamily::Route)?, index)?;
@@ -166,7 +170,7 @@ mod tests {
         HeldAddress::new(&vip, &place, reroute, AddressPermission::default(), now)
     }
 
-    /// Milliseconds after `start` at which announcements are made, up to `limit_ms`.
+    /// Returns the times of the announcements in milliseconds after `start`, up to `limit_ms`.
     fn announcements(mut held: HeldAddress, start: Instant, limit_ms: u64) -> Vec<u64> {
         (0..limit_ms).filter(|ms| held.take_due(start + Duration::from_millis(*ms))).collect()
     }

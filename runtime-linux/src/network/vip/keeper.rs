@@ -1,6 +1,9 @@
-//! The thread that renews the lifetimes of held addresses, repeats announcements, and looks after
-//! their interfaces: one that comes back or gets another Ethernet address is a reason to announce,
-//! one that is gone is a reason to find the address another place.
+//! The keeper thread, which renews the lifetimes of the virtual IP addresses and repeats their
+//! announcements.
+//!
+//! The thread also monitors the interfaces. If an interface comes back up or gets a new Ethernet
+//! address, the addresses are announced again. If an interface disappears, its addresses move to
+//! another one.
 
 use std::{
     collections::BTreeMap,
@@ -34,26 +37,28 @@ use crate::{
     process::{priority, waker::Waker},
 };
 
-/// A quarter of the lifetime: three renewals may be late before the address goes.
+/// The renewal interval. It is a quarter of the lifetime, so the address survives three late
+/// renewals.
 const RENEW: Duration = Duration::from_millis(500);
-/// Least time between two looks at the interfaces, however often they change.
+/// The minimum time between two checks of the interfaces, however often they change.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
-/// Time between two looks without news: an address that moves to another card causes none.
+/// The interfaces are also checked at this interval if no link event arrives. This is needed
+/// because moving an address to another interface causes no link event.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
-/// `RTMGRP_LINK`: news of interfaces.
-const LINK_EVENT: u32 = 1;
+/// `RTMGRP_LINK`, the netlink group for interface events.
+const LINK_EVENTS: u32 = 1;
 
-/// What the keeper thread owns.
+/// The state of the keeper thread.
 #[derive(Debug)]
 pub(super) struct AddressKeeper {
     table: Arc<Mutex<AddressTable>>,
     waker: Arc<Waker>,
     home: NodeAddresses,
     netlink: Netlink,
-    event: OwnedFd,
+    link_events: OwnedFd,
     renew_at: Instant,
     look_at: Instant,
-    /// Interfaces in operation, with their Ethernet addresses.
+    /// The interfaces that are running, with their Ethernet addresses.
     running: BTreeMap<u32, Option<EthernetAddress>>,
 }
 
@@ -64,17 +69,17 @@ impl AddressKeeper {
         home: NodeAddresses,
     ) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let event = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
-        bind(&event, &SocketAddrNetlink::new(0, LINK_EVENT))?;
+        let link_events = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
+        bind(&link_events, &SocketAddrNetlink::new(0, LINK_EVENTS))?;
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
         let running = running(&interface::interfaces(&mut netlink)?);
         let now = Instant::now();
         let (renew_at, look_at) = (now + RENEW, now + LOOK_PERIOD);
-        Ok(Self { table, waker, home, netlink, event, renew_at, look_at, running })
+        Ok(Self { table, waker, home, netlink, link_events, renew_at, look_at, running })
     }
 
     pub(super) fn run(mut self) {
-        // A late renewal would drop an address that is rightfully held.
+        // A late renewal would lose an address that this node should keep.
         priority::raise_thread();
         let mut looked = Instant::now();
         while !lock(&self.table).closing {
@@ -87,14 +92,14 @@ impl AddressKeeper {
             self.renew(now);
             self.announce_due(now);
             self.sleep(now);
-            if self.event_came() {
+            if self.drain_link_events() {
                 self.look_at = self.look_at.min(looked + LOOK_PAUSE);
             }
         }
     }
 
-    /// Looks at the interfaces: announces again what may have become unknown, and moves what has
-    /// lost its place.
+    /// Checks the interfaces. Announces the addresses again if anything has changed, and moves any
+    /// address that has lost its interface.
     fn look(&mut self, now: Instant) {
         if lock(&self.table).held.is_empty() {
             return;
@@ -104,13 +109,13 @@ impl AddressKeeper {
             Err(error) => return warn!(%error, "the interfaces cannot be read"),
         };
         let before = std::mem::replace(&mut self.running, running(&machine.interfaces));
-        // A card that failed counts too: the other card of a bond may be behind another switch
-        // port.
+        // A failed interface counts as a change too. If it belongs to a bond, the bond's other
+        // member takes over, possibly on a different switch port.
         let changed = self.running != before;
         let mut table = lock(&self.table);
         for held in table.held.values_mut().filter(|held| held.allowed.now()) {
             let place = machine.another_place(&held.vip, &self.home, &held.place);
-            let moved = place.is_some_and(|place| settle(&mut self.netlink, place, held));
+            let moved = place.is_some_and(|place| move_address(&mut self.netlink, place, held));
             if moved || changed {
                 held.announce_again(now);
             }
@@ -122,14 +127,13 @@ impl AddressKeeper {
             return;
         }
         self.renew_at = now + RENEW;
-        // Under the lock: a removal must not be undone by a renewal that was already under way.
+        // Hold the lock, so that a renewal in progress cannot undo a removal.
         let mut table = lock(&self.table);
         for (addr, held) in table.held.iter_mut().filter(|(_, held)| held.allowed.now()) {
             match interface::set_address(&mut self.netlink, held.place.address, LIFETIME_S) {
                 Ok(()) => held.trouble = None,
                 Err(error) => {
-                    // The interface may be gone. The error is logged once, however often this is
-                    // tried.
+                    // The interface may be gone, so check now. Log each distinct error only once.
                     self.look_at = now;
                     let error = error.to_string();
                     if held.trouble.as_ref() != Some(&error) {
@@ -160,31 +164,33 @@ impl AddressKeeper {
         let next = {
             let table = lock(&self.table);
             let due = table.held.values().filter_map(HeldAddress::next);
-            // With nothing held there is nothing to renew: sleep until somebody wakes us.
+            // If no address is held, there is nothing to renew, so sleep until woken.
             let own = [self.renew_at, self.look_at].into_iter().filter(|_| !table.held.is_empty());
             due.chain(own).min()
         };
         let limit = next.map(|at| at.saturating_duration_since(now));
         let limit = limit.map(|l| Timespec::try_from(l).expect("at most an arp_interval"));
-        let mut fds =
-            [PollFd::new(&*self.waker, PollFlags::IN), PollFd::new(&self.event, PollFlags::IN)];
+        let mut fds = [
+            PollFd::new(&*self.waker, PollFlags::IN),
+            PollFd::new(&self.link_events, PollFlags::IN),
+        ];
         if let Err(error) = poll(&mut fds, limit.as_ref())
             && error != rustix::io::Errno::INTR
         {
-            warn!(%error, "the keeper of virtual addresses cannot sleep");
+            warn!(%error, "the thread that renews virtual addresses cannot poll");
             std::thread::sleep(RENEW);
         }
         self.waker.reset();
     }
 
-    /// Takes the news of interfaces off the socket; returns whether there was any. What changed is
-    /// read from the kernel.
-    fn event_came(&self) -> bool {
+    /// Drains the interface events from the socket, and returns whether there were any. Their
+    /// content is ignored, because the caller reads the current state from the kernel.
+    fn drain_link_events(&self) -> bool {
         let mut buffer = [0; 8192];
         let mut came = false;
         loop {
-            match recv(&self.event, &mut buffer[..], RecvFlags::empty()) {
-                // An overflow only means that there was much.
+            match recv(&self.link_events, &mut buffer[..], RecvFlags::empty()) {
+                // An overflow only means that there were many events.
                 Ok(_) | Err(rustix::io::Errno::NOBUFS) => came = true,
                 Err(_) => return came,
             }
@@ -196,12 +202,12 @@ fn running(interfaces: &[interface::Interface]) -> BTreeMap<u32, Option<Ethernet
     interfaces.iter().filter(|nic| nic.running).map(|nic| (nic.index, nic.mac)).collect()
 }
 
-/// Sets a held address at another place; returns whether it could. At the old place its lifetime
-/// runs out.
-fn settle(netlink: &mut Netlink, place: AddressPlace, held: &mut HeldAddress) -> bool {
+/// Adds a held address on another interface, and returns whether that succeeded. On the old
+/// interface, the address simply expires.
+fn move_address(netlink: &mut Netlink, place: AddressPlace, held: &mut HeldAddress) -> bool {
     let (addr, interface) = (held.vip.addr, &place.interface.name);
     if let Err(error) = interface::set_address(netlink, place.address, LIFETIME_S) {
-        warn!(%addr, %error, interface, "the virtual address cannot move there");
+        warn!(%addr, %error, interface, "cannot move the virtual address to this interface");
         return false;
     }
     info!(%addr, interface, "virtual address moved");

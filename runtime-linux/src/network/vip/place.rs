@@ -1,11 +1,14 @@
-//! Where a virtual address goes: the card, and the length of the prefix.
+//! Chooses the interface and the prefix length for a virtual IP address.
 //!
-//! The address is set beside one that the node has of its own in the same network, and that one
-//! brings the route. So the virtual one gets no network of its own (/32, /128): with the prefix of
-//! the network the kernel would take whichever of the two was set first for the main one, send
-//! the node's own connections from it, and remove the other together with it (Linux 6.1
-//! `net/ipv4/devinet.c`, `__inet_del_ifa`; for routes of IPv6 `net/ipv6/ip6_fib.c`,
-//! `fib6_add_rt2node`).
+//! The virtual IP is added next to one of the node's own addresses in the same subnet. That address
+//! already provides the route, so the virtual IP gets a host prefix (/32 or /128).
+//!
+//! If both addresses had the subnet's prefix, the kernel would treat the one that was added first
+//! as the primary address. It would use the primary address as the source of the node's own
+//! connections. Removing the primary address would also remove the other one.
+//!
+//! Sources: Linux 6.1 `net/ipv4/devinet.c` (`__inet_del_ifa`); for IPv6 routes,
+//! `net/ipv6/ip6_fib.c` (`fib6_add_rt2node`).
 
 use std::{cmp::Reverse, fs, net::IpAddr};
 
@@ -19,7 +22,7 @@ use crate::network::{
     netlink::Netlink,
 };
 
-/// The addresses of all nodes, and which node this one is.
+/// The addresses of all nodes, and the ID of this node.
 #[derive(Debug, Clone, Default)]
 pub struct NodeAddresses(Option<(Peers, NodeId)>);
 
@@ -28,30 +31,30 @@ impl NodeAddresses {
         Self(Some((peers, node)))
     }
 
-    /// The addresses by which the other nodes know this one.
+    /// Returns the addresses by which the other nodes know this node.
     fn own(&self) -> Vec<IpAddr> {
         self.0.as_ref().map_or_else(Vec::new, |(peers, node)| peers.addresses(*node))
     }
 
-    /// The addresses of another node, the likeliest first.
+    /// Returns the addresses of another node. The address that is most likely to work comes first.
     pub(crate) fn other(&self, node: NodeId) -> Vec<IpAddr> {
         self.0.as_ref().map_or_else(Vec::new, |(peers, _)| peers.addresses(node))
     }
 }
 
-/// What the kernel says of this machine at one moment.
+/// A snapshot of this machine's interfaces and addresses.
 #[derive(Debug, Clone)]
 pub(crate) struct MachineNetwork {
     pub(crate) interfaces: Vec<Interface>,
     pub(crate) addresses: Vec<InterfaceAddress>,
 }
 
-/// Where a virtual address is set, and where it is announced.
+/// Where a virtual IP is added, and on which interface it is announced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AddressPlace {
     pub(crate) interface: Interface,
     pub(crate) address: InterfaceAddress,
-    /// The address of the node beside which it is set, if there is one.
+    /// The node's own address in the same subnet, if there is one.
     pub(crate) beside: Option<InterfaceAddress>,
 }
 
@@ -61,7 +64,7 @@ impl MachineNetwork {
         Ok(Self { interfaces, addresses: interface::addresses(netlink)? })
     }
 
-    /// Finds the place of a virtual address.
+    /// Chooses where to add a virtual IP.
     pub(super) fn place(
         &self,
         vip: &VirtualIp,
@@ -70,9 +73,9 @@ impl MachineNetwork {
         let mut place = self.choose(vip, &home.own())?;
         let addr = vip.addr;
         if vip.shared && addr.is_ipv6() {
-            // On the interface itself the kernel would send from this address when it asks for a
-            // client's Ethernet address, and the client would learn this node's own Ethernet
-            // address for it.
+            // Put a shared IPv6 address on `lo`. If it were on the real interface, the kernel would
+            // use it as the source of neighbour solicitations. Clients would then map the shared
+            // address to this node's own Ethernet address.
             let lo = self.interfaces.iter().find(|i| i.name == "lo");
             let lo = lo.ok_or(VipError::NoInterface { addr })?;
             place.address = InterfaceAddress { index: lo.index, addr, prefix: 128 };
@@ -83,10 +86,12 @@ impl MachineNetwork {
         Ok(place)
     }
 
-    /// The address of this machine, on that card if one is given, whose network contains `addr`.
+    /// Returns an address of this machine that is in the same subnet as `addr`. If `nic` is given,
+    /// only that interface is considered.
     ///
-    /// The longest prefix is the most specific network, as for routes. Of several cards in it, it
-    /// is one whose cable works, then the one with an address of `home`, then the first.
+    /// As in routing, the longest prefix wins. If several interfaces are in that subnet, one with a
+    /// carrier is preferred. Next comes one with an address in `home`, and then the one with the
+    /// lowest index.
     pub(crate) fn network_of(
         &self,
         addr: IpAddr,
@@ -120,17 +125,19 @@ impl MachineNetwork {
         };
         let host = if addr.is_ipv4() { 32 } else { 128 };
         let present = network.map(|network| network.prefix);
-        // A network that the node is in already has its route.
+        // If the node is already in the requested subnet, the route exists, so use a host prefix.
         let prefix = vip.prefix.filter(|asked| Some(*asked) != present).unwrap_or(host);
         let address = InterfaceAddress { index: interface.index, addr, prefix };
         Ok(AddressPlace { interface: interface.clone(), address, beside: network.copied() })
     }
 
-    /// Another place for an address that has lost its own: the card was made anew, or the node's
-    /// address beside it is now on another card, for instance a new bridge.
+    /// Returns a new place for a virtual IP, if it needs one. It does if its interface has been
+    /// recreated. It also does if the node's own address has moved to another interface, such as a
+    /// new bridge.
     ///
-    /// Nothing changes while an address of the node is only away for a moment, and a card of a
-    /// wider network that happens to contain the address is not taken.
+    /// Returns `None` while the node's own address is only temporarily missing. Another interface
+    /// may have a wider subnet that happens to contain the virtual IP, but such an interface is not
+    /// chosen.
     pub(super) fn another_place(
         &self,
         vip: &VirtualIp,
@@ -153,9 +160,9 @@ impl MachineNetwork {
     }
 }
 
-/// Keeps the other addresses of a network when its first one is removed. A virtual address with a
-/// network of its own may be that first one, and the kernel would remove an address that the node
-/// got later together with it.
+/// Enables `promote_secondaries`, so that the other addresses of a subnet survive the removal of
+/// its primary address. A virtual IP with a subnet prefix may be that primary address. Removing it
+/// would otherwise also remove any address that the node got later.
 fn keep_secondaries(interface: &str) {
     let file = format!("/proc/sys/net/ipv4/conf/{interface}/promote_secondaries");
     if fs::read_to_string(&file).is_ok_and(|value| value.trim() != "0") {
@@ -165,8 +172,8 @@ fn keep_secondaries(interface: &str) {
         warn!(
             file,
             %error,
-            "other addresses of this network may go with the virtual one: set it to 1, or leave \
-             out netmask"
+            "removing the virtual address may also remove other addresses of its subnet: write 1 \
+             to this file, or remove the netmask attribute from the configuration"
         );
     }
 }

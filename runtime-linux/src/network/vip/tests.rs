@@ -1,4 +1,4 @@
-//! Addresses of interfaces: what is found, chosen, claimed and announced.
+//! Tests the choice of interface and prefix length for a virtual IP address.
 
 use super::*;
 use crate::network::interface::InterfaceAddress;
@@ -45,14 +45,14 @@ fn chosen(machine: &MachineNetwork, vip: &VirtualIp) -> (String, u8) {
 }
 
 #[test]
-fn an_address_goes_to_the_interface_with_the_most_specific_network_and_brings_none() {
+fn an_address_goes_to_the_most_specific_subnet_with_a_host_prefix() {
     assert_eq!(chosen(&node(), &vip("10.0.7.9", None, None)), ("eth1".to_owned(), 32));
     assert_eq!(chosen(&node(), &vip("10.0.8.9", None, None)), ("eth0".to_owned(), 32));
     assert_eq!(chosen(&node(), &vip("fd00::9", None, None)), ("eth2".to_owned(), 128));
 }
 
 #[test]
-fn a_named_interface_is_obeyed_and_a_prefix_that_the_node_does_not_have_itself() {
+fn a_named_interface_is_used_and_so_is_a_prefix_that_the_node_lacks() {
     let node = node();
     assert_eq!(chosen(&node, &vip("10.0.7.9", Some("eth0"), None)), ("eth0".to_owned(), 32));
     assert_eq!(chosen(&node, &vip("10.0.7.9", None, Some(24))), ("eth1".to_owned(), 32));
@@ -62,14 +62,14 @@ fn a_named_interface_is_obeyed_and_a_prefix_that_the_node_does_not_have_itself()
 }
 
 #[test]
-fn of_several_cards_in_one_network_it_is_one_that_works_and_then_the_nodes_own() {
+fn a_running_interface_is_preferred_and_then_the_one_with_the_nodes_address() {
     let mut node = MachineNetwork {
         interfaces: vec![interface(1, "spare"), interface(2, "main"), interface(3, "third")],
         addresses: vec![own(1, "10.0.0.1", 24), own(2, "10.0.0.2", 24), own(3, "10.0.0.3", 24)],
     };
     let at_home = |node: &MachineNetwork, home: &str| {
         let chosen = node.choose(&vip("10.0.0.9", None, None), &[ip(home)]);
-        chosen.expect("a card fits").interface.name
+        chosen.expect("an interface fits").interface.name
     };
     assert_eq!(at_home(&node, "10.0.0.2"), "main");
     assert_eq!(at_home(&node, "10.0.0.3"), "third");
@@ -83,7 +83,7 @@ fn of_several_cards_in_one_network_it_is_one_that_works_and_then_the_nodes_own()
 }
 
 #[test]
-fn an_address_stays_until_its_card_is_gone_or_the_nodes_own_is_on_another_one() {
+fn an_address_moves_only_if_its_interface_is_gone_or_the_nodes_address_has_moved() {
     let mut node = node();
     let (vip, home) = (vip("10.0.7.9", None, None), NodeAddresses::default());
     let place = node.place(&vip, &home).expect("eth1 fits");
@@ -91,12 +91,12 @@ fn an_address_stays_until_its_card_is_gone_or_the_nodes_own_is_on_another_one() 
         node.another_place(&vip, &home, &place).map(|other| other.interface.name)
     };
     assert_eq!(name(&node), None);
-    // Away for a moment: the wider network of eth0 is none of its places.
+    // While the node's address is missing, the virtual IP must not move to eth0's wider subnet.
     node.addresses.remove(1);
     assert_eq!(name(&node), None);
     node.interfaces.remove(1);
     assert_eq!(name(&node), None);
-    // Made anew, or now a port of a bridge.
+    // The interface is recreated, or the node's address has moved to a bridge.
     node.interfaces.push(interface(7, "eth1"));
     node.addresses.push(own(7, "10.0.7.1", 24));
     assert_eq!(name(&node), Some("eth1".to_owned()));

@@ -1,8 +1,8 @@
-//! A BPF file system of the daemon's own, in its state directory. Several daemons on one machine
-//! never see each other's filters, and it does not matter that `ip netns exec` hides the common
-//! one.
+//! Mounts a private BPF file system in the daemon's state directory. With a private one, several
+//! daemons on one machine never see each other's filters. It also works under `ip netns exec`,
+//! which hides the system-wide BPF file system.
 //!
-//! The mount outlives the daemon on purpose; [`unmount`] takes it away when no filter is left.
+//! The mount deliberately outlives the daemon. [`unmount`] removes it when no filter is left.
 
 use std::{
     ffi::CString,
@@ -18,12 +18,12 @@ use rustix::{
 /// `BPF_FS_MAGIC` (Linux `include/uapi/linux/magic.h`).
 const MAGIC: i64 = 0xcafe_4a11;
 
-/// Where the BPF file system of a state directory is.
+/// Returns the mount point of the BPF file system in a state directory.
 pub fn place(state_dir: &Path) -> PathBuf {
     state_dir.join("bpf")
 }
 
-/// Mounts the file system, unless it is mounted.
+/// Mounts the file system, unless it is already mounted.
 pub fn mount(state_dir: &Path) -> io::Result<PathBuf> {
     let dir = place(state_dir);
     fs::create_dir_all(&dir)?;
@@ -35,7 +35,8 @@ pub fn mount(state_dir: &Path) -> io::Result<PathBuf> {
     Ok(dir)
 }
 
-/// Unmounts it with everything pinned in it. A filter that only its pin kept attached ends.
+/// Unmounts the file system with everything that is pinned in it. If a filter's pin was its last
+/// reference, the filter is detached.
 pub fn unmount(state_dir: &Path) -> io::Result<()> {
     let dir = place(state_dir);
     if dir.exists() && is_mounted(&dir)? {
@@ -45,6 +46,6 @@ pub fn unmount(state_dir: &Path) -> io::Result<()> {
 }
 
 fn is_mounted(dir: &Path) -> io::Result<bool> {
-    // The magic number is unsigned, the field's sign differs between architectures.
+    // The magic number is unsigned, but the field is signed on some architectures.
     Ok(statfs(dir)?.f_type as i64 & 0xffff_ffff == MAGIC)
 }

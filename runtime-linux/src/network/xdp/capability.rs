@@ -1,8 +1,10 @@
-//! Which capabilities a packet filter needs and this process lacks. Asked before the kernel is,
-//! because the kernel says only "not permitted".
+//! Checks whether this process has the capabilities that a packet filter needs. The check is made
+//! in advance, because the kernel's own error says only "not permitted".
 //!
-//! Source: capabilities(7). Without CAP_PERFMON the verifier refuses arithmetic on packet pointers;
-//! without the others nothing is loaded.
+//! Without CAP_PERFMON, the verifier refuses arithmetic on packet pointers. Without the other
+//! capabilities, no program can be loaded.
+//!
+//! Source: capabilities(7).
 
 use std::fs;
 
@@ -11,7 +13,7 @@ const SYS_ADMIN: u32 = 21;
 const PERFMON: u32 = 38;
 const BPF: u32 = 39;
 
-/// Names of the capabilities that are missing.
+/// Returns the names of the missing capabilities.
 pub fn missing() -> Vec<&'static str> {
     let status = fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     missing_in(&status)
@@ -20,7 +22,7 @@ pub fn missing() -> Vec<&'static str> {
 fn missing_in(status: &str) -> Vec<&'static str> {
     let field = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let Some(effective) = field.and_then(|bits| u64::from_str_radix(bits.trim(), 16).ok()) else {
-        // The field is missing: let the kernel decide.
+        // The field is missing, so let the kernel decide.
         return Vec::new();
     };
     let has = |capability: u32| effective & 1 << capability != 0;

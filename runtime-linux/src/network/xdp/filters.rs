@@ -1,9 +1,10 @@
-//! The packet filters of a node: which modules have virtual addresses on which interface, and
-//! what each interface's filter is told.
+//! Manages all packet filters of a node. Tracks which modules have virtual IP addresses on which
+//! interface, and gives each interface's filter its table.
 //!
-//! Every change is made under one lock and takes some milliseconds, apart from the first one of
-//! an interface, which loads the program. A withdrawal is noted at once
-//! ([`void`](PacketFilters::void)), so that an order that still waits for the lock does nothing.
+//! Every change is made under one lock and takes a few milliseconds. The first change on an
+//! interface takes longer, because it loads the program. A cancellation
+//! ([`void`](PacketFilters::void)) is recorded immediately, without that lock. A request that is
+//! still waiting for the lock then has no effect.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,12 +43,12 @@ use crate::{
     process::waker::Waker,
 };
 
-/// Takes news of filters.
+/// Receives the events of filters.
 #[derive(Clone)]
 pub struct FilterEventSink(Arc<dyn Fn(ModuleId, FilterEvent) + Send + Sync>);
 
 impl FilterEventSink {
-    /// Passes news to `take`, which must return at once.
+    /// Creates a sink that passes events to `take`, which must not block.
     pub fn new(take: impl Fn(ModuleId, FilterEvent) + Send + Sync + 'static) -> Self {
         Self(Arc::new(take))
     }
@@ -69,50 +70,51 @@ pub struct PacketFilters {
     keeper: Option<JoinHandle<()>>,
 }
 
-/// What the daemon and the keeper thread share.
+/// The state that the daemon and the keeper thread share.
 pub(super) struct SharedFilters {
     state_dir: PathBuf,
     state: Mutex<FiltersState>,
-    /// Number of withdrawals of each module so far.
+    /// The number of cancellations for each module so far.
     voids: Mutex<BTreeMap<ModuleId, u64>>,
     home: Mutex<NodeAddresses>,
     pub(super) waker: Waker,
     pub(super) tell: FilterEventSink,
 }
 
-/// Number of withdrawals when an order was given; a later one makes the order void.
+/// A module's cancellation count at the time of a request. A later cancellation invalidates the
+/// request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FilterTicket(u64);
 
-/// What is in force.
+/// The active tables and filters.
 #[derive(Default)]
 pub(super) struct FiltersState {
     pub(super) modules: BTreeMap<ModuleId, PlacedTable>,
     pub(super) interfaces: BTreeMap<u32, FilteredInterface>,
-    /// Ethernet addresses of other nodes, by interface.
+    /// The Ethernet addresses of other nodes, by interface index and node.
     pub(super) macs: BTreeMap<(u32, NodeId), EthernetAddress>,
     pub(super) closing: bool,
 }
 
-/// One module's table, and where it applies.
+/// One module's table, and the interfaces to which it applies.
 pub(super) struct PlacedTable {
     pub(super) table: FilterTable,
     number: u8,
-    /// The kernel's number of each of the table's interfaces.
+    /// The kernel's index of each of the table's interfaces.
     pub(super) places: Vec<u32>,
 }
 
-/// One interface with virtual addresses.
+/// One interface with virtual IPs.
 pub(super) struct FilteredInterface {
     pub(super) interface: Interface,
     pub(super) filter: InterfaceFilter,
     presence: InterfacePreparation,
-    /// Number of the first group of each module.
+    /// For each module, the number of its first load-balancing group in this interface's table.
     groups: BTreeMap<ModuleId, u8>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // What is behind the locks is consistent between any two statements.
+    // The locked data is consistent between any two statements, so it stays usable after a panic.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -131,11 +133,11 @@ impl SharedFilters {
 }
 
 impl PacketFilters {
-    /// Begins with nothing; filters that an earlier daemon left stay in force until the first
-    /// order about their module.
+    /// Starts with no tables. If an earlier daemon left a filter, that filter stays active until
+    /// the first request for its module.
     ///
     /// # Errors
-    /// The kernel refuses a thread or a descriptor.
+    /// Fails if the keeper thread or a descriptor cannot be created.
     pub fn start(state_dir: &Path, tell: FilterEventSink) -> io::Result<Self> {
         let shared = Arc::new(SharedFilters {
             state_dir: state_dir.to_owned(),
@@ -152,27 +154,28 @@ impl PacketFilters {
         Ok(Self { shared, keeper: Some(keeper) })
     }
 
-    /// Sets where the nodes are, this one included.
+    /// Sets the addresses of all nodes, including this one.
     #[must_use]
     pub fn at_home(self, home: NodeAddresses) -> Self {
         *lock(&self.shared.home) = home;
         self
     }
 
-    /// Take a ticket when an order is given, and pass it on when the order is carried out.
+    /// Returns a ticket. Take it when a request is issued, and pass it when the request is
+    /// executed.
     pub fn ticket(&self, module: ModuleId) -> FilterTicket {
         self.shared.ticket(module)
     }
 
-    /// Makes every order about a module void that has not been carried out yet.
+    /// Cancels all pending requests for a module.
     pub fn void(&self, module: ModuleId) {
         *lock(&self.shared.voids).entry(module).or_insert(0) += 1;
     }
 
-    /// From now on judges a module's packets by this table.
+    /// Filters a module's packets by this table from now on.
     ///
     /// # Errors
-    /// The text says why and what to do. The table before, if any, is still in force.
+    /// The error gives the cause and the remedy. The previous table, if any, stays active.
     pub fn set(
         &self,
         module: ModuleId,
@@ -192,13 +195,13 @@ impl PacketFilters {
         let before = state.modules.insert(module, PlacedTable { table, number, places: indices });
         let opened = places.iter().try_for_each(|p| state.open(&self.shared.state_dir, p));
         if let Err(error) = opened.and_then(|()| state.apply_all()) {
-            // What was in force still is, in the kernel and here.
+            // Restore the previous table, both here and in the kernel.
             match before {
                 Some(before) => state.modules.insert(module, before),
                 None => state.modules.remove(&module),
             };
             if let Err(second) = state.apply_all() {
-                warn!(%module, error = %second, "the packet filter before cannot be restored");
+                warn!(%module, error = %second, "cannot restore the previous packet filter");
             }
             return Err(error);
         }
@@ -207,10 +210,10 @@ impl PacketFilters {
         Ok(())
     }
 
-    /// Extends the time of a module's table.
+    /// Extends the deadline of a module's table.
     ///
     /// # Errors
-    /// No table is set, or the kernel refuses.
+    /// Fails if no table is set, or if the kernel refuses the change.
     pub fn extend(
         &self,
         module: ModuleId,
@@ -229,10 +232,11 @@ impl PacketFilters {
         Ok(())
     }
 
-    /// Takes a module's filter away. With the last one go those that an earlier daemon left.
+    /// Removes a module's filter. If it was the last filter, also removes any filters that an
+    /// earlier daemon left.
     ///
     /// # Errors
-    /// The kernel refuses; everything that could be taken away was.
+    /// Fails if the kernel refuses a removal. All other removals are still made.
     pub fn clear(&self, module: ModuleId) -> Result<(), FilterError> {
         let mut state = self.shared.state();
         state.modules.remove(&module);
@@ -250,8 +254,8 @@ impl PacketFilters {
         done
     }
 
-    /// Whether an Ethernet address belongs to a node of this farm or is virtual: such a host may
-    /// answer for a virtual address.
+    /// Returns whether an Ethernet address is virtual or belongs to a node of this farm. A host
+    /// with such an address is allowed to reply for a virtual IP.
     pub fn is_friend(&self, mac: EthernetAddress) -> bool {
         let state = self.shared.state();
         let virtual_macs = state.modules.values().flat_map(|placed| &placed.table.interfaces);
@@ -259,10 +263,10 @@ impl PacketFilters {
         virtual_macs.any(|known| known == mac) || state.macs.values().any(|known| *known == mac)
     }
 
-    /// The filters of a module and what they counted, interface by interface.
+    /// Returns the mode and the packet counts of a module's filter on each interface.
     ///
     /// # Errors
-    /// The kernel does not give the numbers.
+    /// Fails if the counters cannot be read.
     pub fn status(&self, module: ModuleId) -> Result<Vec<FilterStatus>, FilterError> {
         let state = self.shared.state();
         let Some(placed) = state.modules.get(&module) else { return Ok(Vec::new()) };
@@ -286,14 +290,14 @@ impl PacketFilters {
         Ok(found)
     }
 
-    /// How the filter of each interface is attached.
+    /// Returns how the filter of each interface is attached.
     pub fn modes(&self) -> Vec<(String, Option<AttachMode>)> {
         let state = self.shared.state();
         let nics = state.interfaces.values();
         nics.map(|nic| (nic.interface.name.clone(), nic.filter.mode())).collect()
     }
 
-    /// Finds the network card of each interface in a table.
+    /// Finds the network interface for each interface entry of a table.
     fn places(&self, table: &FilterTable) -> Result<Vec<Interface>, FilterError> {
         let system = |error| FilterError::System {
             context: "the interfaces cannot be read".to_owned(),
@@ -314,7 +318,8 @@ impl PacketFilters {
     }
 }
 
-/// The Ethernet address under which an interface's addresses are known to clients.
+/// Returns the interface's virtual Ethernet address, if it has one. Clients use this address to
+/// reach the virtual IPs.
 pub(super) fn virtual_mac(interface: &FilterInterface) -> Option<EthernetAddress> {
     match interface.kind {
         InterfaceKind::VmacInvisible(mac) => Some(mac.0),
@@ -353,8 +358,8 @@ impl FiltersState {
         Ok(())
     }
 
-    /// Brings every filter up to date with what the modules want; one that no module wants is
-    /// removed.
+    /// Updates every filter to match the modules' tables, and removes the filters that no module
+    /// uses.
     pub(super) fn apply_all(&mut self) -> Result<(), FilterError> {
         let mut done = Ok(());
         for index in self.interfaces.keys().copied().collect::<Vec<_>>() {
@@ -365,7 +370,7 @@ impl FiltersState {
         done
     }
 
-    /// Brings the filter of one interface up to date with what its modules want.
+    /// Updates the filter of one interface to match its modules' tables.
     pub(super) fn apply(&mut self, index: u32) -> Result<(), FilterError> {
         let nic = self.interfaces.get_mut(&index).expect("asked for a known interface");
         let name = &nic.interface.name;
@@ -392,9 +397,9 @@ impl FiltersState {
         let plan = plan(&shares, own, &known)
             .map_err(|overflow| FilterError::TooLarge { interface: name.clone(), overflow })?;
         if nic.interface.is_veth && !macs.is_empty() {
-            // A virtual cable in native mode passes a frame on as one for another host, although
-            // the filter has put this host's Ethernet address into it (Linux 6.1
-            // `drivers/net/veth.c`: `eth_type_trans` twice).
+            // In native mode, a veth treats a frame as addressed to another host even after the
+            // filter has written this host's Ethernet address into it (Linux 6.1
+            // `drivers/net/veth.c` calls `eth_type_trans` twice).
             nic.filter.prefer_generic();
         }
         for share in &shares {
@@ -410,14 +415,14 @@ impl FiltersState {
             // Linux 6.1 `drivers/net/veth.c`: `veth_xdp_xmit` needs the peer's NAPI.
             warn!(
                 interface = name,
-                "a virtual cable: what the filter sends back (answers to ARP, packets for other \
-                 nodes) is lost unless the other end has an XDP program or GRO"
+                "on a veth, the frames that the filter sends back (ARP replies, packets for other \
+                 nodes) are lost unless the other end has an XDP program or GRO"
             );
         }
         nic.groups = owners.into_iter().zip(plan.groups).collect();
         let present = nic.presence.set(&nic.interface, &macs, &addresses);
         present.map_err(|error| FilterError::System {
-            context: format!("{name} cannot receive for the virtual address"),
+            context: format!("{name} cannot receive packets for the virtual address"),
             error,
         })
     }
@@ -430,20 +435,20 @@ impl FiltersState {
         if let Err(error) = ended
             && error.raw_os_error() != Some(libc::ENODEV)
         {
-            warn!(interface = name, %error, "a virtual Ethernet address stays on the interface");
+            warn!(interface = name, %error, "cannot remove the interface's virtual MAC address");
         }
         let detached = nic.filter.detach();
         detached.map_err(|error| FilterError::System {
-            context: format!("the packet filter stays on {name}"),
+            context: format!("cannot remove the packet filter from {name}"),
             error,
         })?;
-        info!(interface = name, "packet filter taken away");
+        info!(interface = name, "packet filter removed");
         Ok(())
     }
 }
 
 impl Drop for PacketFilters {
-    /// Ends the keeper; filters stay in force for the next daemon.
+    /// Stops the keeper thread. The filters stay active for the next daemon.
     fn drop(&mut self) {
         self.shared.state().closing = true;
         self.shared.waker.wake();
@@ -462,5 +467,5 @@ impl fmt::Debug for PacketFilters {
     }
 }
 
-/// Pause between two looks of the keeper.
+/// The interval between two checks by the keeper thread.
 pub(super) const LOOK: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
-//! The thread that looks after filters: learns the Ethernet addresses of the other nodes, counts
-//! connections, notices a filter that somebody took away.
+//! The keeper thread of the packet filters. It learns the Ethernet addresses of the other nodes and
+//! counts connections. It also notices when another process has removed a filter.
 
 use std::{
     collections::BTreeMap,
@@ -30,17 +30,17 @@ use crate::network::{
     vip::detect::{DuplicateDetection, claimant},
 };
 
-/// How often a known Ethernet address is asked for again.
+/// How often a known Ethernet address is resolved again.
 const REFRESH: Duration = Duration::from_secs(10);
 
-/// What the keeper thread owns.
+/// The state of the keeper thread.
 pub(super) struct FilterKeeper {
     shared: Arc<SharedFilters>,
     asked: BTreeMap<(u32, NodeId), Instant>,
     look_at: Instant,
 }
 
-/// A node whose Ethernet address is to be asked for on an interface.
+/// A node whose Ethernet address must be resolved on an interface.
 struct NeighbourQuery {
     interface: Interface,
     node: NodeId,
@@ -75,50 +75,51 @@ impl FilterKeeper {
         if let Err(error) = poll(&mut fds, limit.as_ref())
             && error != rustix::io::Errno::INTR
         {
-            warn!(%error, "the keeper of packet filters cannot sleep");
+            warn!(%error, "the thread that maintains packet filters cannot poll");
             std::thread::sleep(LOOK);
         }
         self.shared.waker.reset();
     }
 
-    /// Asks for nodes whose Ethernet address is not known or was asked for long ago.
+    /// Resolves the other nodes' Ethernet addresses if they are unknown, are old, or have changed.
     fn learn(&mut self) {
         let now = Instant::now();
-        let questions = self.questions();
-        let heard = if questions.is_empty() { Vec::new() } else { neighbours() };
-        for question in questions {
-            let place = (question.interface.index, question.node);
+        let queries = self.queries();
+        let neighbour_table = if queries.is_empty() { Vec::new() } else { neighbours() };
+        for query in queries {
+            let place = (query.interface.index, query.node);
             let known = self.shared.state().macs.get(&place).copied();
             let due = self.asked.get(&place).is_none_or(|at| now >= *at + REFRESH);
-            // The nodes talk all the time, so the kernel is the first to hear of another address.
-            let changed = heard.iter().any(|other| {
+            // The nodes communicate constantly, so a changed address appears in the kernel's
+            // neighbour table before the next periodic query.
+            let changed = neighbour_table.iter().any(|other| {
                 other.index == place.0
-                    && question.addrs.contains(&other.addr)
+                    && query.addrs.contains(&other.addr)
                     && known != Some(other.mac)
             });
             if known.is_some() && !due && !changed {
                 continue;
             }
             self.asked.insert(place, now);
-            let Some(mac) = ask(&question) else { continue };
+            let Some(mac) = ask(&query) else { continue };
             let mut state = self.shared.state();
             if !state.interfaces.contains_key(&place.0) {
                 continue;
             }
             if state.macs.insert(place, mac) != Some(mac) {
-                let interface = &question.interface.name;
-                info!(node = question.name, interface, mac = mac_text(mac), "node found");
+                let interface = &query.interface.name;
+                info!(node = query.name, interface, mac = mac_text(mac), "node found");
                 if let Err(error) = state.apply(place.0) {
-                    warn!(interface, %error, "the packet filter cannot be told");
+                    warn!(interface, %error, "cannot update the packet filter");
                 }
             }
         }
     }
 
-    fn questions(&self) -> Vec<NeighbourQuery> {
+    fn queries(&self) -> Vec<NeighbourQuery> {
         let home = self.shared.home();
         let state = self.shared.state();
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         for placed in state.modules.values() {
             for index in &placed.places {
                 let Some(nic) = state.interfaces.get(index) else { continue };
@@ -126,12 +127,12 @@ impl FilterKeeper {
                     if slot == usize::from(placed.table.local.0) || !member.live {
                         continue;
                     }
-                    // Host names are not resolved here: name servers may take their time.
+                    // Do not resolve host names here, because DNS may be slow.
                     let mut addrs = home.other(member.node);
                     let written = member.addrs.iter().filter_map(|addr| literal(addr));
                     let others: Vec<IpAddr> = written.filter(|a| !addrs.contains(a)).collect();
                     addrs.extend(others);
-                    questions.push(NeighbourQuery {
+                    queries.push(NeighbourQuery {
                         interface: nic.interface.clone(),
                         node: member.node,
                         name: member.name.clone(),
@@ -140,10 +141,10 @@ impl FilterKeeper {
                 }
             }
         }
-        questions
+        queries
     }
 
-    /// Looks at connections, at the attachments and at the interfaces themselves.
+    /// Checks the interfaces and the attached filters, and counts connections.
     fn look(&self) {
         let read =
             Netlink::open(NetlinkFamily::Route).and_then(|mut n| interface::interfaces(&mut n));
@@ -171,8 +172,8 @@ impl FilterKeeper {
         }
     }
 
-    /// Adopts new Ethernet addresses of interfaces: a bond or a bridge may get another one at any
-    /// time, and the filter answers with it.
+    /// Updates a filter if the Ethernet address of its interface has changed. A bond or a bridge
+    /// may change its address at any time, and the filter uses that address in its replies.
     fn take_over(&self, present: &[Interface]) {
         let mut state = self.shared.state();
         for found in present {
@@ -182,14 +183,14 @@ impl FilterKeeper {
             };
             nic.interface.mac = Some(mac);
             let interface = &found.name;
-            info!(interface, mac = mac_text(mac), "the interface has another Ethernet address");
+            info!(interface, mac = mac_text(mac), "the MAC address of the interface has changed");
             if let Err(error) = state.apply(found.index) {
-                warn!(interface, %error, "the packet filter cannot be told");
+                warn!(interface, %error, "cannot update the packet filter");
             }
         }
     }
 
-    /// Why a module's filter does not work any more; `None` if it does.
+    /// Returns why a module's filter no longer works, or `None` if it works.
     fn broken(&self, module: ModuleId, present: &[Interface]) -> Option<String> {
         let state = self.shared.state();
         let placed = state.modules.get(&module)?;
@@ -209,17 +210,18 @@ impl FilterKeeper {
 
 fn neighbours() -> Vec<LinkNeighbour> {
     let read = Netlink::open(NetlinkFamily::Route).and_then(|mut n| interface::neighbours(&mut n));
-    // An error does no harm: the list only makes a question earlier.
+    // An error is harmless, because the neighbour table is used only to trigger a query sooner.
     read.unwrap_or_default()
 }
 
-/// Asks for a node under one of its addresses after the other.
-fn ask(question: &NeighbourQuery) -> Option<EthernetAddress> {
-    let answer = |addr: &IpAddr| claimant(&question.interface, *addr, DuplicateDetection::Thorough);
-    question.addrs.iter().find_map(|addr| answer(addr).ok().flatten())
+/// Resolves a node's Ethernet address by probing each of its IP addresses in turn.
+fn ask(query: &NeighbourQuery) -> Option<EthernetAddress> {
+    let answer = |addr: &IpAddr| claimant(&query.interface, *addr, DuplicateDetection::Thorough);
+    query.addrs.iter().find_map(|addr| answer(addr).ok().flatten())
 }
 
-/// Counts the connections that stand here, and finds the buckets of other nodes that they are in.
+/// Counts this node's connections. Also finds the buckets (shares of the clients) that have a
+/// connection here although another node owns them.
 fn count(table: &FilterTable) -> io::Result<FilterEvent> {
     let mut foreign = vec![BucketSet::EMPTY; table.groups.len()];
     let mut established = 0;
@@ -238,7 +240,7 @@ fn count(table: &FilterTable) -> io::Result<FilterEvent> {
     Ok(FilterEvent::Connections { table: table.number, established, foreign })
 }
 
-/// Group and bucket of a connection to a virtual address.
+/// Returns the group and bucket of a connection to a virtual IP.
 fn bucket_of(table: &FilterTable, vip: IpAddr, connection: &TcpConnection) -> Option<(u8, u8)> {
     use havre_core::config::module::RuleProtocol;
     let rule = table.rules.iter().find(|rule| {

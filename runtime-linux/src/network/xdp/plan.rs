@@ -1,8 +1,9 @@
-//! Merges the tables of modules into the one table of an interface. Pure.
+//! Merges the filter tables of modules into the single table of an interface. Performs no I/O.
 //!
-//! Several modules may have virtual addresses on one interface: their nodes, groups and rules
-//! are brought under one numbering. Nodes are numbered in the order of their cluster-wide
-//! numbers, so that all nodes agree on the order in which holders are asked.
+//! Several modules may have virtual IP addresses on one interface, so their nodes, groups and rules
+//! get a common numbering. Nodes are numbered in the order of their cluster-wide IDs. This matters
+//! for the holders, which are the nodes that may still have a packet's connection. A packet visits
+//! the holders one by one, and the numbering makes all nodes agree on the order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,19 +27,19 @@ use havre_ebpf::{
 
 use crate::network::arp::EthernetAddress;
 
-/// What one module has on an interface.
+/// One module's part of an interface's table.
 #[derive(Debug, Clone, Copy)]
 pub struct ModuleShare<'a> {
     pub table: &'a FilterTable,
     pub interface: &'a FilterInterface,
-    /// Number under which its deadline is kept.
+    /// The index under which the module's deadline is stored.
     pub number: u8,
 }
 
 /// The table of an interface.
 #[derive(Debug)]
 pub struct InterfacePlan {
-    /// As the kernel reads it.
+    /// The table in the form that the kernel reads.
     pub table: Box<InterfaceTable>,
     /// The number of each module's first group, in the order in which the modules were given.
     pub groups: Vec<u8>,
@@ -62,7 +63,7 @@ fn criterion(filter: RuleFilter) -> BucketCriterion {
     }
 }
 
-/// The number of each node on the interface.
+/// Assigns each node its number on the interface.
 fn number_nodes(shares: &[ModuleShare<'_>]) -> Result<BTreeMap<NodeId, u8>, TableOverflow> {
     let nodes: BTreeSet<NodeId> =
         shares.iter().flat_map(|share| share.table.members.iter().map(|m| m.node)).collect();
@@ -72,8 +73,8 @@ fn number_nodes(shares: &[ModuleShare<'_>]) -> Result<BTreeMap<NodeId, u8>, Tabl
     Ok((0..).zip(nodes).map(|(number, node)| (node, number)).collect())
 }
 
-/// Merges the tables of modules into one. `own`: this node's Ethernet address there; `macs`: those
-/// of the other nodes, as far as known.
+/// Merges the tables of modules into one. `own` is this node's Ethernet address on the interface,
+/// and `macs` holds the known Ethernet addresses of the other nodes.
 pub fn plan(
     shares: &[ModuleShare<'_>],
     own: EthernetAddress,
@@ -140,7 +141,8 @@ fn set_buckets(
     Ok(())
 }
 
-/// One virtual address, and its rules with a port. A rule for any port hides those after it.
+/// Builds the entry for one virtual IP, and appends its port-specific rules to `rules`. A rule that
+/// matches all ports overrides the rules after it.
 fn vip(
     share: &ModuleShare<'_>,
     addr: IpAddr,

@@ -1,10 +1,14 @@
-//! What an interface needs beside the filter so that virtual addresses work on it.
+//! Configures an interface for the virtual IP addresses of a farm. Besides the packet filter, they
+//! need these settings:
 //!
-//! - It receives frames for a virtual Ethernet address (its own, which `ip link` shows, stays).
-//! - It receives solicitations for virtual IPv6 addresses. Those are set on the loopback interface,
-//!   because on this one the kernel would send from them when it asks for a client's Ethernet
-//!   address, and the client would learn this node's own for them.
-//! - It does not send from virtual IPv4 addresses when it asks: `arp_announce=2`.
+//! - The interface receives frames for a virtual Ethernet address. Its own address, which `ip link`
+//!   shows, is unchanged.
+//! - The interface receives solicitations for virtual IPv6 addresses. Those addresses are set on
+//!   the loopback interface. If they were on the real interface, the kernel would use them as the
+//!   source of its own solicitations. Clients would then map them to this node's own Ethernet
+//!   address.
+//! - The interface does not use virtual IPv4 addresses as the source of ARP requests
+//!   (`arp_announce=2`).
 //!
 //! Sources: Linux 6.1 `net/core/rtnetlink.c` (`ndo_dflt_fdb_add`), `net/ipv4/arp.c`
 //! (`arp_solicit`), `net/ipv6/ndisc.c` (`ndisc_solicit`), Documentation/networking/ip-sysctl.rst.
@@ -26,18 +30,18 @@ use crate::network::{
     netlink::{Netlink, NetlinkFamily},
 };
 
-/// The preparations of one interface; [`end`](Self::end) takes them back.
+/// The changes that were made to one interface. [`end`](Self::end) undoes them.
 #[derive(Debug, Default)]
 pub(super) struct InterfacePreparation {
     macs: BTreeSet<EthernetAddress>,
     /// Each socket keeps the interface in a multicast group.
     groups: BTreeMap<Ipv6Addr, OwnedFd>,
-    /// The value that `arp_announce` had; empty if it cannot be set.
+    /// The previous value of `arp_announce`, or an empty string if it could not be set.
     announced: Option<String>,
 }
 
 impl InterfacePreparation {
-    /// Makes the interface fit for these Ethernet addresses and IPv6 addresses, and only these.
+    /// Makes the interface receive frames for exactly these additional Ethernet and IPv6 addresses.
     pub(super) fn set(
         &mut self,
         interface: &Interface,
@@ -45,7 +49,8 @@ impl InterfacePreparation {
         addresses: &[Ipv6Addr],
     ) -> io::Result<()> {
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
-        // Noted one by one: if the next one fails, `end` still takes this one back.
+        // Record each address immediately, so that `end` removes it even if adding the next address
+        // fails.
         for mac in macs {
             if !self.macs.contains(mac) {
                 interface::add_unicast(&mut netlink, interface.index, *mac)?;
@@ -64,15 +69,15 @@ impl InterfacePreparation {
             }
         }
         if self.announced.is_none() {
-            self.announced = Some(quieten(&interface.name));
+            self.announced = Some(set_arp_announce(&interface.name));
         }
         Ok(())
     }
 
-    /// Leaves the interface as it was.
+    /// Restores the interface's previous settings.
     pub(super) fn end(self, interface: &Interface) -> io::Result<()> {
         if let Some(before) = self.announced.filter(|value| !value.is_empty()) {
-            // An interface that is gone needs nothing.
+            // Ignore errors, because the interface may be gone.
             let _ = fs::write(announce_file(&interface.name), before);
         }
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
@@ -93,8 +98,8 @@ fn announce_file(interface: &str) -> String {
     format!("/proc/sys/net/ipv4/conf/{interface}/arp_announce")
 }
 
-/// Sets `arp_announce=2`; returns the value before, empty if it cannot be set.
-fn quieten(interface: &str) -> String {
+/// Sets `arp_announce=2`. Returns the previous value, or an empty string on failure.
+fn set_arp_announce(interface: &str) -> String {
     let file = announce_file(interface);
     let done = fs::read_to_string(&file).and_then(|before| {
         fs::write(&file, "2")?;
@@ -106,8 +111,8 @@ fn quieten(interface: &str) -> String {
             warn!(
                 file,
                 %error,
-                "clients may learn this node's own Ethernet address for the virtual address: \
-                 set it to 2"
+                "clients may associate the virtual address with this node's own MAC address: \
+                 write 2 to this file"
             );
             String::new()
         }

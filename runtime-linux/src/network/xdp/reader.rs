@@ -1,5 +1,5 @@
-//! Reads what an interface's packet filter judges by from the kernel's maps, through the pins that
-//! the daemon keeps. The daemon itself is not asked.
+//! Reads the active table of an interface's packet filter. The table comes from the daemon's pinned
+//! BPF maps, so the daemon itself is not contacted.
 
 use std::{
     fmt, fs, io,
@@ -21,24 +21,25 @@ pub struct FilterMapReader {
     active: Array<MapData, u32>,
     tables: Array<MapData, RawTable>,
     deadlines: Array<MapData, u64>,
-    /// Number of the table that was read last.
+    /// The index of the table that was read last.
     number: Option<u32>,
     own: BucketSet,
-    /// Number of the module, for its deadline.
+    /// The index of the module's deadline.
     module: u8,
 }
 
-/// Where the pins of an interface's filter are, in a daemon's BPF file system.
+/// Returns the directory of an interface's pins within a daemon's BPF file system.
 pub fn place(bpffs: &Path, index: u32) -> PathBuf {
     bpffs.join(index.to_string())
 }
 
-/// Where the pins of its maps are; those of another version are left alone.
+/// Returns the directory of a filter's pinned maps. Each layout version has its own directory, so
+/// the maps of other versions are not touched.
 pub(super) fn maps_in(place: &Path) -> PathBuf {
     place.join(format!("maps-{LAYOUT_VERSION}"))
 }
 
-/// A number that differs from one attachment to the next; `None` if nothing is attached.
+/// Returns a number that identifies the current attachment, or `None` if nothing is attached.
 pub fn attachment(place: &Path) -> Option<u64> {
     Some(fs::metadata(place.join("link")).ok()?.ino())
 }
@@ -47,7 +48,7 @@ impl FilterMapReader {
     /// Opens the maps of an attached filter.
     ///
     /// # Errors
-    /// They are not there (any more), or another version's.
+    /// Fails if the maps do not exist, or exist only for another layout version.
     pub fn open(place: &Path) -> io::Result<Self> {
         let maps = maps_in(place);
         let open = |name: &str| MapData::from_pin(maps.join(name)).map(Map::Array).map_err(other);
@@ -61,11 +62,11 @@ impl FilterMapReader {
         })
     }
 
-    /// The buckets of the first group that this node takes now: none once the table's time is
-    /// over.
+    /// Returns the buckets (shares of the clients) that this node accepts now. Only the first
+    /// load-balancing group is considered. After the table's deadline, the set is empty.
     ///
     /// # Errors
-    /// The kernel does not give them.
+    /// Fails if the maps cannot be read.
     pub fn own(&mut self, now: Instant) -> io::Result<BucketSet> {
         let number = self.active.get(&0, 0).map_err(other)?;
         if self.number != Some(number) {

@@ -1,4 +1,4 @@
-//! The program in the kernel.
+//! Tests that the kernel loads the XDP program.
 
 use havre_harness::need;
 

@@ -1,8 +1,8 @@
-//! Network cards and addresses: whether a card has a link, whether an address is set here and
-//! nowhere else.
+//! Probes of network interfaces and addresses. They check whether an interface has a link, whether
+//! an address is set on this node, and whether another host also has that address.
 //!
-//! The kernel reports every change through netlink (rtnetlink(7)): a watch takes that only as a
-//! sign to look again.
+//! The kernel reports every change through netlink (rtnetlink(7)). A watch uses such a message only
+//! as a trigger to probe again.
 
 use std::{io, net::IpAddr};
 
@@ -23,10 +23,11 @@ use crate::{
     process::waker::awaitable,
 };
 
-/// Link changes, and changes of addresses in both versions (linux/rtnetlink.h, RTMGRP_*).
+/// The netlink groups for link changes and for IPv4 and IPv6 address changes (linux/rtnetlink.h,
+/// RTMGRP_*).
 const GROUPS: u32 = 0x1 | 0x10 | 0x100;
 
-/// The card that has an address.
+/// Returns the interface that has this address.
 fn nic_of(addr: IpAddr) -> io::Result<Option<Interface>> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let all = addresses(&mut netlink)?;
@@ -40,7 +41,7 @@ fn unable(error: &io::Error) -> Finding {
     Finding::Unable(format!("netlink: {error}"))
 }
 
-/// The card that has an address, or else the one on which it would be set.
+/// Returns the interface that has this address, or else the interface on which it would be set.
 fn nic_near(addr: IpAddr) -> io::Result<Option<Interface>> {
     let machine = MachineNetwork::read(&mut Netlink::open(NetlinkFamily::Route)?)?;
     let exact = machine.addresses.iter().find(|a| a.addr == addr);
@@ -49,21 +50,23 @@ fn nic_near(addr: IpAddr) -> io::Result<Option<Interface>> {
     Ok(machine.interfaces.into_iter().find(|i| i.index == index))
 }
 
-/// Whether the card with this address is switched on and its cable works.
+/// Checks that the interface with this address is up and has a link.
 ///
-/// An address of no network of this machine says nothing about any card: a module must not wait
-/// for ever because of it.
+/// If the address is in none of this machine's subnets, the result is `Unable` rather than `Down`.
+/// Otherwise a module would wait for ever for that interface.
 pub(super) fn link_of(addr: IpAddr) -> Finding {
     match nic_near(addr) {
         Ok(Some(nic)) if nic.running => Finding::Up,
         Ok(Some(nic)) if nic.up => Finding::Down(format!("{} has no link", nic.name)),
         Ok(Some(nic)) => Finding::Down(format!("{} is switched off", nic.name)),
-        Ok(None) => Finding::Unable(format!("no network card has {addr} or its network")),
+        Ok(None) => Finding::Unable(format!(
+            "no network interface has {addr} or an address in the same network"
+        )),
         Err(error) => unable(&error),
     }
 }
 
-/// Whether an address is set here.
+/// Checks that an address is set on this node.
 pub(super) fn is_set(addr: IpAddr) -> Finding {
     match nic_of(addr) {
         Ok(Some(_)) => Finding::Up,
@@ -72,7 +75,7 @@ pub(super) fn is_set(addr: IpAddr) -> Finding {
     }
 }
 
-/// Whether an address is set here, and no other host answers for it.
+/// Checks that an address is set on this node, and that no other host replies for it.
 pub(super) fn held(addr: IpAddr) -> Finding {
     let nic = match nic_of(addr) {
         Ok(Some(nic)) => nic,
@@ -81,34 +84,37 @@ pub(super) fn held(addr: IpAddr) -> Finding {
     };
     match detect::claimant(&nic, addr, detect::DuplicateDetection::Thorough) {
         Ok(None) => Finding::Up,
-        Ok(Some(mac)) => Finding::Down(format!("{} answers for {addr}, too", mac_text(mac))),
+        Ok(Some(mac)) => {
+            Finding::Down(format!("another host ({}) also answers for {addr}", mac_text(mac)))
+        }
         Err(error) => Finding::Unable(format!("{}: {error}", nic.name)),
     }
 }
 
-/// Reports what `look` finds, at first and whenever the kernel's answer has changed.
+/// Reports the result of `look` at the start. Reports it again whenever a network change leads to a
+/// different result.
 pub(super) async fn watch(
     look: impl Fn() -> Finding + Clone + Send + 'static,
     report: impl Fn(Finding),
 ) {
     let Ok(changes) = listen().and_then(awaitable) else {
-        return report(Finding::Unable("netlink cannot be listened to".to_owned()));
+        return report(Finding::Unable("cannot listen for netlink events".to_owned()));
     };
-    let mut told = None;
+    let mut last_reported = None;
     loop {
         let Ok(finding) = spawn_blocking(look.clone()).await else { return };
-        if told.as_ref() != Some(&finding) {
-            told = Some(finding.clone());
+        if last_reported.as_ref() != Some(&finding) {
+            last_reported = Some(finding.clone());
             report(finding);
         }
-        let Ok(mut watchdog) = changes.readable().await else { return };
+        let Ok(mut readiness) = changes.readable().await else { return };
         let mut buffer = [0u8; 8 * 1024];
-        // Overflow only means that there were many changes.
+        // An overflow only means that there were many changes.
         while matches!(
             recv(changes.get_ref(), &mut buffer[..], RecvFlags::DONTWAIT),
             Ok(_) | Err(rustix::io::Errno::NOBUFS)
         ) {}
-        watchdog.clear_ready();
+        readiness.clear_ready();
     }
 }
 
@@ -133,10 +139,10 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_no_card_has_is_down() {
+    fn an_address_that_no_interface_has_is_down() {
         // 2001:db8::/32 is for documentation (RFC 3849).
-        let nobodys: IpAddr = "2001:db8::77".parse().expect("an address");
-        assert!(matches!(link_of(nobodys), Finding::Unable(text) if text.contains("db8::77")));
-        assert!(matches!(held(nobodys), Finding::Down(_)));
+        let unassigned: IpAddr = "2001:db8::77".parse().expect("an address");
+        assert!(matches!(link_of(unassigned), Finding::Unable(text) if text.contains("db8::77")));
+        assert!(matches!(held(unassigned), Finding::Down(_)));
     }
 }

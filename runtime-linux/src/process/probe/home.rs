@@ -1,4 +1,5 @@
-//! Who started a process: the module, the service manager, root, or another user.
+//! Decides whether a process counts as the module's application. The answer depends on who started
+//! the process: the module, the service manager, root or another user.
 
 use std::{collections::BTreeSet, fs, io};
 
@@ -6,10 +7,10 @@ use havre_runtime::system::probe::processes::ProcessOrigin;
 
 use crate::process::script::ScriptProcesses;
 
-/// Control groups of services of the machine; users' sessions are elsewhere (systemd.special(7)).
+/// The cgroup of system services. User sessions are in another slice (systemd.special(7)).
 const SERVICES: &str = "/system.slice/";
 
-/// Those of `found` that count as the application.
+/// Returns the processes in `found` that count as the application.
 pub(super) fn own(
     origin: &ProcessOrigin,
     account: Option<&ScriptProcesses>,
@@ -29,7 +30,8 @@ fn is_service(pid: u32) -> bool {
     paths.any(|path| path.starts_with(SERVICES))
 }
 
-/// Whether root started it: a program that takes root's rights for a user is the user's.
+/// Returns whether root started the process. Returns `false` if another user started a set-user-id
+/// program.
 fn is_roots(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let users = status.lines().find_map(|line| line.strip_prefix("Uid:"));

@@ -1,7 +1,8 @@
-//! Which processes run, and when one of them ends.
+//! Finds running processes by name and command line, and detects when they exit.
 //!
-//! `/proc` says what runs; a pidfd of each process found says at once when it ends (pidfd_open(2)),
-//! whoever its parent is. Expressions are the `regex` crate's: matched in linear time.
+//! `/proc` lists the running processes. A pidfd (pidfd_open(2)) reports a process's exit
+//! immediately, even if the daemon is not its parent. Patterns use the `regex` crate, which matches
+//! in linear time.
 
 use std::{fs, io};
 
@@ -16,12 +17,12 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use super::home;
 use crate::process::{script::ScriptProcesses, waker::awaitable};
 
-/// Length to which the kernel cuts the name of a command.
+/// The length to which the kernel truncates a command name.
 const NAME_BYTES: usize = 15;
-/// Bytes of a command line that are matched.
+/// The maximum number of bytes of a command line that are matched.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// Which processes are meant.
+/// A pattern that selects processes.
 #[derive(Debug, Clone)]
 pub(super) struct ProcessPattern {
     name: Vec<u8>,
@@ -30,7 +31,7 @@ pub(super) struct ProcessPattern {
 }
 
 impl ProcessPattern {
-    /// Compiles the expressions; the error says which is wrong.
+    /// Compiles the regular expressions. The error names the one that is invalid.
     pub(super) fn new(
         name: &str,
         name_regex: Option<&str>,
@@ -55,7 +56,7 @@ impl ProcessPattern {
         }
     }
 
-    /// Whether the process runs and is meant.
+    /// Returns whether the process is running and matches the pattern.
     fn matches(&self, pid: u32) -> bool {
         let Ok(stat) = fs::read(format!("/proc/{pid}/stat")) else { return false };
         let Some((name, state)) = name_and_state(&stat) else { return false };
@@ -66,7 +67,7 @@ impl ProcessPattern {
         command_line(pid).is_ok_and(|line| regex.is_match(&line))
     }
 
-    /// The processes that are meant, without this one.
+    /// Returns the matching processes, except this process.
     fn scan(&self) -> io::Result<Vec<u32>> {
         let own = std::process::id();
         let mut found = Vec::new();
@@ -80,11 +81,11 @@ impl ProcessPattern {
     }
 }
 
-/// Sends a signal to the processes that `<proc name argregex>` would find, but for the caller;
-/// returns their numbers and command lines.
+/// Sends a signal to the processes that a `<proc name argregex>` checker would find. The calling
+/// process is skipped. Returns the PIDs and command lines of those processes.
 ///
 /// # Errors
-/// The expression is wrong, or processes cannot be listed or signalled.
+/// Fails if the expression is invalid, or if processes cannot be listed or signalled.
 pub fn signal(
     name: &str,
     arg_regex: Option<&str>,
@@ -99,15 +100,14 @@ pub fn signal(
     let mut done = Vec::new();
     for number in pattern.scan().map_err(|error| ProbeError::system("/proc", error))? {
         let Some(pid) = i32::try_from(number).ok().and_then(Pid::from_raw) else { continue };
-        // Checked again now that a descriptor is open: the number may have got a new owner
-        // meanwhile.
+        // Check again after opening the pidfd, because the PID may have been reused since the scan.
         let Ok(descriptor) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
         if !pattern.matches(number) {
             continue;
         }
         let line = command_line(number).unwrap_or_default();
         match signal.map_or(Ok(()), |signal| pidfd_send_signal(&descriptor, signal)) {
-            // It has ended by itself.
+            // The process has already exited.
             Err(rustix::io::Errno::SRCH) => {}
             Err(error) => return Err(ProbeError::system(format!("process {number}"), error)),
             Ok(()) => done.push((number, String::from_utf8_lossy(&line).into_owned())),
@@ -116,7 +116,7 @@ pub fn signal(
     Ok(done)
 }
 
-/// The command line of a process, with spaces between its words.
+/// Returns the command line of a process, with spaces between its arguments.
 fn command_line(pid: u32) -> io::Result<Vec<u8>> {
     let mut line = fs::read(format!("/proc/{pid}/cmdline"))?;
     line.truncate(LINE_BYTES_MAX);
@@ -127,8 +127,8 @@ fn command_line(pid: u32) -> io::Result<Vec<u8>> {
     Ok(line)
 }
 
-/// Name of the command and state: `pid (name) S ...`, proc_pid_stat(5). A name may contain
-/// parentheses.
+/// Parses the command name and state from `pid (name) S ...` (proc_pid_stat(5)). The name may
+/// contain parentheses.
 fn name_and_state(stat: &[u8]) -> Option<(&[u8], u8)> {
     let open = stat.iter().position(|byte| *byte == b'(')?;
     let close = stat.iter().rposition(|byte| *byte == b')')?;
@@ -153,7 +153,7 @@ impl ProcessSearch for LinuxProcesses {
         let pid = Pid::from_raw(i32::try_from(pid).ok()?)?;
         let descriptor = match pidfd_open(pid, PidfdFlags::NONBLOCK) {
             Ok(descriptor) => Some(awaitable(descriptor).ok()?),
-            // It has ended since the scan.
+            // The process has exited since the scan.
             Err(rustix::io::Errno::SRCH) => None,
             Err(_) => return None,
         };
@@ -186,7 +186,7 @@ mod tests {
         LinuxProcesses { pattern, origin: ProcessOrigin::new(1), account: None }
     }
 
-    /// A process that is named by its argument.
+    /// Starts a process that can be recognised by its argument.
     fn sleeper(mark: &str) -> Child {
         let script = format!("exec sleep 60.{mark}");
         Command::new("sh").args(["-c", &script]).spawn().expect("sh is installed")
@@ -226,7 +226,7 @@ mod tests {
         until_counted(&pattern, 2);
         let by_regex = ProcessPattern::new("x", Some("^sl.ep$"), Some(&mark)).expect("good");
         assert_eq!(count(&by_regex), Finding::Count(2));
-        // A zombie, for which nobody has waited, does not count.
+        // A zombie does not count.
         sleepers[0].kill().expect("it runs");
         until_counted(&pattern, 1);
         for sleeper in &mut sleepers {
@@ -253,19 +253,19 @@ mod tests {
     }
 
     #[test]
-    fn the_death_of_a_watched_process_is_told() {
+    fn the_exit_of_a_watched_process_is_reported() {
         let mark = mark(2);
         let mut sleeper = sleeper(&mark);
         until_counted(&pattern(&mark), 1);
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let (tell, mut told) = mpsc::unbounded_channel();
-        let report = move |finding| drop(tell.send(finding));
+        let (sender, mut findings) = mpsc::unbounded_channel();
+        let report = move |finding| drop(sender.send(finding));
         let watching = async {
             let watch = tokio::task::spawn_local(watch(anywhere(pattern(&mark)), report));
             let limit = Duration::from_secs(20);
-            let first = timeout(limit, told.recv()).await.expect("in time");
+            let first = timeout(limit, findings.recv()).await.expect("in time");
             sleeper.kill().expect("it runs");
-            let second = timeout(limit, told.recv()).await.expect("in time");
+            let second = timeout(limit, findings.recv()).await.expect("in time");
             watch.abort();
             (first, second)
         };
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_that_is_none_or_too_large_is_refused() {
+    fn an_invalid_or_oversized_expression_is_refused() {
         assert!(ProcessPattern::new("x", Some("("), None).is_err());
         assert!(ProcessPattern::new("x", None, Some("(a{1000}){1000}")).is_err());
     }

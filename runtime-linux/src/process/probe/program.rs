@@ -1,8 +1,9 @@
-//! Programs of checkers and error handlers: bounded in time and in what is kept of their output.
+//! Runs the programs of checkers and error handlers. Limits how long they run and how much of their
+//! output is kept.
 //!
-//! A program has ended when its own process has, whoever still has its output open. The rest of its
-//! process group is killed then, except after a repair that succeeded: that has started the
-//! application, or a part of it.
+//! A program counts as finished when its own process has exited, even if a child process still
+//! holds the output pipe open. The rest of its process group is then killed. The exception is a
+//! repair program that succeeded, because it may have started the application or a part of it.
 
 use std::{
     cell::RefCell,
@@ -31,19 +32,19 @@ use tokio::{
 use super::CheckerKey;
 use crate::process::script::{ModuleScripts, ordinary_command, remedy, written};
 
-/// What is kept of a program's output, for the message; the rest is read and dropped.
+/// The number of output bytes that are kept for the message. The rest is read and discarded.
 const KEPT_BYTES: usize = 512;
 
-/// The programs that run.
+/// The programs that are running.
 #[derive(Debug, Default)]
 pub(super) struct CheckerPrograms {
     groups: RefCell<BTreeMap<CheckerKey, Pid>>,
-    /// The programs that are being started. One whose entry is removed meanwhile is not wanted.
+    /// The programs that are being started. Removing an entry cancels that start.
     starting: RefCell<BTreeMap<CheckerKey, Rc<()>>>,
 }
 
 impl CheckerPrograms {
-    /// Runs a checker's program to its end, to its limit, or until it is killed.
+    /// Runs a checker's program until it exits, exceeds `limit`, or is killed.
     pub(super) async fn run(
         &self,
         asker: CheckerKey,
@@ -61,7 +62,7 @@ impl CheckerPrograms {
         }
     }
 
-    /// Runs a program that repairs, as one of the module's scripts.
+    /// Runs a repair program as one of the module's scripts.
     pub(super) async fn repair(
         &self,
         asker: CheckerKey,
@@ -79,8 +80,9 @@ impl CheckerPrograms {
         }
     }
 
-    /// Starts a program on another thread, because `exec` waits for the disk and for virus
-    /// scanners. That wait says nothing about the application, so the checker's limit excludes it.
+    /// Starts a program on another thread, because `exec` may wait for the disk or a virus scanner.
+    /// That wait says nothing about the application, so it does not count towards the checker's
+    /// time limit.
     async fn start(
         &self,
         asker: CheckerKey,
@@ -96,7 +98,7 @@ impl CheckerPrograms {
         };
         let child = on_a_thread(started).await?;
         if wanted.strong_count() == 0 {
-            // An error means that the group has ended.
+            // An error means that the group has already exited.
             let _ = group_of(&child).map(|group| kill_process_group(group, Signal::KILL));
             return Err(ProbeError::Cancelled);
         }
@@ -111,7 +113,9 @@ impl CheckerPrograms {
         repairs: bool,
     ) -> Finding {
         let group = group_of(&child);
-        let Some(group) = group else { return Finding::Unable("it ended at once".to_owned()) };
+        let Some(group) = group else {
+            return Finding::Unable("the program exited immediately".to_owned());
+        };
         self.groups.borrow_mut().insert(asker, group);
         let mut end = ProgramCleanup { programs: self, asker, group, spares: false };
         let work = ended(&mut child);
@@ -130,17 +134,18 @@ impl CheckerPrograms {
         }
     }
 
-    /// Kills the program of a checker, if it runs.
+    /// Kills the program of a checker, if it is running.
     pub(super) fn kill(&self, asker: CheckerKey) {
         self.starting.borrow_mut().remove(&asker);
         if let Some(group) = self.groups.borrow_mut().remove(&asker) {
-            // An error means that the group has ended.
+            // An error means that the group has already exited.
             let _ = kill_process_group(group, Signal::KILL);
         }
     }
 }
 
-/// Kills what is left of a program when it has ended or nobody waits for it any more.
+/// Kills the rest of a program's process group. This happens when the program has exited, or when
+/// the caller stops waiting for its result.
 struct ProgramCleanup<'p> {
     programs: &'p CheckerPrograms,
     asker: CheckerKey,
@@ -164,7 +169,7 @@ fn group_of(leader: &Child) -> Option<Pid> {
     leader.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw)
 }
 
-/// Waits for the end of a program; also returns the first line of what it printed.
+/// Waits for a program to exit. Returns its status and the first line of its output.
 async fn ended(child: &mut Child) -> io::Result<(process::ExitStatus, String)> {
     let mut output = child.stdout.take();
     let mut kept = Vec::new();
@@ -182,8 +187,8 @@ async fn ended(child: &mut Child) -> io::Result<(process::ExitStatus, String)> {
     Ok((status, text.lines().next().unwrap_or_default().trim().to_owned()))
 }
 
-/// Reads once, and keeps the beginning of the output. Never returns when there is nothing more to
-/// read, because only the program's end counts then.
+/// Reads from the output once, and keeps only the output's first bytes. After the end of the
+/// output, this function never returns, so that the caller waits only for the program's exit.
 async fn read(output: &mut Option<ChildStdout>, kept: &mut Vec<u8>) {
     let Some(open) = output else { return pending().await };
     let mut buffer = [0; 4096];
@@ -235,8 +240,8 @@ mod tests {
         path
     }
 
-    /// Runs it again while another test that is about to start a program has the script open for
-    /// writing too.
+    /// Runs the script, and retries while the script file is busy. The file is busy if another test
+    /// has forked but not yet called exec, and so still has it open for writing.
     async fn run(
         programs: &CheckerPrograms,
         path: &Path,
@@ -277,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_does_not_speak_to_the_service_manager_in_the_daemons_name() {
+    fn a_program_does_not_inherit_the_daemons_notify_socket() {
         let command = place(Path::new("/")).command(Path::new("/check"));
         let hidden =
             |name: &str| command.get_envs().any(|(key, value)| key == name && value.is_none());

@@ -1,8 +1,8 @@
-//! Does a systemd unit run, and when does it end?
+//! Probes whether a systemd unit is running, and detects when it stops.
 //!
-//! `systemctl show` says what systemd thinks; a pidfd of the unit's main process says at once when
-//! that process ends, which is when systemd is asked again. A unit without a main process is only
-//! asked for at each period.
+//! `systemctl show` gives the unit's state. When the unit's main process exits, a pidfd reports
+//! that immediately, and systemd is queried again. A unit without a main process is polled
+//! periodically.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use crate::process::{
     waker::awaitable,
 };
 
-/// How long systemd may take to answer.
+/// The timeout for systemd's reply.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// Pause between two questions while there is no main process to wait for.
+/// The polling interval while there is no main process to wait for.
 const EMPTY_PERIOD: Duration = Duration::from_secs(2);
-/// Time that systemd needs to notice that a process has ended.
+/// The time that systemd needs to notice that a process has exited.
 const SETTLE: Duration = Duration::from_millis(5);
 
-/// What systemd says of a unit.
+/// The state of a unit according to systemd.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ServiceState {
     pub(super) found: Finding,
@@ -32,8 +32,8 @@ pub(super) struct ServiceState {
 pub(super) fn state(name: &str) -> Result<ServiceState, SystemctlError> {
     let what = "--property=LoadState,ActiveState,SubState,MainPID";
     let text = systemctl(&["show", what, "--", name], ANSWER_LIMIT)?;
-    let said = read(&text);
-    said.ok_or_else(|| SystemctlError::NoState(name.to_owned()))
+    let parsed = read(&text);
+    parsed.ok_or_else(|| SystemctlError::NoState(name.to_owned()))
 }
 
 fn read(text: &str) -> Option<ServiceState> {
@@ -47,15 +47,15 @@ fn read(text: &str) -> Option<ServiceState> {
         ("", _) => return None,
         ("active" | "reloading" | "refreshing", _) => Finding::Up,
         (_, "not-found") => Finding::Down("there is no such unit".to_owned()),
-        (_, "masked") => Finding::Down("it is masked: run `systemctl unmask`".to_owned()),
+        (_, "masked") => Finding::Down("the unit is masked: run `systemctl unmask`".to_owned()),
         _ => Finding::Down(format!("{active} ({sub})")),
     };
     Some(ServiceState { found, pid })
 }
 
-/// Reports the state of a unit, at first and when its main process ends.
+/// Reports the state of a unit at the start, and again whenever a change is detected.
 pub(super) async fn watch(name: String, report: impl Fn(Finding)) {
-    let mut told = None;
+    let mut last_reported = None;
     loop {
         let asked = name.clone();
         let Ok(state) = spawn_blocking(move || state(&asked)).await else { return };
@@ -64,8 +64,8 @@ pub(super) async fn watch(name: String, report: impl Fn(Finding)) {
             Err(error) => (Finding::Unable(error.to_string()), None),
         };
         let up = found == Finding::Up;
-        if told.as_ref() != Some(&found) {
-            told = Some(found.clone());
+        if last_reported.as_ref() != Some(&found) {
+            last_reported = Some(found.clone());
             report(found);
         }
         let descriptor = pid
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_of_systemd_become_up_or_down() {
+    fn systemd_states_map_to_up_or_down() {
         let running = "LoadState=loaded\nActiveState=active\nSubState=running\nMainPID=42\n";
         assert_eq!(read(running), Some(ServiceState { found: Finding::Up, pid: Some(42) }));
         let failed = "LoadState=loaded\nActiveState=failed\nSubState=failed\nMainPID=0\n";
@@ -97,6 +97,6 @@ mod tests {
         let absent = "LoadState=not-found\nActiveState=inactive\nSubState=dead\nMainPID=0\n";
         let absent = read(absent).expect("it is understood");
         assert!(matches!(absent.found, Finding::Down(text) if text.contains("no such")));
-        assert_eq!(read(""), None, "who says nothing does not say that it is down");
+        assert_eq!(read(""), None, "empty output does not mean that the unit is down");
     }
 }

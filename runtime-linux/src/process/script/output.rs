@@ -1,8 +1,10 @@
-//! What scripts and the programs they start print, line by line, bounded.
+//! Reads the output of scripts and of the programs that they start, line by line and with a size
+//! limit.
 //!
-//! Each script prints into a named pipe of its own, opened for reading and writing: a program
-//! that outlives a restart of this daemon neither gets an error nor loses its output, and the
-//! next run finds the pipe by its name.
+//! Each script writes to its own named pipe. The script has the pipe open for both reading and
+//! writing, so the pipe always has a reader. A program that keeps running while this daemon
+//! restarts therefore gets no error and loses no output. The next daemon finds the pipe by its
+//! name.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -26,12 +28,12 @@ use rustix::{
 
 use crate::process::waker::Waker;
 
-/// Bytes read from one pipe before the others get their turn.
+/// The maximum number of bytes that are read from one pipe before the others get their turn.
 const DRAIN_BYTES_MAX: usize = 1024 * 1024;
 const SUFFIX: &str = "output";
 
-/// What is in a pipe now, up to `most` bytes. Does not wait for its end: another program may still
-/// have it open.
+/// Reads up to `most` of the bytes that are already in a pipe. Does not wait for the end of the
+/// output, because another program may still have the pipe open.
 pub(crate) fn written(pipe: impl AsFd, most: usize) -> Vec<u8> {
     let mut text = Vec::new();
     let mut buffer = [0; 4096];
@@ -47,7 +49,7 @@ pub(crate) fn written(pipe: impl AsFd, most: usize) -> Vec<u8> {
     text
 }
 
-/// Makes the pipe of a script unless it is there, and returns its path.
+/// Creates the pipe of a script if it does not exist, and returns its path.
 pub(super) fn make_pipe(directory: &Path, script: &str) -> io::Result<PathBuf> {
     let path = directory.join(format!("{script}.{SUFFIX}"));
     match fs::symlink_metadata(&path).map(|about| about.file_type().is_fifo()) {
@@ -60,7 +62,7 @@ pub(super) fn make_pipe(directory: &Path, script: &str) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// The thread that reads what the scripts of all modules print.
+/// The thread that reads the output of all modules' scripts.
 #[derive(Debug)]
 pub struct OutputReader {
     shared: Arc<SharedPipes>,
@@ -73,7 +75,7 @@ struct SharedPipes {
     waker: Waker,
 }
 
-/// Number of the [`ModuleOutput`], and name of the script.
+/// The number of the [`ModuleOutput`], and the name of the script.
 type PipeKey = (u64, String);
 
 #[derive(Debug, Default)]
@@ -87,7 +89,7 @@ impl OutputReader {
     /// Starts the thread.
     ///
     /// # Errors
-    /// The kernel refuses a thread or a descriptor.
+    /// Fails if the thread or a descriptor cannot be created.
     pub fn start() -> io::Result<Arc<Self>> {
         let shared = Arc::new(SharedPipes { pipes: Mutex::default(), waker: Waker::new()? });
         let own = Arc::clone(&shared);
@@ -117,7 +119,8 @@ pub(super) struct ModuleOutput {
 }
 
 impl ModuleOutput {
-    /// Also opens the pipes that an earlier run left, so that what their programs print is read.
+    /// Creates the module's output. Also opens the pipes that an earlier daemon left, so that the
+    /// output of surviving programs is read.
     pub(super) fn new(
         directory: &Path,
         reader: Arc<OutputReader>,
@@ -140,13 +143,13 @@ impl ModuleOutput {
         Ok(output)
     }
 
-    /// Opens the pipe of a script for a process to print into.
+    /// Opens the pipe of a script, for use as the standard output of a new process.
     pub(super) fn open(&self, script: &str) -> io::Result<File> {
         let path = make_pipe(&self.directory, script)?;
         let mut options = OpenOptions::new();
         let both = options.read(true).write(true).open(&path)?;
-        // Open for writing too: a pipe whose last writer has gone would be ready for ever. Opened
-        // before the lock is taken, which the control loop takes too.
+        // Open the read end for writing too, because a pipe without a writer always polls as ready.
+        // Open it before taking the lock, because the control loop needs that lock too.
         let read = options.custom_flags(libc::O_NONBLOCK).open(&path)?;
         let key = (self.number, script.to_owned());
         if let Entry::Vacant(place) = self.reader.shared.lock().open.entry(key) {
@@ -157,8 +160,8 @@ impl ModuleOutput {
         Ok(both)
     }
 
-    /// Passes on everything that has been printed so far, now that a script has ended: also a last
-    /// line without a line end, and how many lines were left out.
+    /// Passes on all remaining output after a script has exited, including an unterminated last
+    /// line. Also reports how many lines were dropped.
     pub(super) fn finish(&self, script: &str) {
         let now = Instant::now();
         let key = (self.number, script.to_owned());
@@ -194,11 +197,12 @@ impl SharedPipes {
             let mut fds: Vec<PollFd<'_>> =
                 open.iter().map(|pipe| PollFd::new(&pipe.read, PollFlags::IN)).collect();
             fds.push(PollFd::new(&self.waker, PollFlags::IN));
-            // An interruption leads to one more look.
+            // An interruption only causes one more iteration.
             let _ = poll(&mut fds, None);
             self.waker.reset();
             let now = Instant::now();
-            // Without the lock: the flood of one module must not hold up the scripts of another.
+            // Read without the lock, so that a flood of output from one module cannot block the
+            // scripts of another module.
             for (pipe, fd) in open.iter().zip(&fds) {
                 if !fd.revents().is_empty() {
                     pipe.drain(now);
@@ -219,7 +223,7 @@ impl Pipe {
         self.text.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Passes on the whole lines that have been printed.
+    /// Passes on the complete lines that are in the pipe.
     fn drain(&self, now: Instant) {
         let mut text = self.text();
         let mut buffer = [0; 16 * 1024];
@@ -229,7 +233,7 @@ impl Pipe {
                 Ok(0) => break,
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                // Nothing is there now.
+                // The pipe is empty for now.
                 Err(_) => break,
             };
             bytes += length;
@@ -263,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_module_prints_holds_up_no_script_of_another() {
+    fn one_modules_output_does_not_block_another_modules_script() {
         let directories = [(), ()].map(|()| tempfile::tempdir().expect("a temporary directory"));
         let [first, second] = directories.each_ref().map(|directory| directory.path().to_owned());
         let reader = OutputReader::start().expect("starts");
@@ -272,7 +276,7 @@ mod tests {
         let released = Mutex::new(released);
         let slow = ScriptLineSink::new(move |_, _| {
             entered.send(()).expect("the test waits");
-            // It ends with the other end of the channel.
+            // Block until the sender is dropped.
             let _ = released.lock().expect("no panic").recv();
         });
         let output = ModuleOutput::new(&first, Arc::clone(&reader), slow).expect("opens");

@@ -1,9 +1,10 @@
-//! Finds and kills the processes that a module's scripts started, however they detached.
+//! Finds and kills the processes that a module's scripts have started, even if they have
+//! daemonised.
 //!
-//! With a version 2 control group (every systemd distribution since 2021) the kernel keeps track,
-//! across restarts of this daemon too. Without it, processes are known by the session that a script
-//! began, by a variable in the environment they were started with, and by their parents; a program
-//! that shakes off all three escapes.
+//! With cgroup v2, the kernel tracks the processes, even across restarts of this daemon. Every
+//! systemd distribution has used cgroup v2 since 2021. Without cgroup v2, a process is recognised
+//! by its script's session, by a variable in its initial environment, or by its parent. If a
+//! process changes all three, it is not found.
 //!
 //! Sources: cgroups(7); Linux 6.1 `Documentation/admin-guide/cgroup-v2.rst`; proc(5).
 
@@ -21,18 +22,18 @@ use tracing::info;
 
 use super::mount::mount_point;
 
-/// Variable by which processes of a module's scripts are known.
+/// The environment variable that identifies the processes of a module's scripts.
 pub(super) const MARKER: &str = "HAVRE_SCRIPTS";
-/// How long killed processes may take to end.
+/// How long killed processes may take to exit.
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(2);
 
-/// Knows which processes a module's scripts have started.
+/// Tracks the processes that a module's scripts have started.
 #[derive(Debug)]
 pub(super) enum ProcessTracker {
-    /// A version 2 control group: the kernel knows its members.
+    /// Tracking by a version 2 control group. The kernel keeps the list of its members.
     Group(PathBuf),
-    /// Sessions, markers and parents, as `/proc` shows them.
+    /// Tracking by the sessions, environment markers and parents that `/proc` shows.
     Sessions { key: String, sessions: Mutex<BTreeSet<i32>> },
 }
 
@@ -52,12 +53,12 @@ impl ProcessTracker {
         Self::Sessions { key: key.to_owned(), sessions: Mutex::default() }
     }
 
-    /// The file into which a new process writes "0" to become a member; `None` without a control
-    /// group.
+    /// Opens the control group's membership file. A new process joins the group by writing "0" to
+    /// this file. Returns `None` if there is no control group.
     pub(super) fn membership(&self) -> io::Result<Option<File>> {
         match self {
             Self::Group(path) => {
-                // Somebody may have tidied the empty group away.
+                // Another process may have removed the group while it was empty.
                 make_group(path)?;
                 OpenOptions::new().write(true).open(path.join("cgroup.procs")).map(Some)
             }
@@ -65,7 +66,7 @@ impl ProcessTracker {
         }
     }
 
-    /// Notes a script that was started as the leader of a session.
+    /// Records a script that was started as a session leader.
     pub(super) fn started(&self, pid: u32) {
         if let Self::Sessions { sessions, .. } = self
             && let Ok(pid) = i32::try_from(pid)
@@ -74,14 +75,15 @@ impl ProcessTracker {
         }
     }
 
-    /// Kills them all and waits for their ends; says how many there were.
+    /// Kills all tracked processes and waits for them to exit. Returns how many there were.
     ///
-    /// A process that waits for a hanging disk ends only with it. Scripts that begin meanwhile,
-    /// such as `stop_prim force`, are left alone.
+    /// If a process is blocked on a hung disk, it exits only when the disk responds. New scripts,
+    /// such as `stop_prim force`, may start during that wait. They are not killed.
     pub(super) fn kill(&self) -> io::Result<u32> {
         let begun = Instant::now();
         let mut killed: BTreeSet<i32> = BTreeSet::new();
-        // A process may be born while the others are listed, but not to one that has its signal.
+        // Repeat, because a process may fork while the list is being read. A process that has
+        // received SIGKILL can no longer fork.
         while let living = self.living()?
             && !living.is_subset(&killed)
             && begun.elapsed() <= DEATH_LIMIT
@@ -90,7 +92,7 @@ impl ProcessTracker {
                 let _ = fs::write(path.join("cgroup.kill"), "1");
             }
             for pid in living.iter().copied().filter_map(Pid::from_raw) {
-                // It may have ended since it was listed.
+                // The process may have exited since it was listed.
                 let _ = kill_process(pid, Signal::KILL);
             }
             killed.extend(living);
@@ -99,7 +101,8 @@ impl ProcessTracker {
         loop {
             killed.retain(|pid| ProcessStatus::read(*pid).is_some_and(|process| !process.ended));
             if begun.elapsed() > DEATH_LIMIT {
-                let text = format!("processes {killed:?} cannot be killed: look with `ps -l`");
+                let text =
+                    format!("processes {killed:?} cannot be killed: inspect them with `ps -l`");
                 return Err(io::Error::other(text));
             } else if killed.is_empty() {
                 return Ok(count);
@@ -108,7 +111,7 @@ impl ProcessTracker {
         }
     }
 
-    /// The processes that are known; some of them may have ended.
+    /// Returns the tracked processes. Some of them may have exited.
     pub(super) fn listed(&self) -> io::Result<BTreeSet<i32>> {
         match self {
             Self::Group(path) => counted(path),
@@ -126,16 +129,16 @@ impl ProcessTracker {
         }
     }
 
-    /// Removes the control group if nothing runs in it.
+    /// Removes the control group if it is empty.
     pub(super) fn release(&self) {
         if let Self::Group(path) = self {
-            // Refused by the kernel while it has members, which is what is wanted.
+            // The kernel refuses this while the group has members, which is the intended behaviour.
             let _ = fs::remove_dir(path);
         }
     }
 }
 
-/// The control group of this process.
+/// Returns the control group of this process.
 fn own_group() -> io::Result<PathBuf> {
     let missing = || io::Error::other("no version 2 control groups are mounted");
     let mount = mount_point(|line| line.contains(" - cgroup2 ")).ok_or_else(missing)?;
@@ -151,7 +154,7 @@ fn make_group(path: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// The members of a group that have not ended.
+/// Returns the members of a group that have not exited.
 fn members(path: &Path) -> io::Result<BTreeSet<i32>> {
     let mut members = counted(path)?;
     members.retain(|pid| !ProcessStatus::read(*pid).is_none_or(|process| process.ended));
@@ -160,7 +163,7 @@ fn members(path: &Path) -> io::Result<BTreeSet<i32>> {
 
 fn counted(path: &Path) -> io::Result<BTreeSet<i32>> {
     match fs::read_to_string(path.join("cgroup.procs")) {
-        // Zero stands for processes of other process namespaces, which are not ours.
+        // Skip zeros, which stand for processes in other PID namespaces.
         Ok(text) => {
             Ok(text.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 0).collect())
         }
@@ -169,7 +172,7 @@ fn counted(path: &Path) -> io::Result<BTreeSet<i32>> {
     }
 }
 
-/// What `/proc/PID/stat` says.
+/// The fields of `/proc/PID/stat` that are needed here.
 struct ProcessStatus {
     ended: bool,
     parent: i32,
@@ -179,7 +182,7 @@ struct ProcessStatus {
 impl ProcessStatus {
     fn read(pid: i32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The name, in parentheses, may hold any character.
+        // The name, in parentheses, may contain any character.
         let (_, rest) = stat.rsplit_once(')')?;
         let mut fields = rest.split_ascii_whitespace();
         let ended = matches!(fields.next()?, "Z" | "X");
@@ -211,7 +214,7 @@ fn of_sessions(key: &str, sessions: &BTreeSet<i32>) -> io::Result<BTreeSet<i32>>
         .filter(|(pid, p)| *pid != own && (sessions.contains(&p.session) || marked(*pid)))
         .map(|(pid, _)| *pid)
         .collect();
-    // Children of members are members; each pass goes one generation further.
+    // Add descendants too, one generation in each pass.
     loop {
         let before = found.len();
         let children = all.iter().filter(|(_, p)| found.contains(&p.parent)).map(|(pid, _)| *pid);

@@ -1,8 +1,8 @@
 //! Starts a script within its time limit.
 //!
-//! Finding and executing a script needs the disk of the state directory and the consent of a virus
-//! scanner, and either may hang. A thread of its own waits for them, so that the script's limit and
-//! a forced stop apply from the beginning. A start that was given up does not take place later.
+//! Even the start of a script can hang, on the disk of the state directory or in a virus scanner. A
+//! separate thread therefore starts the script. That way the script's time limit applies from the
+//! beginning, and so does a forced stop. If the start is abandoned, the script does not run later.
 
 use std::{
     path::Path,
@@ -21,11 +21,11 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::{ModuleScripts, remedy};
 
-/// How often a start that hangs is checked against its limit.
+/// While a start hangs, the time limit is checked at this interval.
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
 impl ModuleScripts {
-    /// Returns the running script, or the reason why there is none.
+    /// Returns the running script, or the reason why it was not started.
     pub(super) fn start(&self, call: &ScriptCall, path: &Path) -> Result<Child, ScriptEnd> {
         let (begun, kills) = (Instant::now(), self.kills.load(Ordering::Relaxed));
         // The channel has no buffer, so exactly one side is responsible for the child.
@@ -37,7 +37,8 @@ impl ModuleScripts {
             let spawned = scripts.spawn(&own_call, &own_path, &waiter);
             drop(scripts);
             if let Err(SendError(Ok(mut unwanted))) = sender.send(spawned) {
-                // No grace: it was given up long ago, and the module may be in another state now.
+                // Kill without a grace period, because the module may have changed state since the
+                // start was abandoned.
                 let _ = kill_process_group(Pid::from_child(&unwanted), Signal::KILL);
                 let _ = unwanted.wait();
             }
@@ -59,7 +60,8 @@ impl ModuleScripts {
         }
     }
 
-    /// May block for any time. `waiter` is gone once the caller has given up.
+    /// Spawns the script. This call may block indefinitely. If the caller gives up waiting,
+    /// `waiter` has no strong references left.
     fn spawn(&self, call: &ScriptCall, path: &Path, waiter: &Weak<()>) -> Result<Child, ScriptEnd> {
         if !path.exists() {
             return Err(ScriptEnd::Absent);

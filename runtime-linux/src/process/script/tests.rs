@@ -1,4 +1,4 @@
-//! Scripts run, print, hang and fail as real processes.
+//! Tests with real scripts that print, hang and fail.
 
 use std::{
     os::unix::fs::PermissionsExt,
@@ -61,7 +61,8 @@ impl Module {
         let begun = Instant::now();
         loop {
             let end = self.scripts.run(&call(ScriptName::StartPrim, limit));
-            // Another test that was about to start a program had the script open for writing too.
+            // Retry if the script was busy. Another test may have had it open for writing, between
+            // a fork and an exec.
             let busy =
                 matches!(&end, ScriptEnd::NotStarted(text) if text.contains("being written"));
             if !busy || begun.elapsed() > Duration::from_secs(10) {
@@ -107,7 +108,7 @@ fn a_script_finds_the_commands_where_safekit_has_them() {
     assert_eq!(module.run(None), ScriptEnd::Exited(0));
     let program = std::env::current_exe().expect("this test").display().to_string();
     assert_eq!(module.lines(), [program.clone(), program]);
-    // A newer program takes the place of an older one.
+    // A link to an older program is replaced.
     let link = module.scripts.place.safe.join("safekit");
     fs::remove_file(&link).expect("removed");
     std::os::unix::fs::symlink("/old/havre", &link).expect("linked");
@@ -117,7 +118,7 @@ fn a_script_finds_the_commands_where_safekit_has_them() {
 }
 
 #[test]
-fn a_missing_script_is_absent_and_a_useless_one_says_what_to_do() {
+fn a_missing_script_is_absent_and_an_unrunnable_one_gives_the_remedy() {
     let module = Module::new("#!/no/such/interpreter\n");
     let end = module.scripts.run(&call(ScriptName::StopPrim, None));
     assert_eq!(end, ScriptEnd::Absent);
@@ -133,7 +134,7 @@ fn a_missing_script_is_absent_and_a_useless_one_says_what_to_do() {
 }
 
 #[test]
-fn a_script_on_a_mount_without_programs_names_the_mount() {
+fn a_script_on_a_noexec_mount_names_the_mount() {
     need::root();
     let module = Module::new("");
     let bin = module.scripts.place.user_bin.clone();
@@ -210,7 +211,7 @@ fn a_program_left_in_the_background_lives_until_the_scripts_are_killed() {
 }
 
 #[test]
-fn without_control_groups_such_a_program_is_found_all_the_same() {
+fn a_background_program_is_found_without_control_groups_too() {
     let mut module = Module::new(DAEMON);
     module.scripts.tracker.release();
     module.scripts.tracker = Arc::new(ProcessTracker::without_group(&key(&module.scripts.place)));
@@ -256,7 +257,7 @@ fn output_of_a_program_that_outlived_the_daemon_is_read_by_the_next_run() {
     again.kill().expect("nothing is left");
 }
 
-/// Stands for `systemctl VERB NAME` and `service NAME VERB`: a service runs while its file exists.
+/// A mock of `systemctl VERB NAME` and `service NAME VERB`. A service runs while its file exists.
 const SERVICE_MANAGER: &str = "#!/bin/sh\n\
     for word in \"$@\"; do\n\
     case $word in start|stop|status|is-active) verb=$word ;; -*) ;; *) name=$word ;; esac\n\
@@ -301,7 +302,7 @@ fn generic_modules_notice_a_dead_service_and_restart_only_those_that_are_meant()
     }
 }
 
-/// Stands for systemd: the state of each service is in a file of its name.
+/// A mock of systemd. It keeps the state of each service in a file named after the service.
 const SYSTEMD: &str = "#!/bin/sh\n\
     for name in \"$@\"; do :; done\ncd \"$RUNNING\" || exit 9\n\
     [ \"$(cat \"$name\" 2>/dev/null)\" != silent ] || exec sleep 60\n\
@@ -314,14 +315,14 @@ const SYSTEMD: &str = "#!/bin/sh\n\
     esac\n";
 
 #[test]
-fn generic_modules_end_services_that_start_or_may_start_and_name_those_that_start_at_boot() {
+fn generic_modules_stop_starting_or_triggered_services_and_name_those_enabled_at_boot() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let program = directory.path().join("systemctl");
     fs::write(&program, SYSTEMD).expect("written");
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("our own");
     let path = format!("{}:{}", directory.path().display(), std::env::var("PATH").expect("a path"));
-    // A machine with systemd, as scripts see it.
+    // Make the scripts believe that the machine runs systemd.
     let machine = "mount -t tmpfs none /run && mkdir -p /run/systemd/system && exec \"$@\"";
     for module in ["mirror", "farm"] {
         let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules").join(module);
@@ -331,37 +332,37 @@ fn generic_modules_end_services_that_start_or_may_start_and_name_those_that_star
             command.env("PATH", &path).env("RUNNING", directory.path()).env("SERVICES", services);
             let done = command.env("ANSWER_LIMIT_S", "1").env("STOP_LIMIT_S", "1").output();
             let done = done.expect("the script runs");
-            let said = [done.stdout, done.stderr].concat();
-            (done.status.success(), String::from_utf8_lossy(&said).into_owned())
+            let printed = [done.stdout, done.stderr].concat();
+            (done.status.success(), String::from_utf8_lossy(&printed).into_owned())
         };
         let state = |name: &str| fs::read_to_string(directory.path().join(name));
         let all = [("starts", "activating"), ("boots", "active"), ("waits", "inactive")];
         for (name, state) in all.into_iter().chain([("waits.socket", "active")]) {
             fs::write(directory.path().join(name), format!("{state}\n")).expect("written");
         }
-        let (ok, said) = prestart("starts, boots, waits");
-        assert!(ok, "{said}");
+        let (ok, printed) = prestart("starts, boots, waits");
+        assert!(ok, "{printed}");
         for name in ["starts", "boots", "waits", "waits.socket"] {
-            assert_eq!(state(name).expect("it is there"), "inactive\n", "{name}: {said}");
+            assert_eq!(state(name).expect("it is there"), "inactive\n", "{name}: {printed}");
         }
-        assert!(said.contains("systemctl disable boots"), "{said}");
-        assert!(!said.contains("disable starts"), "{said}");
+        assert!(printed.contains("systemctl disable boots"), "{printed}");
+        assert!(!printed.contains("disable starts"), "{printed}");
 
         fs::write(directory.path().join("mute"), "silent").expect("written");
-        let (ok, said) = prestart("mute");
-        assert!(!ok && said.contains("the service manager does not answer"), "{said}");
+        let (ok, printed) = prestart("mute");
+        assert!(!ok && printed.contains("the service manager does not answer"), "{printed}");
     }
 }
 
-/// Makes every `open` and `exec` of a file wait until this is dropped, as a virus scanner that
-/// hangs does. It is a write lease, see fcntl(2).
+/// Acts like a hung virus scanner: every `open` and `exec` of a file blocks until this value is
+/// dropped. It uses a write lease; see fcntl(2).
 pub(crate) struct BlockedFile(File);
 
 impl BlockedFile {
     pub(crate) fn new(path: &Path) -> Self {
         let blocked = Self(File::open(path).expect("it exists"));
         let begun = Instant::now();
-        // Another test that is about to start a program may have the file open too.
+        // Retry, because another test that is between fork and exec may have the file open.
         while !blocked.control(libc::F_SETLEASE, libc::F_WRLCK) {
             assert!(begun.elapsed() < Duration::from_secs(10), "{}", io::Error::last_os_error());
         }
@@ -370,7 +371,7 @@ impl BlockedFile {
     }
 
     fn control(&self, command: i32, value: i32) -> bool {
-        // SAFETY: the descriptor is open, and the commands used here take a number.
+        // SAFETY: the descriptor is open, and the commands used here take an integer.
         unsafe { libc::fcntl(std::os::fd::AsRawFd::as_raw_fd(&self.0), command, value) == 0 }
     }
 }

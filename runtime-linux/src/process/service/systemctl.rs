@@ -11,10 +11,10 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::process::script::wait;
 
-/// Bytes that are read of an answer.
+/// The maximum number of output bytes that are read.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
-/// Why `systemctl` has given no usable answer. `command` is the command line, or its first word.
+/// Why `systemctl` gave no usable output. `command` is the command line, or just the program name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SystemctlError {
     #[error("{command}: {error}")]
@@ -23,38 +23,38 @@ pub(crate) enum SystemctlError {
     TimedOut { command: String, limit: Duration },
     #[error("{command}: {complaint}")]
     Failed { command: String, complaint: String },
-    #[error("systemctl show {0} says nothing of its state")]
+    #[error("systemctl show {0} reports no state")]
     NoState(String),
 }
 
-/// Runs `systemctl` with these words; returns what it prints. Blocks, for `limit` at most.
+/// Runs `systemctl` with these arguments, and returns its output. Blocks for at most `limit`.
 ///
 /// # Errors
-/// It cannot be run, fails, or does not end in time; the text says which.
-pub(crate) fn systemctl(words: &[&str], limit: Duration) -> Result<String, SystemctlError> {
-    answer("systemctl", words, limit)
+/// Fails if the program cannot be started, exits with an error, or times out.
+pub(crate) fn systemctl(arguments: &[&str], limit: Duration) -> Result<String, SystemctlError> {
+    answer("systemctl", arguments, limit)
 }
 
-/// As [`systemctl`], of any program.
+/// Like [`systemctl`], but for any program.
 pub(crate) fn answer(
     program: &str,
-    words: &[&str],
+    arguments: &[&str],
     limit: Duration,
 ) -> Result<String, SystemctlError> {
-    let command_line = || format!("{program} {}", words.join(" "));
+    let command_line = || format!("{program} {}", arguments.join(" "));
     let failed = |error| SystemctlError::Start { command: program.to_owned(), error };
-    // In memory and not in pipes: a full pipe would hold the program up for ever.
+    // Use memory files rather than pipes, because a full pipe would block the program for ever.
     let memory = || Ok(File::from(memfd_create("answer", MemfdFlags::CLOEXEC)?));
     let (output, complaints) = (memory().map_err(failed)?, memory().map_err(failed)?);
     let mut command = Command::new(program);
-    command.args(words).stdin(Stdio::null());
+    command.args(arguments).stdin(Stdio::null());
     command.stdout(output.try_clone().map_err(failed)?);
     command.stderr(complaints.try_clone().map_err(failed)?);
     let mut child = command.spawn().map_err(failed)?;
     let ended = wait(&mut child, Some(limit))
         .map_err(|error| SystemctlError::Start { command: command_line(), error })?;
     let Some(status) = ended else {
-        // It may have ended meanwhile.
+        // The program may have exited in the meantime.
         let _ = child.kill();
         let _ = child.wait();
         return Err(SystemctlError::TimedOut { command: command_line(), limit });
@@ -69,7 +69,7 @@ pub(crate) fn answer(
 
 fn text_in(mut memory: File) -> String {
     let mut text = Vec::new();
-    // What was written is in memory: reading it back does not fail.
+    // The output is in memory, so reading it back cannot fail.
     let _ = memory.rewind().and_then(|()| memory.take(ANSWER_BYTES_MAX).read_to_end(&mut text));
     String::from_utf8_lossy(&text).into_owned()
 }
@@ -79,14 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_answer_is_cut_and_holds_nobody_up() {
-        let words = ["-c", "yes | head -c 300000"];
-        let text = answer("sh", &words, Duration::from_secs(20)).expect("it ends");
+    fn long_output_is_truncated_and_does_not_block() {
+        let arguments = ["-c", "yes | head -c 300000"];
+        let text = answer("sh", &arguments, Duration::from_secs(20)).expect("it ends");
         assert_eq!(text.len() as u64, ANSWER_BYTES_MAX);
     }
 
     #[test]
-    fn a_program_that_fails_is_quoted() {
+    fn the_error_output_of_a_failed_program_is_quoted() {
         let text = answer("sh", &["-c", "echo no such unit >&2; false"], Duration::from_secs(20));
         assert!(text.expect_err("it fails").to_string().ends_with(": no such unit"));
     }

@@ -1,5 +1,5 @@
-//! Services that scripts start through the service manager: they run as its children, so that
-//! killing what the scripts started does not reach them.
+//! Kills the services that a module's scripts have started through systemd. Services run as
+//! children of systemd, so killing the scripts' own processes does not reach them.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -7,24 +7,24 @@ use tracing::warn;
 
 use crate::process::service::systemctl;
 
-/// Exists while systemd is the service manager (sd_booted(3)).
+/// This directory exists if systemd is the service manager (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";
-/// How long the service manager may take to accept an order.
+/// How long the service manager may take to accept a command.
 const COMMAND_LIMIT: Duration = Duration::from_secs(2);
-/// Where control groups are; version 2 may have a folder of its own there.
+/// The mount point of the control groups. Version 2 may be in a subdirectory of it.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// Kills services. This takes seconds if the service manager is slow.
+/// Kills the services. This takes seconds if the service manager is slow.
 pub(crate) fn kill(services: &[String]) {
     if services.is_empty() || !Path::new(SYSTEMD).exists() {
         return;
     }
-    // Stopping them first keeps the service manager from starting them again.
+    // Stop them first, so that the service manager does not restart them after the kill.
     for verb in [["--no-block", "stop"], ["--signal=SIGKILL", "kill"]] {
         let names = services.iter().map(String::as_str);
-        let words: Vec<&str> = verb.into_iter().chain(["--"]).chain(names).collect();
-        if let Err(error) = systemctl(&words, COMMAND_LIMIT) {
-            warn!(%error, "a service may still run");
+        let arguments: Vec<&str> = verb.into_iter().chain(["--"]).chain(names).collect();
+        if let Err(error) = systemctl(&arguments, COMMAND_LIMIT) {
+            warn!(%error, "cannot stop the services with systemctl: a service may still run");
             kill_groups(Path::new(GROUPS), services);
         }
     }
@@ -40,10 +40,11 @@ fn kill_groups(place: &Path, services: &[String]) {
         let (name, path) = (entry.file_name(), entry.path());
         let name = name.to_str().unwrap_or_default();
         if is_meant(name) {
-            // The service may have ended meanwhile.
+            // The service may have exited in the meantime.
             let _ = fs::write(path.join("cgroup.kill"), "1");
         } else if name.ends_with(".slice") || name == "unified" {
-            // Containers may have services of the same name, but their groups are no slices.
+            // Descend only into slices, because a container's group may hold an unrelated service
+            // with the same name.
             kill_groups(&path, services);
         }
     }

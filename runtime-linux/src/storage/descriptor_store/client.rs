@@ -1,4 +1,5 @@
-//! The daemon's side of the connection to its holder.
+//! The daemon's client for the descriptor store, the process that keeps mounts alive while the
+//! daemon restarts.
 
 use std::{
     io,
@@ -21,26 +22,26 @@ use rustix::{
 use super::message::{DescriptorStoreMessage, DescriptorStoreMessageKind, receive, send};
 use crate::fuse::{DescriptorKeeper, SessionDescriptors};
 
-/// Packets in a backlog after which the holder is asked to read it.
+/// When this many packets are queued in the backlog, the daemon asks the store to read them.
 const BACKLOG_MAX: u32 = 64;
 
-/// Longest wait for a holder, which answers at once unless it is stopped.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// The same limit while applications wait.
+/// The timeout for a reply. The store replies immediately unless its process is suspended.
+const REPLY_LIMIT: Duration = Duration::from_secs(5);
+/// The shorter reply timeout that applies while applications are blocked.
 const BUSY_LIMIT: Duration = Duration::from_millis(500);
-/// Pause before a holder that did not answer is asked again.
+/// How long to wait before contacting an unresponsive store again.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 
-/// What a holder kept of a mount.
+/// The descriptors of one mount, as fetched from the store.
 #[derive(Debug)]
 pub struct HeldSession {
-    /// The session's descriptors: for [`Session::resume`](crate::fuse::FuseSession::resume).
+    /// The descriptors to pass to [`FuseSession::resume`](crate::fuse::FuseSession::resume).
     pub parts: SessionDescriptors<OwnedFd>,
-    /// Files without a name that applications may still use.
+    /// Unlinked files that applications may still have open.
     pub orphans: Vec<(u64, OwnedFd)>,
 }
 
-/// A connection to a holder.
+/// A connection to the descriptor store.
 #[derive(Debug)]
 pub struct DescriptorStoreClient {
     socket: OwnedFd,
@@ -48,20 +49,21 @@ pub struct DescriptorStoreClient {
 }
 
 impl DescriptorStoreClient {
-    /// Connects to the holder that listens at `path`.
+    /// Connects to the store that listens at `path`.
     ///
     /// # Errors
-    /// `NotFound` or `ConnectionRefused`: no holder runs; start one. `TimedOut`, here and later: it
-    /// does not answer, and this connection can no longer be used.
+    /// Returns `NotFound` or `ConnectionRefused` if no store is running, in which case the caller
+    /// should start one. This method and all others return `TimedOut` if the store does not
+    /// respond. The connection is unusable after a timeout.
     pub fn connect(path: &Path) -> io::Result<Self> {
-        Self::connect_within(path, ANSWER_LIMIT)
+        Self::connect_within(path, REPLY_LIMIT)
     }
 
     fn connect_within(path: &Path, limit: Duration) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC;
         let socket =
             rustix::net::socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-        // Connecting waits too, if the queue of a holder that accepts nobody is full.
+        // `connect` can block too, if the store accepts nothing and its listen queue is full.
         for direction in [Timeout::Send, Timeout::Recv] {
             set_socket_timeout(&socket, direction, Some(limit))?;
         }
@@ -71,38 +73,46 @@ impl DescriptorStoreClient {
         Ok(client)
     }
 
-    /// The holder's process; `None`: it cannot be seen from here.
+    /// Returns the store's PID, or `None` if the PID is not visible from this process.
     pub fn pid(&self) -> Option<u32> {
-        let descriptor_store = rustix::net::sockopt::socket_peercred(&self.socket).ok()?;
-        u32::try_from(descriptor_store.pid.as_raw_nonzero().get()).ok()
+        let peer = rustix::net::sockopt::socket_peercred(&self.socket).ok()?;
+        u32::try_from(peer.pid.as_raw_nonzero().get()).ok()
     }
 
-    /// Has the holder keep a session of the mount over `directory`, in place of what it had. The
-    /// keeper that comes back is for [`Session::set_keeper`](crate::fuse::FuseSession::set_keeper).
+    /// Stores the session descriptors of the mount over `directory`, replacing any earlier ones.
+    /// Pass the result to [`FuseSession::set_keeper`](crate::fuse::FuseSession::set_keeper).
     ///
     /// # Errors
-    /// If the holder is gone.
+    /// Fails if the store has exited.
     pub fn hold(
         &self,
         directory: &Path,
         parts: &SessionDescriptors<OwnedFd>,
     ) -> io::Result<StoredDescriptors> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let (mine, its) =
+        let (daemon_end, store_end) =
             rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
         let name = directory.as_os_str().as_bytes();
         let descriptors =
-            [parts.device.as_fd(), parts.directory.as_fd(), parts.table.as_fd(), its.as_fd()];
+            [parts.device.as_fd(), parts.directory.as_fd(), parts.table.as_fd(), store_end.as_fd()];
         self.ask(DescriptorStoreMessageKind::Hold, name, &descriptors)?;
         self.wait_done()?;
         let (path, name) = (self.path.clone(), name.to_vec());
-        Ok(StoredDescriptors { path, control: None, ask_at: None, backlog: mine, name, unread: 0 })
+        Ok(StoredDescriptors {
+            path,
+            control: None,
+            retry_at: None,
+            backlog: daemon_end,
+            name,
+            unread: 0,
+        })
     }
 
-    /// Fetches what the holder keeps of the mount over `directory`; it goes on keeping it.
+    /// Fetches the stored descriptors of the mount over `directory`. The store keeps its own
+    /// copies.
     ///
     /// # Errors
-    /// If the holder is gone.
+    /// Fails if the store has exited.
     pub fn fetch(&self, directory: &Path) -> io::Result<Option<HeldSession>> {
         self.ask(DescriptorStoreMessageKind::Fetch, directory.as_os_str().as_bytes(), &[])?;
         let mut parts = None;
@@ -126,10 +136,10 @@ impl DescriptorStoreClient {
         }
     }
 
-    /// The directories whose mounts the holder keeps.
+    /// Returns the directories whose mounts the store keeps.
     ///
     /// # Errors
-    /// If the holder is gone.
+    /// Fails if the store has exited.
     pub fn directories(&self) -> io::Result<Vec<PathBuf>> {
         self.ask(DescriptorStoreMessageKind::Names, &[], &[])?;
         let mut found = Vec::new();
@@ -142,19 +152,20 @@ impl DescriptorStoreClient {
         }
     }
 
-    /// Has the holder let go of the mount over `directory`: call it after a clean unmount.
+    /// Asks the store to close its descriptors of the mount over `directory`. Call this after a
+    /// clean unmount.
     ///
     /// # Errors
-    /// If the holder is gone.
+    /// Fails if the store has exited.
     pub fn release(&self, directory: &Path) -> io::Result<()> {
         self.ask(DescriptorStoreMessageKind::Drop, directory.as_os_str().as_bytes(), &[])?;
         self.wait_done()
     }
 
-    /// Has the holder unmount what it keeps and exit.
+    /// Asks the store to unmount all its mounts and exit.
     ///
     /// # Errors
-    /// If the holder is gone already.
+    /// Fails if the store has already exited.
     pub fn stop(&self) -> io::Result<()> {
         self.ask(DescriptorStoreMessageKind::Stop, &[], &[])?;
         self.wait_done()
@@ -183,9 +194,9 @@ impl DescriptorStoreClient {
         if error != Errno::AGAIN {
             return error.into();
         }
-        // A late answer would be taken for the answer to the next question.
+        // Shut the socket down, because a late reply would be mistaken for the next reply.
         let _ = rustix::net::shutdown(&self.socket, Shutdown::Both);
-        io::Error::new(io::ErrorKind::TimedOut, "it does not answer")
+        io::Error::new(io::ErrorKind::TimedOut, "the descriptor store does not respond")
     }
 
     fn wait_done(&self) -> io::Result<()> {
@@ -193,24 +204,25 @@ impl DescriptorStoreClient {
     }
 }
 
-/// Tells a holder which files must outlive the daemon.
+/// Sends file descriptors to the store, so that the files stay open if the daemon exits.
 ///
-/// It writes into a socket whose other end only the holder has and which the holder does not read
-/// until asked: that costs no wake-up, and what is queued there survives the daemon.
+/// The descriptors are queued on a socket called the backlog. Only the store has the other end of
+/// this socket. The store reads the backlog only on request, so sending does not wake the store.
+/// Queued descriptors stay open even if the daemon exits.
 #[derive(Debug)]
 pub struct StoredDescriptors {
     path: PathBuf,
     control: Option<DescriptorStoreClient>,
-    /// When to ask a holder again that did not answer.
-    ask_at: Option<Instant>,
+    /// When to contact the store again after it failed to respond.
+    retry_at: Option<Instant>,
     backlog: OwnedFd,
     name: Vec<u8>,
-    /// Upper bound of the packets in the backlog.
+    /// An upper bound on the number of packets in the backlog.
     unread: u32,
 }
 
 impl StoredDescriptors {
-    fn tell(
+    fn enqueue(
         &mut self,
         kind: DescriptorStoreMessageKind,
         node: u64,
@@ -226,10 +238,14 @@ impl StoredDescriptors {
             sent = send(&self.backlog, kind, node, &[], descriptors);
         }
         match sent {
-            // The warning was given when the holder did not answer.
-            Err(Errno::AGAIN) if self.ask_at.is_some() => {}
+            // A warning was already logged when the store failed to respond.
+            Err(Errno::AGAIN) if self.retry_at.is_some() => {}
             Err(error) => {
-                tracing::warn!(node, %error, "the holder does not take a file's descriptor");
+                tracing::warn!(
+                    node,
+                    %error,
+                    "cannot send a file's descriptor to the descriptor store"
+                );
             }
             Ok(()) => {}
         }
@@ -248,25 +264,27 @@ impl StoredDescriptors {
 
 impl DescriptorKeeper for StoredDescriptors {
     fn keep(&mut self, node: u64, descriptor: BorrowedFd<'_>) {
-        self.tell(DescriptorStoreMessageKind::Keep, node, &[descriptor]);
+        self.enqueue(DescriptorStoreMessageKind::Keep, node, &[descriptor]);
     }
 
     fn release(&mut self, node: u64) {
-        self.tell(DescriptorStoreMessageKind::Release, node, &[]);
+        self.enqueue(DescriptorStoreMessageKind::Release, node, &[]);
     }
 
-    /// Applications wait meanwhile, so a holder that does not answer is left alone for a while.
-    /// What it has been told stays in the backlog.
+    /// Asks the store to read the backlog. Applications are blocked during this call. So if the
+    /// store does not respond, it is not contacted again for a while, and the messages stay in the
+    /// backlog.
     fn settle(&mut self) {
         let now = Instant::now();
-        if self.unread == 0 || self.ask_at.is_some_and(|at| now < at) {
+        if self.unread == 0 || self.retry_at.is_some_and(|at| now < at) {
             return;
         }
         match self.purge() {
-            Ok(()) => (self.unread, self.ask_at) = (0, None),
+            Ok(()) => (self.unread, self.retry_at) = (0, None),
             Err(error) => {
-                tracing::warn!(%error, "the holder does not answer: a crash will be seen");
-                self.ask_at = Some(now + RETRY_PERIOD);
+                tracing::warn!(%error, "the descriptor store does not respond: applications will \
+                    notice if the daemon crashes");
+                self.retry_at = Some(now + RETRY_PERIOD);
             }
         }
     }
@@ -274,31 +292,32 @@ impl DescriptorKeeper for StoredDescriptors {
 
 #[cfg(test)]
 mod tests {
-    //! A holder that is stopped.
+    //! Tests with a store that does not respond.
 
     use super::*;
 
     #[test]
-    fn nobody_waits_long_for_a_holder_that_does_not_answer() {
+    fn an_unresponsive_store_does_not_block_callers_for_long() {
         let place = tempfile::tempdir().expect("a directory");
         let path = place.path().join("holder");
-        let _deaf = crate::storage::descriptor_store::listen(&path).expect("listens");
+        let _unresponsive = crate::storage::descriptor_store::listen(&path).expect("listens");
         let limit = Duration::from_millis(50);
         let client =
-            DescriptorStoreClient::connect_within(&path, limit).expect("it is in the queue");
-        let error = client.directories().expect_err("it does not answer");
+            DescriptorStoreClient::connect_within(&path, limit).expect("the connection is queued");
+        let error = client.directories().expect_err("the store does not respond");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        let error = client.directories().expect_err("the answer would be that to the first");
+        let error =
+            client.directories().expect_err("a reply now would belong to the first request");
         assert_ne!(error.kind(), io::ErrorKind::TimedOut);
 
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let (backlog, _its) =
+        let (backlog, _store_end) =
             rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)
                 .expect("a pair");
         let mut keeper = StoredDescriptors {
             path,
             control: None,
-            ask_at: None,
+            retry_at: None,
             backlog,
             name: vec![],
             unread: 0,
@@ -309,6 +328,6 @@ mod tests {
         }
         keeper.settle();
         assert!(begun.elapsed() < 4 * BUSY_LIMIT, "an application waited {:?}", begun.elapsed());
-        assert!(keeper.unread > 0, "the holder is asked again later");
+        assert!(keeper.unread > 0, "the store is asked again later");
     }
 }

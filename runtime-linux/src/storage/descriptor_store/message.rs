@@ -1,4 +1,7 @@
-//! One packet between a daemon and its holder: a kind, a number, a name, and descriptors.
+//! The packets that a daemon and its descriptor store exchange. Each packet has a kind, a number, a
+//! name and descriptors.
+//!
+//! A mount's backlog is a separate socket, which the store reads only on request.
 
 use std::{
     io::{IoSlice, IoSliceMut},
@@ -14,36 +17,36 @@ use rustix::{
     },
 };
 
-/// Descriptors in one packet at most.
+/// The maximum number of descriptors in one packet.
 pub(super) const DESCRIPTORS_MAX: usize = 4;
-/// Longest name (a directory's path), in bytes.
+/// The maximum length of a name (a directory's path), in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 4096;
 const FIXED_BYTES: usize = 9;
 
-/// What a packet means.
+/// The kind of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DescriptorStoreMessageKind {
-    /// To the holder: keep these descriptors of the mount `name`.
+    /// To the store: keep these descriptors of the mount `name`.
     Hold,
-    /// To the holder: send what is kept of the mount `name`.
+    /// To the store: send the descriptors of the mount `name`.
     Fetch,
-    /// To the holder: send the names of all mounts.
+    /// To the store: send the names of all mounts.
     Names,
-    /// To the holder: read the backlog of the mount `name`.
+    /// To the store: read the backlog of the mount `name`.
     Purge,
-    /// To the holder: let go of the mount `name`.
+    /// To the store: close the descriptors of the mount `name`.
     Drop,
-    /// To the holder: unmount everything and exit.
+    /// To the store: unmount everything and exit.
     Stop,
-    /// To the holder, in a backlog: keep the descriptor of file `number`.
+    /// To the store, through a backlog: keep the descriptor of file `number`.
     Keep,
-    /// To the holder, in a backlog: let go of file `number`.
+    /// To the store, through a backlog: close the descriptor of file `number`.
     Release,
-    /// From the holder: a mount's descriptors or name.
+    /// From the store: a mount's descriptors or name.
     Mount,
-    /// From the holder: the descriptor of file `number`.
+    /// From the store: the descriptor of the unlinked file `number`.
     Orphan,
-    /// From the holder: done; nothing more follows.
+    /// From the store: the reply is complete.
     Done,
 }
 
@@ -94,7 +97,7 @@ pub(super) fn send(
     }
 }
 
-/// Receives one packet; `None`: the other side has closed.
+/// Receives one packet. Returns `None` if the other side has closed the connection.
 pub(super) fn receive(socket: impl AsFd) -> Result<Option<DescriptorStoreMessage>, Errno> {
     let mut bytes = vec![0; FIXED_BYTES + NAME_BYTES_MAX];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];

@@ -1,8 +1,9 @@
-//! Has the holder keep the iSCSI port of a block volume while the daemon restarts.
+//! Keeps the listening iSCSI socket of a block volume in the descriptor store while the daemon
+//! restarts.
 //!
-//! An update does not replace the holder, so this uses only messages that every release knows. The
-//! holder never looks at what it keeps, and takes the socket as the descriptors of a mount, under a
-//! name at which nothing is mounted.
+//! A software update does not replace the running store, so this file uses only messages that every
+//! release understands. The socket is therefore stored as a fake mount, under a path where nothing
+//! is mounted. This works because the store never inspects its descriptors.
 
 use std::{
     io,
@@ -17,7 +18,7 @@ use tracing::warn;
 use super::DescriptorStoreClient;
 use crate::fuse::SessionDescriptors;
 
-/// The place of one module's port in a holder.
+/// The descriptor store's entry for one module's iSCSI port.
 #[derive(Debug)]
 pub struct HeldPort {
     descriptor_store: PathBuf,
@@ -25,9 +26,9 @@ pub struct HeldPort {
 }
 
 impl HeldPort {
-    /// `holder` is the holder's socket.
+    /// Creates the entry. `descriptor_store` is the path of the store's socket.
     pub fn new(descriptor_store: &Path, module: &str) -> Self {
-        // No directory can have this name, because the socket is not one.
+        // No real directory can have this path, because one of its parent components is a socket.
         Self {
             descriptor_store: descriptor_store.to_owned(),
             name: descriptor_store.join("iscsi-port").join(module),
@@ -44,7 +45,8 @@ impl HeldPort {
 impl PortKeeper for HeldPort {
     fn keep(&self, listener: &TcpListener) {
         if let Err(error) = self.hold(listener) {
-            warn!(%error, "no holder: the iSCSI port will be free while the daemon restarts");
+            warn!(%error, "cannot reach the descriptor store: the iSCSI port will be unbound \
+                while the daemon restarts");
         }
     }
 
@@ -60,7 +62,7 @@ impl PortKeeper for HeldPort {
         if let Ok(descriptor_store) = DescriptorStoreClient::connect(&self.descriptor_store)
             && let Err(error) = descriptor_store.release(&self.name)
         {
-            warn!(%error, "the holder does not release an iSCSI port");
+            warn!(%error, "the descriptor store did not release an iSCSI port");
         }
     }
 }

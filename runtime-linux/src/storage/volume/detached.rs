@@ -1,6 +1,10 @@
-//! Finds processes that can write to a replicated directory although their paths do not show it.
-//! They use a hard link outside it, or a mount that is not in their list because it was unmounted
-//! lazily or belongs to a namespace that they have left. File handles tell where these lead.
+//! Finds processes that have hidden write access to a replicated directory. The access is hidden
+//! because the paths of their open files do not point into the directory.
+//!
+//! Such a process uses either a hard link outside the directory, or a mount that is missing from
+//! the process's mount table. A mount is missing if it was unmounted lazily, or if the process has
+//! left the mount's namespace. The kernel's file handles identify the files behind those links and
+//! mounts.
 
 use std::{
     collections::BTreeSet,
@@ -24,16 +28,17 @@ use super::{
     ways::{mount_of, mounts, processes},
 };
 
-/// Looks at every process; `go_on` is asked before each.
+/// Scans all other processes. Calls `should_continue` before each process, and stops early if it
+/// returns `false`.
 pub(super) fn look(
     places: &ReplicatedDirectories,
     own: &OwnProcesses,
     mut outside: Option<&mut LinkWatch>,
-    go_on: impl Fn() -> bool,
+    should_continue: impl Fn() -> bool,
 ) -> Vec<ForeignProcess> {
     let device = |root| rustix::fs::fstat(descriptor(root)).ok().map(|it| it.st_dev);
     let devices: BTreeSet<u64> = places.roots().filter_map(device).collect();
-    let others = processes().take_while(|_| go_on()).filter(|process| !own.has(process));
+    let others = processes().take_while(|_| should_continue()).filter(|process| !own.has(process));
     others.filter_map(|process| user(process, places, &devices, outside.as_deref_mut())).collect()
 }
 
@@ -52,7 +57,7 @@ fn user(
         .collect();
     let (mut user, mut listed) = (ForeignProcess::new(process), None);
     for link in links {
-        // No file system is asked here, because a dead one is what people unmount lazily.
+        // Use cached attributes only, because a lazily unmounted file system is often a hung one.
         let mask = StatxFlags::MNT_ID | StatxFlags::TYPE;
         let Ok(about) = rustix::fs::statx(CWD, &link, AtFlags::STATX_DONT_SYNC, mask) else {
             continue;
@@ -85,13 +90,15 @@ fn open(link: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(link, flags | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// The file behind a link, if it is open for writing. The mode of the link tells that.
+/// Returns the file behind a `/proc` link if the file is open for writing, according to the link's
+/// mode.
 fn writable(link: &Path) -> Option<KernelHandle> {
     link.symlink_metadata().ok().filter(|about| about.permissions().mode() & 0o200 != 0)?;
     open(link, OFlags::PATH).and_then(|file| KernelHandle::of(&file)).ok()
 }
 
-/// The numbers of the replicated directories that can be written from the directory behind a link.
+/// Follows a `/proc` link to a directory, and finds the replicated directories that can be written
+/// to from there. Returns their indices.
 fn reached_from(link: &Path, places: &ReplicatedDirectories) -> io::Result<Vec<usize>> {
     let dir = open(link, OFlags::DIRECTORY)?;
     if rustix::fs::fstatvfs(&dir)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
@@ -103,7 +110,8 @@ fn reached_from(link: &Path, places: &ReplicatedDirectories) -> io::Result<Vec<u
     Ok(below.map(|(number, _)| number).chain(inside).collect())
 }
 
-/// Whether the mount of `dir` has the directory above `root`, and nothing lies over `root` there.
+/// Returns whether `root` can be reached through the mount of `dir`. That mount must contain the
+/// parent of `root`, with nothing mounted over `root`.
 fn leads_to(dir: &OwnedFd, root: &OwnedFd) -> Option<bool> {
     let there = KernelHandle::of(root).and_then(|root| root.open(dir)).ok()?;
     let again = Path::new("..").join(path_of(&there)?.file_name()?);

@@ -1,10 +1,10 @@
-//! Covers replicated files at every path that leads to them, and uncovers them there.
+//! Covers the additional paths that lead to replicated files, and uncovers those paths again. To
+//! cover a path means to mount a clone of the replicated directory's FUSE mount over the path.
 //!
-//! What is mounted over a replicated directory is also mounted wherever else its files can be
-//! reached. Otherwise a container that was started before the module, or a process that uses a bind
-//! mount, would write beneath the cover, and nobody would replicate it. Copies of a mount are
-//! recognised by what they are copies of, so that a daemon also removes those that an earlier one
-//! left.
+//! Without these clones, some processes would write directly to the backing directory, and their
+//! writes would not be replicated. Examples are a container that started before the module, and a
+//! process that uses a bind mount. A clone is recognised by comparing it with the original mount,
+//! so a daemon also removes the clones that an earlier daemon left behind.
 
 use std::{
     fs::File,
@@ -40,15 +40,15 @@ use crate::{
     process::{namespace, waker::Waker},
 };
 
-/// Longest wait until copies are unmounted: a path elsewhere may lead through a file system that
-/// does not answer.
+/// How long to wait for the clones to be unmounted. The wait is limited because a path may lead
+/// through a hung file system.
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
 
-/// Ends [`spread`] for good, from another thread: after that nothing is mounted any more.
+/// Lets another thread stop [`spread`] permanently. Nothing more is mounted after the halt.
 #[derive(Debug)]
 pub(super) struct CoveringHalt {
     halted: Mutex<bool>,
-    /// Without it, a rest lasts its whole span.
+    /// Interrupts [`rest`](Self::rest). Without a waker, a halt does not shorten the wait.
     waker: Option<Waker>,
 }
 
@@ -72,8 +72,8 @@ impl CoveringHalt {
         *self.lock()
     }
 
-    /// Waits for `span`, for the halt, or for a change of the open list of mounts; returns whether
-    /// that has changed.
+    /// Waits until `span` has passed, a halt is requested, or the mount table changes. `mounts` is
+    /// the open file of that table. Returns `false` if the wait timed out.
     pub(super) fn rest(&self, span: Duration, mounts: Option<&File>) -> bool {
         let changes = mounts.iter().map(|list| PollFd::new(list, PollFlags::PRI));
         let halt = self.waker.iter().map(|waker| PollFd::new(waker, PollFlags::IN));
@@ -87,25 +87,26 @@ impl CoveringHalt {
     }
 }
 
-/// The other paths to a directory, after it was covered.
+/// The result of covering the other paths to a directory.
 #[derive(Debug, Default)]
 pub(super) struct CoveringResult {
-    /// How many of them were writable before.
+    /// The number of paths that were writable before they were covered.
     pub(super) open: usize,
-    /// Those that could not be covered: writes there are not replicated.
+    /// The paths that could not be covered. Writes through them are not replicated.
     pub(super) bare: Vec<UncoveredPath>,
 }
 
 /// A path that could not be covered.
 #[derive(Debug)]
 pub(super) struct UncoveredPath {
-    /// A process whose mount namespace has the path, as a directory in `/proc`.
+    /// The `/proc` directory of a process that sees this path in its mount namespace.
     pub(super) process: PathBuf,
     pub(super) way: AccessPath,
 }
 
-/// Covers every other path to the files of `directory` with a copy of what is mounted there. The
-/// `spared` ones are left out. May block, because file systems are asked, also the mounted one.
+/// Covers all additional paths to the files of `directory`, except the `spared` paths. Each path
+/// gets a clone of the mount over `directory`. May block, because it accesses file systems,
+/// including the one mounted over `directory`.
 pub(super) fn spread(
     directory: &Path,
     spared: &[AccessPath],
@@ -136,7 +137,8 @@ pub(super) fn spread(
     Ok(spread)
 }
 
-/// The paths that stay bare in a namespace that cannot be entered: none if the process has ended.
+/// Returns the paths that stay uncovered because their namespace cannot be entered. Returns no
+/// paths if the namespace's process has exited.
 fn not_entered(
     namespace: &MountNamespace,
     ways: Vec<AccessPath>,
@@ -145,12 +147,16 @@ fn not_entered(
     if !namespace.process.join("ns/mnt").exists() {
         return Vec::new();
     }
-    tracing::warn!(process = %namespace.process.display(), %error, "cannot be entered");
+    tracing::warn!(
+        process = %namespace.process.display(),
+        %error,
+        "cannot enter the mount namespace of this process"
+    );
     ways
 }
 
-/// Copies the mount over the directory, or over a part of it. The copy is not attached anywhere
-/// yet.
+/// Clones the mount over the directory, or the subtree `part` of that mount. The clone is not yet
+/// attached anywhere.
 fn copy(top: &OwnedFd, part: &Path) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
@@ -159,17 +165,23 @@ fn copy(top: &OwnedFd, part: &Path) -> io::Result<OwnedFd> {
     Ok(open_tree(top, part, flags)?)
 }
 
-/// Attaches each copy in the mount namespace of the calling thread; returns the paths that could
+/// Attaches each clone in the mount namespace of the calling thread. Returns the paths that could
 /// not be covered.
 fn cover(copies: Vec<(io::Result<OwnedFd>, AccessPath)>, halt: &CoveringHalt) -> Vec<AccessPath> {
     let mut left = Vec::new();
     for (copy, way) in copies {
         match copy.and_then(|copy| put(&copy, &way, halt)) {
-            Ok(()) => tracing::info!(place = %way.at.display(), "replicated there too"),
-            // The path is gone, or the data path ends.
+            Ok(()) => {
+                tracing::info!(place = %way.at.display(), "this path is replicated too")
+            }
+            // The path no longer exists, or the data path is shutting down.
             Err(error) if is_over(&error) => {}
             Err(error) => {
-                tracing::warn!(place = %way.at.display(), %error, "cannot be covered");
+                tracing::warn!(
+                    place = %way.at.display(),
+                    %error,
+                    "cannot mount the replicated directory at this path"
+                );
                 left.push(way);
             }
         }
@@ -187,7 +199,7 @@ fn put(copy: &OwnedFd, way: &AccessPath, halt: &CoveringHalt) -> io::Result<()> 
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let at = rustix::fs::openat2(CWD, &way.at, flags, Mode::empty(), resolve)?;
     if mount_of(&at)? != way.mount {
-        // Something has been mounted over it meanwhile.
+        // Something else has been mounted over the path in the meantime.
         return Ok(());
     }
     restrict(copy.as_fd(), fstatvfs(&at)?.f_flag, MountPropagationFlags::empty())?;
@@ -199,17 +211,18 @@ fn put(copy: &OwnedFd, way: &AccessPath, halt: &CoveringHalt) -> io::Result<()> 
 fn within<T: Send>(namespace: &MountNamespace, job: impl FnOnce() -> T + Send) -> io::Result<T> {
     let mounts = File::open(namespace.process.join("ns/mnt"))?;
     namespace::on_own_thread(|| {
-        // A thread may change its mount namespace only with a working directory of its own.
+        // A thread may change its mount namespace only after unsharing its working directory.
         namespace::unshare(UnshareFlags::FS)?;
         namespace::join(mounts.as_fd(), LinkNameSpaceType::Mount)?;
         Ok(job())
     })
 }
 
-/// Unmounts what covers `directory`, here and wherever [`spread`] attached a copy.
+/// Unmounts the mount over `directory`, and every clone that [`spread`] attached.
 ///
 /// # Errors
-/// What the kernel says of the mount here; `EINVAL` if nothing is mounted.
+/// Returns the kernel's error for unmounting `directory` itself, which is `EINVAL` if nothing is
+/// mounted there.
 pub(super) fn unmount(directory: &Path) -> Result<(), Errno> {
     let at = resolved(directory);
     let table = mounts(Path::new("/proc/self")).unwrap_or_default();
@@ -231,14 +244,17 @@ pub(super) fn unmount(directory: &Path) -> Result<(), Errno> {
             if here {
                 remove();
             } else if let Err(error) = within(&namespace, remove) {
-                tracing::warn!(%error, "a mount namespace cannot be entered");
+                tracing::warn!(%error, "cannot enter a mount namespace");
             }
         }
         // The caller may have stopped waiting.
         let _ = done.send(());
     });
     if ended.recv_timeout(WAIT_LIMIT) == Err(RecvTimeoutError::Timeout) {
-        tracing::warn!(directory = %directory.display(), "still mounted elsewhere");
+        tracing::warn!(
+            directory = %directory.display(),
+            "the directory is still mounted at other paths"
+        );
     }
     Ok(())
 }
@@ -246,24 +262,24 @@ pub(super) fn unmount(directory: &Path) -> Result<(), Errno> {
 fn remove(mount: &MountEntry) {
     let open = OFlags::PATH | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let top = rustix::fs::open(&mount.point, open, Mode::empty()).map_err(io::Error::from);
-    // Gone, or beneath something that is not ours.
+    // Skip the mount if it is gone, or if an unrelated mount hides it.
     if !top.and_then(mount_of).is_ok_and(|top| top == mount.id) {
         return;
     }
     let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
     if let Err(error) = rustix::mount::unmount(&mount.point, flags) {
-        tracing::warn!(place = %mount.point.display(), %error, "stays mounted");
+        tracing::warn!(place = %mount.point.display(), %error, "cannot unmount this path");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    //! Mount namespaces that cannot be entered.
+    //! Tests with mount namespaces that cannot be entered.
 
     use super::*;
 
     #[test]
-    fn the_paths_of_a_namespace_that_cannot_be_entered_are_bare_while_its_process_lives() {
+    fn paths_in_an_inaccessible_namespace_are_uncovered_while_its_process_lives() {
         let ways = vec![AccessPath {
             mount: 1,
             device: "8:1".into(),

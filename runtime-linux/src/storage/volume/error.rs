@@ -1,4 +1,4 @@
-//! The reasons for which a data path cannot take a role.
+//! The errors that prevent a data path from becoming the source or the target of replication.
 
 use std::{
     io,
@@ -7,17 +7,19 @@ use std::{
 
 use havre_replication::ReplicationError;
 
-/// Why the replicated directories cannot be used. Each text says what to do.
+/// Why the replicated directories cannot be used. Each message tells the administrator what to do.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum VolumeError {
     #[error(transparent)]
     Replication(#[from] ReplicationError),
-    /// A system call has failed. `context` is the path, or what was being done.
+    /// A system call failed. `context` is the path or the operation.
     #[error("{context}: {error}")]
     System { context: String, error: io::Error },
-    #[error("{0} does not exist on this node: make it, or mount the file system that it is on")]
+    #[error(
+        "{0} does not exist on this node: create it, or mount the file system that contains it"
+    )]
     Missing(PathBuf),
-    #[error("{0} is not a directory: replicate the directory that it is in")]
+    #[error("{0} is not a directory: replicate the directory that contains it")]
     NotADirectory(PathBuf),
     #[error(
         "{0} is on a read-only file system: remount it (`mount -o remount,rw`); if the kernel made \
@@ -25,24 +27,26 @@ pub(super) enum VolumeError {
     )]
     ReadOnly(PathBuf),
     #[error(
-        "{0} is on an overlay of several file systems, whose files cannot be told apart by their \
-         numbers: mount an ordinary file system there (in a container, a volume)"
+        "{0} is on an overlay of several file systems, where inode numbers do not identify files: \
+         mount an ordinary file system there (in a container, a volume)"
     )]
     MixedOverlay(PathBuf),
     #[error(
-        "{inside} is a file system of its own inside {directory}, which applications cannot use \
-         while {directory} is replicated: unmount it, or mount it elsewhere and replicate it as a \
-         directory of its own"
+        "{inside} is a file system of its own inside {directory}, so applications cannot use it \
+         while {directory} is replicated: unmount {inside}, or mount that file system \
+         elsewhere and replicate it as a separate directory"
     )]
     NestedMount { directory: PathBuf, inside: String },
-    #[error("{path}, which <tocheck> demands: {error}; is the right file system mounted?")]
+    #[error(
+        "cannot access {path}, which <tocheck> requires: {error}; is the right file system mounted?"
+    )]
     ToCheck { path: PathBuf, error: io::Error },
     #[error(
         "this daemon may open only {limit} files, and replication needs {needed}: raise the hard \
          limit (LimitNOFILE= of the service, `ulimit -Hn` of the shell)"
     )]
     OpenFileLimit { limit: u64, needed: u64 },
-    #[error("{0}: this kernel cannot give the mount to a new daemon, Linux 6.9 can")]
+    #[error("{0}: this kernel cannot hand the mount over to a new daemon; that needs Linux 6.9")]
     OldKernel(PathBuf),
     #[error("more than 256 replicated directories")]
     TooManyDirectories,
@@ -51,7 +55,8 @@ pub(super) enum VolumeError {
     /// Another mount covers the directory.
     #[error("{0}")]
     Covered(String),
-    /// The label of a directory cannot be read, or belongs to another copy.
+    /// The directory's label is unreadable, or belongs to another copy. The label is a file that
+    /// identifies which copy of the data the directory holds.
     #[error("{0}")]
     Label(String),
 }

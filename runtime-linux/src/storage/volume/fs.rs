@@ -1,7 +1,7 @@
-//! The data path's file-system interface on Linux.
+//! The Linux implementation of the file-system interface that the data path uses.
 //!
-//! A walk uses `openat2` with `RESOLVE_BENEATH` and `RESOLVE_NO_SYMLINKS`, so it never leads out of
-//! the directory where it begins.
+//! Paths are resolved by `openat2` with `RESOLVE_BENEATH` and `RESOLVE_NO_SYMLINKS`, so they never
+//! lead out of the starting directory.
 
 use std::{
     any::Any,
@@ -23,7 +23,7 @@ use rustix::{
 };
 
 pub use self::paths::open_root;
-pub(super) use self::paths::{DIRECTORY, magic_path};
+pub use self::paths::{DIRECTORY, magic_path};
 pub(crate) use self::status::{device, device_number, timestamps};
 use super::unnamed;
 use crate::fuse::pieces::{EarlyWriting, write_at};
@@ -41,17 +41,17 @@ thread_local! {
 #[derive(Debug)]
 struct LinuxHandle(Arc<OwnedFd>);
 
-/// Makes a handle of a descriptor.
+/// Wraps a descriptor in a [`Handle`].
 pub fn handle(descriptor: OwnedFd) -> Handle {
     Arc::new(LinuxHandle(Arc::new(descriptor)))
 }
 
-/// Opens the directory that is at `path` now, as [`open_root`] does.
+/// Opens the directory that is currently at `path`, in the same way as [`open_root`].
 pub fn root_handle(path: &Path) -> io::Result<Handle> {
     open_root(path).map(handle)
 }
 
-/// The descriptor of a handle that was made here.
+/// Returns the descriptor inside a handle. The handle must come from [`handle`].
 pub fn descriptor(handle: &dyn FileHandle) -> &Arc<OwnedFd> {
     let own: Option<&LinuxHandle> = (handle as &dyn Any).downcast_ref();
     &own.expect("a server has no other kind of handle").0
@@ -67,7 +67,7 @@ impl FileHandle for LinuxHandle {
         };
         let path = if path == ITSELF { b"." } else { path };
         match paths::open_beneath(self.0.as_fd(), path, flags) {
-            // A symbolic link, a socket, or a way out of the directory.
+            // The path contains a symbolic link, names a socket, or leaves the directory.
             Err(Errno::LOOP | Errno::NXIO | Errno::XDEV) => Err(Errno::NOENT.into()),
             opened => Ok(handle(opened?)),
         }
@@ -173,7 +173,8 @@ impl FileHandle for LinuxHandle {
         if name == ITSELF {
             let get = |key: &[u8], value: &mut [u8]| rustix::fs::fgetxattr(&self.0, key, value);
             return match status::xattrs(|list| rustix::fs::flistxattr(&self.0, list), get) {
-                // It was opened for its status only. The path leads to a symbolic link itself.
+                // The descriptor was opened with `O_PATH`, so use its `/proc` path instead. If the
+                // file is a symbolic link, this path refers to the link itself.
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::BADF) => {
                     let path = magic_path(self.0.as_fd(), ITSELF);
                     let get =
@@ -198,7 +199,8 @@ impl FileHandle for LinuxHandle {
 
     fn remove_xattr(&self, name: &[u8], key: &[u8]) -> io::Result<()> {
         let removed = match name {
-            // Asking costs less than removing an access control list that is not there.
+            // Check first whether the attribute exists, because that is cheaper than trying to
+            // remove a missing ACL.
             ITSELF => rustix::fs::fgetxattr_query(&self.0, key)
                 .and_then(|_| rustix::fs::fremovexattr(&self.0, key)),
             name => rustix::fs::lremovexattr(magic_path(self.0.as_fd(), name), key),
@@ -240,7 +242,7 @@ impl FileHandle for LinuxHandle {
         match rustix::fs::seek(&self.0, SeekFrom::Data(offset)) {
             Ok(at) => Ok(Some(at)),
             Err(Errno::NXIO) => Ok(None),
-            // A file system that cannot tell has data everywhere.
+            // If the file system cannot report holes, treat the whole file as data.
             Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(Some(offset)),
             Err(error) => Err(error.into()),
         }
@@ -289,7 +291,7 @@ impl FileHandle for LinuxHandle {
     }
 }
 
-/// XFS answers `EEXIST` for a directory that is not empty.
+/// Maps `EEXIST` to `ENOTEMPTY`, because XFS returns `EEXIST` for a directory that is not empty.
 fn as_not_empty(error: Errno) -> Errno {
     if error == Errno::EXIST { Errno::NOTEMPTY } else { error }
 }

@@ -1,4 +1,5 @@
-//! File handles, which name a file whatever path or mount it was reached by. rustix lacks them.
+//! Kernel file handles (`name_to_handle_at`), which rustix does not support. A handle identifies a
+//! file, no matter which path or mount was used to open the file.
 
 use std::{
     io,
@@ -15,7 +16,7 @@ use rustix::fs::OFlags;
 
 use super::fs::{descriptor, magic_path};
 
-/// Bytes of a `struct file_handle` before the handle itself: its length and its type.
+/// The size of the header of a `struct file_handle`, which holds the handle's length and type.
 const HEADER_BYTES: usize = 8;
 
 /// A `struct file_handle`.
@@ -26,10 +27,10 @@ impl KernelHandle {
     pub(super) fn of(file: &OwnedFd) -> io::Result<Self> {
         let mut bytes = libc::MAX_HANDLE_SZ.to_ne_bytes().to_vec();
         bytes.resize(HEADER_BYTES + libc::MAX_HANDLE_SZ as usize, 0);
-        let (file, room, mut mount) = (file.as_raw_fd(), bytes.as_mut_ptr().cast(), 0);
-        // SAFETY: the buffer is as long as its header says, and the path ends with zero.
+        let (file, buffer, mut mount) = (file.as_raw_fd(), bytes.as_mut_ptr().cast(), 0);
+        // SAFETY: the buffer is as long as its header says, and the path is NUL-terminated.
         let result = unsafe {
-            libc::name_to_handle_at(file, c"".as_ptr(), room, &raw mut mount, libc::AT_EMPTY_PATH)
+            libc::name_to_handle_at(file, c"".as_ptr(), buffer, &raw mut mount, libc::AT_EMPTY_PATH)
         };
         if result != 0 {
             return Err(io::Error::last_os_error());
@@ -37,35 +38,37 @@ impl KernelHandle {
         Ok(Self::split_off(&bytes).ok_or(io::ErrorKind::InvalidData)?.0)
     }
 
-    /// The top directory of the top subvolume of any Btrfs: `struct btrfs_fid` without a parent.
+    /// Returns the handle of the top-level subvolume's root directory. This handle is the same on
+    /// every Btrfs file system: a `struct btrfs_fid` without a parent.
     pub(super) fn top_of_btrfs() -> Self {
         let (length, kind, inode, subvolume) = (20u32, 0x4du32, 256u64, 5u64);
         let header = [length, kind].map(u32::to_ne_bytes).concat();
         Self([header, [inode, subvolume].map(u64::to_ne_bytes).concat(), vec![0; 4]].concat())
     }
 
-    /// The handle with which `bytes` begin, and what follows it.
+    /// Splits `bytes` into the handle at their start and the remaining bytes.
     pub(super) fn split_off(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let length = HEADER_BYTES + u32::from_ne_bytes(*bytes.first_chunk()?) as usize;
         let (handle, rest) = bytes.split_at_checked(length)?;
         Some((Self(handle.to_vec()), rest))
     }
 
-    /// Reaches the file through the mount on which `beside` is open, even if it lies outside.
+    /// Opens the file through the mount of `beside`, even if the file lies outside that mount's
+    /// root.
     pub(super) fn open(&self, beside: &OwnedFd) -> io::Result<OwnedFd> {
         let flags = (OFlags::PATH | OFlags::CLOEXEC).bits().cast_signed();
         let handle = self.0.as_ptr().cast_mut().cast();
-        // SAFETY: the handle is as long as it says, and the kernel only reads it.
+        // SAFETY: the handle is as long as its header says, and the kernel only reads it.
         let file = unsafe { libc::open_by_handle_at(beside.as_raw_fd(), handle, flags) };
         if file < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the kernel has just made the descriptor, and nobody else has it.
+        // SAFETY: the kernel has just created the descriptor, so nothing else owns it.
         Ok(unsafe { OwnedFd::from_raw_fd(file) })
     }
 
-    /// The number of the replicated directory in which the file is now, and its path there. `None`
-    /// if it is gone, or outside the replicated directories.
+    /// Returns the index of the replicated directory that now contains the file, and the file's
+    /// path within it. Returns `None` if the file is deleted or outside the replicated directories.
     pub(super) fn find(&self, places: &ReplicatedDirectories) -> Option<(usize, PathBuf)> {
         let identity =
             |file: &OwnedFd| rustix::fs::fstat(file).ok().map(|it| (it.st_dev, it.st_ino));
@@ -73,7 +76,8 @@ impl KernelHandle {
             let file = self.open(descriptor(root)).ok()?;
             let path = path_of(&file)?;
             let inside = path.strip_prefix(path_of(descriptor(root))?).ok()?;
-            // The kernel shows a place outside a detached mount as the top of that mount.
+            // If a file lies outside a detached mount, the kernel wrongly reports the mount's root
+            // as the file's path. So check that the path leads to the same file.
             let place = Location::new(number, inside.as_os_str().as_bytes());
             let there = places.open(&place, OpenFor::Status).ok()?;
             (identity(descriptor(&*there)) == identity(&file))

@@ -1,8 +1,9 @@
 //! The two files of the write-intent log (`havre_replication::files::intent_log`).
 //!
-//! They are written in full when they are created, so a full disk cannot stop the application from
-//! being marked. A file system that copies on write is told to write them in place, which btrfs
-//! does. Measured: prewritten with `O_DIRECT|O_DSYNC` beats a growing file (docs/performance.md).
+//! The files are written in full when they are created, so that the application's writes can still
+//! be logged when the disk is full. On a copy-on-write file system, this code requests that the
+//! files be overwritten in place. Btrfs supports this request. In measurements, a prewritten file
+//! with `O_DIRECT|O_DSYNC` is faster than a growing file (docs/performance.md).
 
 use std::{
     ffi::OsString,
@@ -20,9 +21,9 @@ use havre_replication::files::{
 };
 use rustix::fs::{IFlags, OFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 
-/// Unit of layout and of writing.
+/// The size of a block in the log. Writes use the same block size.
 const BLOCK: usize = 4096;
-/// Size of each of the two files unless the caller says otherwise.
+/// The default size of each of the two files.
 const CAPACITY_DEFAULT: u64 = 8 << 20;
 
 #[derive(Debug)]
@@ -43,9 +44,9 @@ pub fn open_dirty_set(state: &Path, name: &str) -> io::Result<DirtySet> {
     DirtySet::recovered(open_log(state, name, CAPACITY_DEFAULT)?)
 }
 
-/// Opens the log `name` in directory `dir`, creating it if it is not there.
+/// Opens the log `name` in directory `dir`, creating it if it does not exist.
 ///
-/// Fails if the directory cannot be written or has no room for twice `capacity` bytes.
+/// Fails if the directory is not writable or has less than twice `capacity` bytes of free space.
 pub fn open_log(dir: &Path, name: &str, capacity: u64) -> io::Result<LoadedIntentLog> {
     let capacity_blocks = usize::try_from(capacity).map_or(2, |bytes| bytes / BLOCK).max(2);
     let [first, second] = ['a', 'b'].map(|which| file_path(dir, name, which));
@@ -65,8 +66,8 @@ fn file_path(dir: &Path, name: &str, which: char) -> PathBuf {
     dir.join(file_name)
 }
 
-/// Opens the file and makes sure that every block of it is allocated and written, and stays where
-/// it is.
+/// Opens the file. Ensures that all its blocks are allocated and written, and that later writes
+/// overwrite them in place.
 fn open_prewritten(path: &Path, capacity_blocks: usize) -> io::Result<File> {
     let length = (capacity_blocks * BLOCK) as u64;
     let mut options = OpenOptions::new();
@@ -76,9 +77,10 @@ fn open_prewritten(path: &Path, capacity_blocks: usize) -> io::Result<File> {
     if present == 0 {
         keep_in_place(&buffered);
     } else if moves_on_write(&buffered) {
-        match place_anew(path, &buffered) {
+        match replace_with_nocow_copy(path, &buffered) {
             Ok(file) => buffered = file,
-            Err(error) => tracing::warn!(path = %path.display(), %error, "a full disk may stop it"),
+            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot disable \
+                copy-on-write for the write-intent log: a full disk may stop replication"),
         }
     }
     if present < length {
@@ -95,41 +97,41 @@ fn open_prewritten(path: &Path, capacity_blocks: usize) -> io::Result<File> {
     options.custom_flags(direct.cast_signed());
     match options.open(path) {
         Err(error) if error.kind() == ErrorKind::InvalidInput => {
-            // A file system without O_DIRECT: correct all the same, only slower.
+            // The file system lacks `O_DIRECT`. `O_DSYNC` alone is still correct, but slower.
             options.custom_flags(OFlags::DSYNC.bits().cast_signed()).open(path)
         }
         other => other,
     }
 }
 
-/// Asks btrfs to overwrite blocks in place, which it grants only to an empty file. Other file
-/// systems do so anyway, or cannot.
+/// Asks btrfs to overwrite the file's blocks in place. Btrfs accepts this request only for an empty
+/// file. Other file systems either always overwrite in place or cannot do so.
 fn keep_in_place(file: &File) {
     let Ok(flags) = ioctl_getflags(file) else { return };
     let plain = flags.difference(IFlags::COMPRESSED);
     if plain != flags {
-        // The directory hands compression down, which excludes overwriting in place: clear it
-        // first.
+        // The file inherited the compression flag from its directory. Clear this flag first,
+        // because it prevents overwriting in place.
         let _ = ioctl_setflags(file, plain);
     }
     let _ = ioctl_setflags(file, plain.union(IFlags::NOCOW));
 }
 
-/// Whether btrfs gives each overwritten block of a file a new place.
+/// Returns whether the file is on btrfs and has copy-on-write enabled.
 fn moves_on_write(file: &File) -> bool {
     const BTRFS: i64 = 0x9123_683e;
     fstatfs(file).is_ok_and(|about| about.f_type == BTRFS)
         && ioctl_getflags(file).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
 }
 
-/// Replaces a file whose blocks move when they are overwritten by a copy whose blocks stay.
-fn place_anew(path: &Path, mut old: &File) -> io::Result<File> {
+/// Replaces a copy-on-write file with a copy that is overwritten in place.
+fn replace_with_nocow_copy(path: &Path, mut old: &File) -> io::Result<File> {
     let beside = path.with_added_extension("new");
     let mut options = OpenOptions::new();
     let new =
         options.read(true).write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
     keep_in_place(&new);
-    // Not `fs::copy`, which would share the blocks.
+    // Avoid `fs::copy`, because it would share the blocks with the old file.
     let copied = (|| {
         let mut content = Vec::new();
         old.read_to_end(&mut content)?;

@@ -1,10 +1,14 @@
-//! The labels of replicated directories. Each lies in `.havre/label` on the file system that it
-//! describes; what it said last is noted in the state directory. What both mean together is decided
-//! in [`havre_replication::files::labels`].
+//! Reads and writes the labels of replicated directories. Labels reveal a replaced or restored
+//! disk.
 //!
-//! Labels and notes are lines of one length. A thread beside the data path overwrites them in
-//! place, a few seconds apart and only while something is written. If a file system takes no label,
-//! the module serves without one.
+//! A label is the file `.havre/label` in the directory. It contains the name of this copy of the
+//! data, and an edition number that increases while data is being written. A note in the state
+//! directory records the label's last content. [`havre_replication::files::labels`] compares a
+//! label with its note and interprets the result.
+//!
+//! Labels and notes are fixed-length lines. A helper thread overwrites them in place every few
+//! seconds, but only while data is being written. If a label cannot be created on a file system,
+//! the module runs without one.
 
 use std::{
     fs::File,
@@ -40,33 +44,34 @@ use crate::{daemon::clock, process::waker::Waker};
 mod tests;
 
 const THREAD: &str = "havre-label";
-/// Time between two editions while something is written.
+/// The interval between two editions while data is being written.
 const EDITION_PERIOD: Duration = Duration::from_secs(5);
-/// Seconds after the last edition within which this node itself may have changed a file.
+/// If a file changed within this many seconds after the last edition, this node may have made the
+/// change itself.
 const OWN_CHANGES: i64 = 10;
 
-/// What one directory holds.
+/// The result of comparing a directory's label with its note.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DirectoryFinding {
-    /// The copy that was here last.
+    /// The directory holds the copy that this node last used.
     Known,
-    /// Nothing is noted of this directory.
+    /// There is no note for this directory.
     Unlabelled,
-    /// Another copy than the one that was here last, or an older one, with the text for the
-    /// administrator.
+    /// The directory holds a different copy than the one that this node last used, or an older
+    /// state of that copy. Contains the message for the administrator.
     Foreign(String),
-    /// The copy's file system is not mounted or its note cannot be read, with the text for the
-    /// administrator.
+    /// The copy's file system is not mounted, or its note cannot be read. Contains the message for
+    /// the administrator.
     Unavailable(String),
 }
 
-/// The labels of one module's directories, and what is noted of them.
+/// The labels of one module's directories, and their notes.
 pub(super) struct CopyLabels {
     notes: LabelNotes,
-    /// Why the notes have never been read.
-    unread: Option<io::Error>,
+    /// The read error, if the notes have never been read successfully.
+    read_error: Option<io::Error>,
     path: PathBuf,
-    /// Labels that are open while a data path runs.
+    /// The label files, which stay open while a data path runs.
     open: Vec<Arc<File>>,
     written: Option<Instant>,
     due: Option<Instant>,
@@ -84,33 +89,46 @@ impl CopyLabels {
 
     fn at(path: PathBuf, rng: Rng, waker: &Arc<Waker>) -> Self {
         let helper = HelperThread::new(THREAD, Arc::clone(waker));
-        let (notes, unread) = match read(&path) {
+        let (notes, read_error) = match read(&path) {
             Ok(notes) => (notes, None),
             Err(error) => (LabelNotes::default(), Some(error)),
         };
         let waker = Arc::clone(waker);
-        Self { notes, unread, path, open: Vec::new(), written: None, due: None, helper, waker, rng }
+        Self {
+            notes,
+            read_error,
+            path,
+            open: Vec::new(),
+            written: None,
+            due: None,
+            helper,
+            waker,
+            rng,
+        }
     }
 
-    /// Waits until nothing is being written, then reads the durable notes again.
+    /// Waits for pending writes to finish, then reads the notes from disk again.
     pub(super) fn settle(&mut self) {
         // Dropping the old helper finishes its jobs first.
         self.helper = HelperThread::new(THREAD, Arc::clone(&self.waker));
         match read(&self.path) {
             Ok(notes) => {
                 self.notes.replace(notes);
-                self.unread = None;
+                self.read_error = None;
             }
-            // Go on with the notes in memory: without them the copy would get a new name, and be
-            // foreign at the next start.
-            Err(error) => tracing::warn!(%error, "the notes of labels cannot be read"),
+            // Continue with the notes in memory. Without them the copy would get a new name, and
+            // the next start would treat it as foreign.
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the notes that record the directories' labels")
+            }
         }
     }
 
-    /// Judges a directory that nothing is mounted over. [`settle`](Self::settle) comes first.
+    /// Compares a directory's label with its note. Call this before anything is mounted over the
+    /// directory, and after [`settle`](Self::settle).
     pub(super) fn look(&self, dir: &Path) -> DirectoryFinding {
-        if let Some(error) = &self.unread {
-            // Without its note, any copy would pass for the right one.
+        if let Some(error) = &self.read_error {
+            // Without the note, any copy would be accepted as the correct one.
             let path = self.path.display();
             return DirectoryFinding::Unavailable(format!("{path} cannot be read: {error}"));
         }
@@ -121,60 +139,63 @@ impl CopyLabels {
         let what = match self.notes.judge(dir, file) {
             CopyIdentity::Known => return DirectoryFinding::Known,
             CopyIdentity::Unlabelled => return DirectoryFinding::Unlabelled,
-            CopyIdentity::Other => "holds another copy than the one that this node had there",
+            CopyIdentity::Other => {
+                "holds a different copy than the one that this node last used there"
+            }
             CopyIdentity::Older => {
-                "holds an older state of its data than this node had there, as after a restored \
-                 backup or snapshot"
+                "holds an older state of its data than this node last used there, as if a backup \
+                 or snapshot had been restored"
             }
             CopyIdentity::Moved => {
                 "was put back from a backup, or copied from somewhere while it was in use"
             }
             CopyIdentity::Missing if self.notes.was_mount_point(dir) && !is_mounted(dir) => {
                 return DirectoryFinding::Unavailable(format!(
-                    "{place} was a file system of its own when this node last used it, and that is \
-                     not mounted now: mount it (if its data are to stay in this directory for \
-                     good, delete {})",
+                    "{place} was a file system of its own when this node last used it, but that \
+                     file system is not mounted now: mount it (or, to keep the data in this \
+                     directory permanently, delete {})",
                     self.path.display()
                 ));
             }
             CopyIdentity::Missing => {
-                "does not hold the data that this node had there, as after a replaced or newly \
-                 formatted disk"
+                "does not hold the data that this node last used there, as if the disk had been \
+                 replaced or formatted"
             }
         };
         DirectoryFinding::Foreign(format!(
-            "{place} {what}: it is copied from the other node once that serves (if both wait: \
-             `havre prim -m AM` there). Only if no other copy is left, or the data here are the \
-             right ones: `havre prim --force -m AM` here (or, if you moved them here yourself, \
-             delete {} instead)",
+            "{place} {what}: it will be resynchronised once the other node is primary (if both \
+             nodes wait, run `havre prim -m NAME` on the other node). Run `havre prim --force -m \
+             AM` here only if no other copy is left or this node has the correct data. If you \
+             moved the data here yourself, delete {} instead",
             self.path.display()
         ))
     }
 
-    /// What is known of the directories if the last data path was killed; `None` if it ended in
-    /// order.
+    /// If the last data path was killed, returns what is known about the directories. Returns
+    /// `None` if that data path shut down cleanly.
     pub(super) fn known(&self, settings: &VolumeSettings) -> Option<KnownCopyState> {
         let until = self.notes.killed_after()?;
         Some(KnownCopyState::of_killed(settings, until, OWN_CHANGES))
     }
 
-    /// Opens the labels and writes a new edition when a data path begins, while nothing is mounted
-    /// over the directories. `anew`: they hold, or will hold, another copy than before, which gets
-    /// a new name.
-    pub(super) fn begin(&mut self, directories: &[ReplicatedConfig], anew: bool) {
+    /// Opens the labels and writes a new edition. Call this when a data path starts, before
+    /// anything is mounted over the directories. Set `is_new_copy` if the directories hold, or will
+    /// hold, a different copy than before. That copy gets a new name.
+    pub(super) fn begin(&mut self, directories: &[ReplicatedConfig], is_new_copy: bool) {
         self.open.clear();
         self.notes.end();
         for config in directories {
             let label = match make_label(&config.dir) {
                 Ok(label) => label,
                 Err(error) => {
-                    // Serve all the same: the file system may be full, or take no such file.
+                    // Run without a label. The file system may be full, or may not allow the file.
                     let dir = config.dir.display();
-                    tracing::warn!(%dir, %error, "takes no label: another copy may pass for it");
+                    tracing::warn!(%dir, %error, "cannot create the directory's label: a replaced \
+                        or restored copy may go undetected");
                     continue;
                 }
             };
-            let content = if anew { Vec::new() } else { content(&label) };
+            let content = if is_new_copy { Vec::new() } else { content(&label) };
             let file = LabelFile { content: &content, inode: inode(label.as_fd()) };
             self.notes.begin(&config.dir, file, is_mounted(&config.dir), &mut self.rng);
             self.open.push(Arc::new(label));
@@ -182,7 +203,7 @@ impl CopyLabels {
         self.write(false);
     }
 
-    /// Something was written: a new edition becomes due.
+    /// Schedules a new edition, because data was written.
     pub(super) fn touched(&mut self) {
         if self.due.is_none() && !self.open.is_empty() {
             let last = self.written.unwrap_or_else(Instant::now);
@@ -190,7 +211,7 @@ impl CopyLabels {
         }
     }
 
-    /// How long until [`turn`](Self::turn) has something to do.
+    /// Returns the time until [`turn`](Self::turn) has work to do.
     pub(super) fn due_in(&self) -> Option<Duration> {
         self.due.map(|due| due.saturating_duration_since(Instant::now()))
     }
@@ -202,8 +223,8 @@ impl CopyLabels {
         }
     }
 
-    /// Writes the last edition once the data path has ended and everything is durable. No label is
-    /// open when this returns.
+    /// Writes the last edition and closes the labels. Call this after the data path has stopped and
+    /// all data is durable.
     pub(super) fn end(&mut self) {
         if !self.open.is_empty() {
             self.write(true);
@@ -223,9 +244,9 @@ impl CopyLabels {
         self.helper.run(move |_| {
             let labelled =
                 open.iter().zip(&labels).try_for_each(|(label, text)| overwrite(label, text));
-            if let Err(error) = labelled.and_then(|()| note_down(&path, &notes)) {
-                // The older edition stays: what it says is still true.
-                tracing::warn!(%error, "the labels of replicated directories are not up to date");
+            if let Err(error) = labelled.and_then(|()| write_notes(&path, &notes)) {
+                // The previous edition remains, and it is still valid.
+                tracing::warn!(%error, "cannot update the labels of the replicated directories");
             }
         });
     }
@@ -239,7 +260,7 @@ fn read(path: &Path) -> io::Result<LabelNotes> {
     Ok(LabelNotes::decode(&notes))
 }
 
-/// Empty if the label cannot be read.
+/// Returns the label's content, which is empty if the label cannot be read.
 fn content(label: &File) -> Vec<u8> {
     let mut line = vec![0; LINE_BYTES];
     label.read_exact_at(&mut line, 0).map_or(Vec::new(), |()| line)
@@ -250,9 +271,9 @@ fn overwrite(file: &File, text: &[u8]) -> io::Result<()> {
     Ok(rustix::fs::fdatasync(file)?)
 }
 
-/// Writes the file atomically the first time, and in place later, which is safe because a line is
-/// smaller than a sector.
-fn note_down(path: &Path, notes: &[u8]) -> io::Result<()> {
+/// Writes the notes. Replaces the file atomically if it is new or its length changes. Otherwise
+/// overwrites it in place, which is safe because a line is smaller than a sector.
+fn write_notes(path: &Path, notes: &[u8]) -> io::Result<()> {
     if let Ok(file) = File::options().write(true).open(path)
         && file.metadata()?.len() == notes.len() as u64
     {
@@ -273,7 +294,7 @@ fn open_label(dir: &Path, flags: OFlags) -> io::Result<File> {
     Ok(label)
 }
 
-/// As [`open_label`], but makes a missing label, durably.
+/// Opens the label like [`open_label`], but durably creates it if it is missing.
 fn make_label(dir: &Path) -> io::Result<File> {
     match open_label(dir, OFlags::RDWR) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -296,7 +317,7 @@ fn inode(file: BorrowedFd<'_>) -> u64 {
     rustix::fs::fstat(file).map_or(0, |stat| stat.st_ino)
 }
 
-/// Whether a file system begins at `dir`.
+/// Returns whether `dir` is on a different file system than its parent.
 fn is_mounted(dir: &Path) -> bool {
     let device = |path: &Path| rustix::fs::stat(path).map(|stat| stat.st_dev).ok();
     let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());

@@ -1,7 +1,9 @@
-//! Mounting over the replicated directories, and leaving the mounts to a holder.
+//! Mounts FUSE over the replicated directories, and hands the mounts' descriptors to the descriptor
+//! store, a process that outlives the daemon.
 //!
-//! With a holder, a daemon that dies leaves its mounts standing and its applications waiting; the
-//! next one takes the sessions over when it serves, or ends them when it does anything else.
+//! If the daemon dies, the store keeps the mounts alive and applications block. If the restarted
+//! daemon becomes primary, it resumes the FUSE sessions. If it takes any other role, it closes the
+//! sessions.
 
 use std::{
     os::fd::{AsFd as _, OwnedFd},
@@ -19,7 +21,8 @@ use crate::{
     },
 };
 
-/// Mounts over `directory`, or takes over the session that a holder kept.
+/// Mounts FUSE over `directory`. If the descriptor store has kept a session for that directory,
+/// resumes the session instead.
 pub(super) fn open(
     settings: &VolumeSettings,
     directory: &Path,
@@ -49,7 +52,7 @@ fn mount_or_resume(
                 },
             );
         }
-        // The guard has ended it: nothing answers there any more.
+        // The watchdog has aborted this mount, so it no longer serves requests.
         close(settings, directory);
     }
     let mut session = FuseSession::mount(directory, options).map_err(explain)?;
@@ -58,7 +61,8 @@ fn mount_or_resume(
         match descriptor_store.hold(directory, &parts) {
             Ok(keeper) => session.set_keeper(Box::new(keeper)),
             Err(error) => {
-                tracing::warn!(%error, "the holder takes no mount: a crash will be seen");
+                tracing::warn!(%error, "the descriptor store did not accept the mount: \
+                    applications will notice if the daemon crashes");
             }
         }
     }
@@ -82,13 +86,15 @@ fn resume(
             kept.iter().for_each(|(number, file)| keeper.keep(*number, file.as_fd()));
             session.set_keeper(Box::new(keeper));
         }
-        Err(error) => tracing::warn!(%error, "the holder takes no mount: a crash will be seen"),
+        Err(error) => tracing::warn!(%error, "the descriptor store did not accept the mount: \
+            applications will notice if the daemon crashes"),
     }
     Ok(session)
 }
 
-/// Takes our mount over `directory` away, if there is one: served here, kept by the holder, or
-/// left by a daemon that died without one. Requests that still wait there fail.
+/// Unmounts this daemon's mount over `directory`, if there is one. Pending requests fail. The mount
+/// may be active, or the descriptor store may be keeping it. It may also be left over from a daemon
+/// that had no store when it died.
 pub(super) fn close(settings: &VolumeSettings, directory: &Path) {
     if is_ours(settings, directory)
         && let Err(error) = elsewhere::unmount(directory)
@@ -98,44 +104,46 @@ pub(super) fn close(settings: &VolumeSettings, directory: &Path) {
     if let Some(descriptor_store) = connect(settings)
         && let Err(error) = descriptor_store.release(directory)
     {
-        tracing::warn!(%error, "the holder does not let go of a mount");
+        tracing::warn!(%error, "the descriptor store did not release a mount");
     }
 }
 
-/// Whether a holder keeps the mounts over every directory of a module, so that its application
-/// has seen nothing of the death of an earlier daemon but a pause.
+/// Returns whether the descriptor store has kept the mounts of all the module's directories. If so,
+/// the application saw only a pause when the previous daemon died.
 pub(super) fn all_are_held(settings: &VolumeSettings) -> bool {
     settings.rfs.directories.iter().all(|config| is_held(settings, &config.dir))
 }
 
-/// The directory beneath a mount that a holder keeps.
+/// Returns the backing directory of a mount, if the descriptor store holds that mount.
 pub(super) fn beneath_held(settings: &VolumeSettings, directory: &Path) -> Option<OwnedFd> {
     Some(connect(settings)?.fetch(directory).ok()??.parts.directory)
 }
 
-/// Ends a mount for a daemon that does not answer: requests of applications fail from now on.
-/// Returns whether there was one; then [`let_go`] is to follow, which is not urgent.
+/// Aborts a mount on behalf of an unresponsive daemon, so that requests from applications fail.
+/// Returns whether the daemon had a mount over `directory`. If so, the caller must also call
+/// [`let_go`], but may do that later.
 pub fn end_mount(descriptor_store: &Path, directory: &Path) -> bool {
     let Ok(Some(mounted)) = fuse::mounted_at(directory) else { return false };
     if !belongs(&mounted, Some(descriptor_store)) {
         return false;
     }
     if let Err(error) = mounted.abort() {
-        tracing::warn!(directory = %directory.display(), %error, "cannot end a mount");
+        tracing::warn!(directory = %directory.display(), %error, "cannot abort a mount");
     }
     true
 }
 
-/// Has the holder let go of a mount that was ended. Takes seconds if it does not answer.
+/// Asks the descriptor store to release an aborted mount. Blocks for seconds if the store does not
+/// respond.
 pub fn let_go(descriptor_store: &Path, directory: &Path) {
     if let Ok(descriptor_store) = DescriptorStoreClient::connect(descriptor_store)
         && let Err(error) = descriptor_store.release(directory)
     {
-        tracing::warn!(%error, "the holder does not let go of a mount");
+        tracing::warn!(%error, "the descriptor store did not release a mount");
     }
 }
 
-/// Whether a holder keeps a session of the mount over `directory`.
+/// Returns whether the descriptor store keeps the session of the mount over `directory`.
 pub(super) fn is_held(settings: &VolumeSettings, directory: &Path) -> bool {
     let held = connect(settings)
         .and_then(|descriptor_store| descriptor_store.directories().ok())
@@ -143,21 +151,22 @@ pub(super) fn is_held(settings: &VolumeSettings, directory: &Path) -> bool {
     held && is_ours(settings, directory)
 }
 
-/// Whether a mount of this daemon, or of an earlier run of it, lies over `directory`, alive or
-/// dead.
+/// Returns whether the mount over `directory` was made by this daemon, before or after a restart.
+/// The mount may be alive or dead.
 pub(super) fn is_ours(settings: &VolumeSettings, directory: &Path) -> bool {
     let mounted = fuse::mounted_at(directory).ok().flatten();
     mounted.is_some_and(|mounted| belongs(&mounted, settings.descriptor_store.as_deref()))
 }
 
-/// Whether it is a mount of the daemon with that holder. A mount without a name counts as ours:
-/// some releases gave none.
+/// Returns whether the mount belongs to the daemon that uses `descriptor_store`. Also returns
+/// `true` for a mount without an owner ID, because some releases did not record one.
 fn belongs(mounted: &MountedFileSystem, descriptor_store: Option<&Path>) -> bool {
     let sources = [fuse::source(owner(descriptor_store)), fuse::source(0)];
     fuse::is_replicated(&mounted.kind) && sources.contains(&mounted.source)
 }
 
-/// A number for the daemon: several may run on one machine, each with a holder of its own.
+/// Returns an ID for the daemon, derived from the path of its descriptor store. Several daemons may
+/// run on one machine, and each has a separate store.
 fn owner(descriptor_store: Option<&Path>) -> u64 {
     let Some(descriptor_store) = descriptor_store else { return 0 };
     let place: PathBuf =
@@ -167,21 +176,22 @@ fn owner(descriptor_store: Option<&Path>) -> u64 {
     u64::from_be_bytes(*first)
 }
 
-/// What is mounted at `directory` and keeps this daemon from using it: why, and what to do.
+/// If another mount prevents this daemon from using `directory`, returns a message with the cause
+/// and the remedy.
 pub(super) fn obstacle(settings: &VolumeSettings, directory: &Path) -> Option<String> {
     let mounts = fuse::mounts_at(directory).ok()?;
     let (top, beneath) = mounts.split_last()?;
     let place = directory.display();
     if fuse::is_replicated(&top.kind) && !belongs(top, settings.descriptor_store.as_deref()) {
         return Some(format!(
-            "{place} is replicated by another daemon of this machine already: stop it there, or \
-             give each daemon a directory of its own"
+            "{place} is already replicated by another daemon of this machine: stop the module in \
+             that daemon, or give each daemon a separate directory"
         ));
     }
     beneath.iter().any(|mounted| fuse::is_replicated(&mounted.kind)).then(|| {
         format!(
-            "{} ({}) was mounted over {place} while that was replicated: take it away with \
-             `umount {place}`",
+            "{} ({}) was mounted over {place} while the directory was replicated: remove that \
+             mount with `umount {place}`",
             top.source, top.kind
         )
     })
@@ -190,6 +200,6 @@ pub(super) fn obstacle(settings: &VolumeSettings, directory: &Path) -> Option<St
 fn connect(settings: &VolumeSettings) -> Option<DescriptorStoreClient> {
     let path = settings.descriptor_store.as_deref()?;
     DescriptorStoreClient::connect(path)
-        .inspect_err(|error| tracing::debug!(%error, "no holder: a crash will be seen"))
+        .inspect_err(|error| tracing::debug!(%error, "cannot reach the descriptor store"))
         .ok()
 }

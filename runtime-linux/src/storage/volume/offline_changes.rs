@@ -1,9 +1,11 @@
-//! What others changed in the replicated directories while no data path ran.
+//! Finds offline changes: changes made to the replicated directories while no data path was
+//! running.
 //!
-//! A data path that ends notes until when every change is known. The next one, whatever its role,
-//! looks through the copy once for what was changed later, and marks it: by the time of the last
-//! status change (`ctime`), which nobody can set. The note goes when the marks are durable, so that
-//! a search that was broken off begins anew.
+//! On shutdown, the data path writes a timestamp to the write-intent log. The next data path scans
+//! the directories once, whether it is a source or a target. Everything that changed after the
+//! timestamp is marked as dirty. The scan uses each file's status change time (`ctime`), because
+//! programs cannot choose its value. The timestamp is removed only after the dirty regions are
+//! durable, so an interrupted scan is repeated.
 
 use std::{
     collections::BTreeSet,
@@ -29,35 +31,39 @@ pub(super) mod tests;
 
 use self::looking::{DuePart, look_at};
 
-/// Time for which a start waits for the search; the rest runs beside the data path.
-const AT_ONCE: Duration = Duration::from_secs(1);
-/// Length of one job of the search: whoever ends the data path waits for it.
+/// How long start-up waits for the scan. After that, the scan continues in the background.
+const FOREGROUND_LIMIT: Duration = Duration::from_secs(1);
+/// The background scan runs in jobs of this duration. When the data path stops, it waits for the
+/// current job to finish.
 const SLICE: Duration = Duration::from_millis(200);
-/// Parts that are marked one by one; with more, everything is.
+/// The maximum number of items that are marked as dirty individually. If the scan finds more,
+/// everything is marked as dirty.
 const FOUND_MAX: usize = 16_384;
-/// Parts of the copy that are shared out among the threads at once.
+/// The scan is split into parts (see [`DuePart`]). The threads get at most this many parts in one
+/// batch.
 const PARTS_MAX: usize = 1_024;
-/// Longest wait for the next tick of the clock.
+/// The longest wait for the next tick of the coarse clock.
 const TICK_MAX: Duration = Duration::from_millis(100);
 
-/// What was known when a data path ended.
+/// What was known about the directories when a data path stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KnownCopyState {
-    /// Every change until then is marked or on both nodes.
+    /// Every change up to this time is either marked as dirty or present on both nodes.
     until: FileTime,
-    /// Changes up to here may be those of a data path that was killed, which are marked already.
-    /// The same moment as `until` if it ended in order.
+    /// If the data path was killed, it may have kept writing until this time. Its writes are
+    /// already marked as dirty. After a clean shutdown, this time equals `until`.
     own_until: FileTime,
-    /// The replicated directories themselves: another one may be under the name by now.
+    /// The inode numbers of the replicated directories. A different number shows that a directory
+    /// has been replaced.
     roots: Vec<u64>,
 }
 
 impl KnownCopyState {
-    /// The present moment, for [`Self::of`]. Whatever others change after this has returned bears
-    /// a later time.
+    /// Returns the current time, for [`Self::of`]. Any change made after this function returns has
+    /// a later `ctime`.
     pub(super) fn now() -> FileTime {
         let now = time(ClockId::Realtime);
-        // Files get the time of the last tick.
+        // File times come from the coarse clock, so wait until that clock has passed `now`.
         let end = Instant::now() + TICK_MAX;
         while time(ClockId::RealtimeCoarse) <= now && Instant::now() < end {
             std::thread::sleep(Duration::from_millis(1));
@@ -65,23 +71,25 @@ impl KnownCopyState {
         now
     }
 
-    /// The present moment, for a note of what is written later.
+    /// Returns the current time without waiting for a clock tick.
     pub(super) fn present() -> FileTime {
         time(ClockId::Realtime)
     }
 
-    /// What is known of the directories once nothing is mounted over them any more.
+    /// Records the state of the directories. Call this after all mounts over the directories have
+    /// been removed.
     pub(super) fn of(settings: &VolumeSettings, until: FileTime) -> Self {
         let number = |dir| std::fs::metadata(dir).map_or(0, |about| about.ino());
         let roots = settings.rfs.directories.iter().map(|config| number(&config.dir)).collect();
         Self { until, own_until: until, roots }
     }
 
-    /// The same after a data path that was killed: `until` is the last time that it noted, and it
-    /// may have written for up to `seconds` more.
+    /// Like [`Self::of`], but for a data path that was killed. `until` is the last time that the
+    /// data path recorded. The data path may have continued to write for up to `seconds` after
+    /// that.
     pub(super) fn of_killed(settings: &VolumeSettings, until: FileTime, seconds: i64) -> Self {
         let mut own_until = FileTime { seconds: until.seconds + seconds, ..until };
-        // Nothing that was changed after the machine started can be its own.
+        // The killed data path cannot have changed anything after a reboot.
         let up = time(ClockId::Boottime).seconds;
         let booted = FileTime { seconds: Self::present().seconds - up, nanoseconds: 0 };
         if booted > until {
@@ -97,7 +105,7 @@ impl KnownCopyState {
         bytes
     }
 
-    /// `None`: not the encoding of one.
+    /// Returns `None` if `bytes` is not a valid encoding.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (seconds, rest) = bytes.split_first_chunk()?;
         let (nanoseconds, rest) = rest.split_first_chunk()?;
@@ -113,7 +121,7 @@ impl KnownCopyState {
         is_later(stat, self.until)
     }
 
-    /// Whether a change that is not known may be our own.
+    /// Returns whether the file's last change may have been made by the killed data path.
     fn may_be_own(&self, stat: &Stat) -> bool {
         !is_later(stat, self.own_until)
     }
@@ -122,7 +130,7 @@ impl KnownCopyState {
 fn is_later(stat: &Stat, than: FileTime) -> bool {
     let nanoseconds = u32::try_from(stat.st_ctime_nsec).unwrap_or(0);
     let changed = FileTime { seconds: stat.st_ctime, nanoseconds };
-    // Some file systems keep whole seconds.
+    // Some file systems store only whole seconds.
     changed > than || nanoseconds == 0 && changed.seconds >= than.seconds
 }
 
@@ -131,15 +139,15 @@ fn time(clock: ClockId) -> FileTime {
     FileTime { seconds: now.tv_sec, nanoseconds: u32::try_from(now.tv_nsec).unwrap_or(0) }
 }
 
-/// The inode numbers of the replicated directories.
-fn numbers(places: &ReplicatedDirectories) -> Vec<u64> {
+/// Returns the inode numbers of the replicated directories.
+fn root_inodes(places: &ReplicatedDirectories) -> Vec<u64> {
     places
         .roots()
         .map(|dir| rustix::fs::fstat(super::fs::descriptor(dir)).map_or(0, |stat| stat.st_ino))
         .collect()
 }
 
-/// The search through one copy.
+/// A scan of one node's replicated directories for offline changes.
 struct OfflineChangeScan {
     places: ReplicatedDirectories,
     known: KnownCopyState,
@@ -150,15 +158,15 @@ struct OfflineChangeScan {
 
 impl OfflineChangeScan {
     fn new(places: ReplicatedDirectories, known: KnownCopyState) -> Self {
-        let same = numbers(&places) == known.roots;
-        // With a clock that was set back no time says anything.
+        let same = root_inodes(&places) == known.roots;
+        // If the clock was set back, file times prove nothing.
         let everything = !same || time(ClockId::Realtime) < known.until;
         let due =
             places.tops().map(|place| DuePart::Directory { place, above_changed: false }).collect();
         Self { places, known, due, found: BTreeSet::new(), everything }
     }
 
-    /// Looks on for about so long; says whether it has come to its end.
+    /// Continues the scan for about `span`. Returns whether the scan has finished.
     fn go_on(&mut self, span: Duration) -> bool {
         let end = Instant::now() + span;
         while !self.everything && !self.due.is_empty() {
@@ -176,7 +184,7 @@ impl OfflineChangeScan {
         self.everything || self.due.is_empty()
     }
 
-    /// Marks what was found, and forgets the note.
+    /// Marks the changed items as dirty, and removes the timestamp from the write-intent log.
     fn mark(self, table: &mut DirtySet) -> Vec<DirtyRegionId> {
         let dirty_regions: Vec<DirtyRegionId> = if self.everything {
             vec![DirtyRegionId::EVERYTHING]
@@ -185,24 +193,28 @@ impl OfflineChangeScan {
         };
         if !dirty_regions.is_empty() {
             let parts = dirty_regions.len();
-            tracing::info!(parts, "changed by others: they will be compared with the other node");
+            tracing::info!(
+                parts,
+                "found offline changes: they will be compared with the other node"
+            );
         }
-        // If this fails, the marks hold in memory, and after a crash the note makes the search
-        // begin anew.
+        // If this fails, the dirty regions remain in memory. The timestamp also remains in the log,
+        // so a crash would cause a new scan.
         if let Err(error) = table.persist(&dirty_regions).and_then(|()| table.set_known(None)) {
-            tracing::error!(%error, "what others have changed cannot be noted");
+            tracing::error!(%error, "cannot record the offline changes in the write-intent log");
         }
         dirty_regions
     }
 }
 
-/// What was changed later than `since`, by whomever; `None` if `go_on` has ended the search.
+/// Returns the items that any process changed after `since`. Returns `None` if `go_on` returns
+/// `false`, which stops the scan.
 pub(super) fn changed_since(
     places: &ReplicatedDirectories,
     since: FileTime,
     go_on: impl Fn() -> bool,
 ) -> Option<Vec<DirtyItem>> {
-    let known = KnownCopyState { until: since, own_until: since, roots: numbers(places) };
+    let known = KnownCopyState { until: since, own_until: since, roots: root_inodes(places) };
     let mut search = OfflineChangeScan::new(places.clone(), known);
     while !search.go_on(SLICE) {
         if !go_on() {
@@ -215,41 +227,46 @@ pub(super) fn changed_since(
     Some(search.found.into_iter().collect())
 }
 
-/// A moment before every change that is made from now on.
+/// Returns a time that is earlier than the `ctime` of any future change.
 pub(super) fn before_now() -> FileTime {
     let mut now = time(ClockId::RealtimeCoarse);
-    // A change may bear the time of the present tick.
+    // A future change may still get the time of the current clock tick.
     now.seconds -= 1;
     now
 }
 
 #[cfg(not(test))]
-const fn at_once(_known: &KnownCopyState) -> Duration {
-    AT_ONCE
+const fn foreground_limit(_known: &KnownCopyState) -> Duration {
+    FOREGROUND_LIMIT
 }
 
-/// Tests may have no patience with some directories.
+/// Returns zero if a test has asked for these directories to be scanned in the background.
 #[cfg(test)]
-fn at_once(known: &KnownCopyState) -> Duration {
+fn foreground_limit(known: &KnownCopyState) -> Duration {
     let impatient = tests::IMPATIENT.lock().expect("no panic");
-    if known.roots.iter().any(|root| impatient.contains(root)) { Duration::ZERO } else { AT_ONCE }
+    if known.roots.iter().any(|root| impatient.contains(root)) {
+        Duration::ZERO
+    } else {
+        FOREGROUND_LIMIT
+    }
 }
 
-/// A search that goes on beside the data path.
+/// A scan for offline changes that runs on a helper thread while the data path works.
 pub(super) struct BackgroundSearch(HelperThread<(OfflineChangeScan, bool)>);
 
 impl BackgroundSearch {
-    /// Searches for what others have changed, if it is known since when, and marks it. `None`:
-    /// nothing is left to search. The directories must be covered by now.
+    /// If the write-intent log has a timestamp, scans for offline changes and marks them as dirty.
+    /// Returns `None` if no scan is needed or the scan has already finished. Call this only after
+    /// mounting over the directories, so that no further change can bypass the data path.
     pub(super) fn begin(
         table: &mut DirtySet,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
     ) -> Option<Self> {
         let known = &KnownCopyState::decode(table.known()?)?;
-        let at_once = at_once(known);
+        let foreground_limit = foreground_limit(known);
         let mut search = OfflineChangeScan::new(places.clone(), known.clone());
-        if search.go_on(at_once) {
+        if search.go_on(foreground_limit) {
             search.mark(table);
             return None;
         }
@@ -261,12 +278,13 @@ impl BackgroundSearch {
     fn go_on(&self, mut search: OfflineChangeScan) {
         self.0.run(move |results| {
             let ended = search.go_on(SLICE);
-            // The loop may have ended.
+            // The data path's loop may have exited.
             let _ = results.send((search, ended));
         });
     }
 
-    /// At the end of the search: what is marked now.
+    /// Returns the newly dirty regions if the scan has finished. Otherwise keeps the scan running
+    /// and returns `None`.
     pub(super) fn ended(&self, table: &mut DirtySet) -> Option<Vec<DirtyRegionId>> {
         let (search, ended) = self.0.result()?;
         if ended {

@@ -43,12 +43,12 @@ impl DataPath for OpenVolume {
     }
 
     async fn end(self) {
-        // Dropping it joins its thread, which may be waiting for a disk.
+        // Dropping the volume joins its thread, which may be blocked on a disk.
         on_a_thread(move || drop(self)).await;
     }
 }
 
-/// What data paths of this node have in common.
+/// The settings that all data paths of this node share.
 pub(crate) struct VolumeOpener {
     state_dir: PathBuf,
     links: PeerLinks,
@@ -68,7 +68,7 @@ impl VolumeOpener {
         }
     }
 
-    /// `None` if the module replicates nothing.
+    /// Opens the module's data path. Returns `None` if the module replicates nothing.
     pub(crate) fn open(&self, module: &InstalledModule) -> Result<Option<OpenVolume>> {
         let Some(rfs) = &module.config.rfs else { return Ok(None) };
         let link = self.links.of(module)?;
@@ -77,15 +77,21 @@ impl VolumeOpener {
         };
         let port = descriptor_store::HeldPort::new(&self.descriptor_store(), &module.name);
         let settings = BlockSettings { port_keeper: Some(Arc::new(port)), ..settings };
-        let (volume, event) = BlockVolume::start(settings)?;
-        Ok(Some(OpenVolume::Disks(volume, EventRelay::start(module.id, event, self.inbox.clone()))))
+        let (volume, events) = BlockVolume::start(settings)?;
+        Ok(Some(OpenVolume::Disks(
+            volume,
+            EventRelay::start(module.id, events, self.inbox.clone()),
+        )))
     }
 
-    /// Starts the holder if none runs, and returns its socket.
+    /// Starts the descriptor store if it is not running, and returns the path of its socket.
     fn descriptor_store(&self) -> PathBuf {
         let socket = descriptor_store::socket_in(&self.state_dir);
         if let Err(error) = descriptor_store::ensure(&self.program, &socket) {
-            tracing::warn!(%error, "no holder: applications will see it when this daemon dies");
+            tracing::warn!(
+                %error,
+                "cannot start the descriptor store: applications will notice if this daemon dies"
+            );
         }
         socket
     }
@@ -107,7 +113,10 @@ impl VolumeOpener {
         };
         create_private_dir(&settings.state_dir)
             .with_context(|| settings.state_dir.display().to_string())?;
-        let (handle, event) = super::start(settings)?;
-        Ok(OpenVolume::Directories(handle, EventRelay::start(module.id, event, self.inbox.clone())))
+        let (handle, events) = super::start(settings)?;
+        Ok(OpenVolume::Directories(
+            handle,
+            EventRelay::start(module.id, events, self.inbox.clone()),
+        ))
     }
 }

@@ -1,14 +1,19 @@
-//! Strangers: processes that can write to a copy past its data path, and what they have written.
+//! Detects out-of-band writers: processes that can write to a replicated directory without going
+//! through the data path. Also finds out what they have written. Detection has four steps:
 //!
-//! ```text
-//!   every other way to the directory is covered ([`elsewhere`])
-//!      └ who has something open beneath since before? ([`users`], [`detached`])
-//!           └ their changes are watched ([`watch`]), and the files that they can map
-//!                └ a write: its place is reported, and nobody calls the two copies equal
-//!                   until all have been quiet for a while; then they are compared there
-//! ```
-//! All of this runs on a thread of its own, which also looks out for new mounts and watches hard
-//! links that lie outside. The data path marks what was written, and compares it as after a cut.
+//! 1. Cover every additional path to the directory, which means mounting over the path
+//!    ([`elsewhere`]).
+//! 2. Find the processes that already had something open in the backing directory ([`users`],
+//!    [`detached`]).
+//! 3. Watch the changes that these processes make ([`watch`]). Also watch the files that they can
+//!    map into memory.
+//! 4. When such a process writes, report the changed path. The two nodes' copies then no longer
+//!    count as in sync. When the out-of-band writes have stopped for a while, the changed paths are
+//!    compared with the other node.
+//!
+//! All of this runs on a separate thread, which also detects new mounts and watches hard links
+//! outside the directory. The data path marks the written items as dirty, and resynchronises them
+//! as it does after a lost connection.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,61 +49,63 @@ use super::{
 };
 use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreClient};
 
-/// Time without a write of a stranger after which the copies are compared.
+/// The copies are compared only after out-of-band writes have stopped for this long.
 const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
-/// How often the writes of strangers are taken.
+/// How often out-of-band writes are collected.
 const PERIOD: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
-/// How often the processes are looked at while a watch runs.
+/// How often the processes are scanned while a watch is active.
 const LOOK_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
-/// Files reported one by one; with more, everything is.
+/// The maximum number of files that are reported individually. If more were written, everything is
+/// reported as changed.
 const FILES_MAX: usize = 1_024;
-/// Longest wait for the first report, and for the end of the search: it may be asking a file system
-/// that does not answer.
+/// How long to wait for the thread's first report, and for the thread to exit. The waits are
+/// limited because the thread may be blocked on a hung file system.
 const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
 const END_MAX: Duration = Duration::from_millis(200);
 
-/// What the data path is told.
+/// A report from the detection thread to the data path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ForeignWriterReport {
-    /// These parts may have been changed by a stranger.
+    /// These items may have been changed by an out-of-band writer.
     Written {
         items: Vec<DirtyItem>,
         /// The entries that were changed, as far as they are known.
         places: Vec<Location>,
-        /// By whom, and what to do.
+        /// A message that names the writer and the remedy.
         reason: String,
     },
-    /// Who is there: replaces what was said before.
+    /// The current out-of-band writers. Replaces the previous `Present` report.
     Present {
-        /// Who, and what to do; `None`: nobody.
+        /// A message that names the writers and the remedy, or `None` if there are no writers.
         text: Option<String>,
-        /// Whether somebody is writing: no comparison would last.
+        /// Whether a process is still writing, which would invalidate any comparison.
         busy: bool,
     },
 }
 
-/// How the control loop is told of strangers: as trouble while they keep the copies from being
-/// compared, else as a warning.
+/// Returns the event that reports out-of-band writers to the control loop. The event is `Trouble`
+/// if the writers are still active, so that the copies cannot be compared. Otherwise it is
+/// `Warning`.
 pub(super) fn event(text: Option<String>, busy: bool) -> Option<VolumeEvent> {
     text.map(
         |reason| if busy { VolumeEvent::Trouble { reason } } else { VolumeEvent::Warning(reason) },
     )
 }
 
-/// The search for strangers of one data path, and its watch.
+/// The data path's handle to the thread that detects out-of-band writers.
 #[derive(Debug)]
 pub(super) struct ForeignWriters {
     reports: Receiver<ForeignWriterReport>,
     halt: Arc<CoveringHalt>,
     last_own_change: Arc<Mutex<FileTime>>,
     busy: bool,
-    /// When waiting for the first report ends.
+    /// The deadline for the first report.
     first_until: Option<Instant>,
 }
 
 impl ForeignWriters {
-    /// Begins once the directories are covered or mounted over. Without a holder the data path
-    /// belongs to no daemon, and nobody is searched for.
+    /// Starts detection. Call this after the directories have been mounted over. Without a
+    /// descriptor store, the data path does not belong to a daemon, and detection is disabled.
     pub(super) fn begin(
         settings: &VolumeSettings,
         places: &ReplicatedDirectories,
@@ -108,34 +115,36 @@ impl ForeignWriters {
         let (sender, reports) = channel();
         let directories = settings.rfs.directories.iter().map(|config| config.dir.clone());
         let directories = directories.collect();
-        let mut lookout = ForeignWriterSearch::new(serves, directories, places, waker, sender);
-        let halt = Arc::clone(&lookout.halt);
-        let last_own_change = Arc::clone(&lookout.last_own_change);
+        let mut search = ForeignWriterSearch::new(serves, directories, places, waker, sender);
+        let halt = Arc::clone(&search.halt);
+        let last_own_change = Arc::clone(&search.last_own_change);
         let mut busy = false;
         if let Some(descriptor_store) = settings.descriptor_store.clone() {
             busy = true;
-            let thread = std::thread::Builder::new().name("havre-strangers".to_owned());
+            let name = "havre-strangers"; // Stored name.
+            let thread = std::thread::Builder::new().name(name.to_owned());
             if let Err(error) = thread.spawn(move || {
-                // Asked here: one that does not answer must not hold the data path up.
+                // Connect on this thread, so that an unresponsive store cannot block the data path.
                 let descriptor_store = DescriptorStoreClient::connect(&descriptor_store).ok();
-                lookout.own = OwnProcesses::with_descriptor_store(
+                search.own = OwnProcesses::with_descriptor_store(
                     descriptor_store.and_then(|descriptor_store| descriptor_store.pid()),
                 );
-                lookout.run();
+                search.run();
             }) {
-                tracing::error!(%error, "nobody looks who writes past the replication");
+                tracing::error!(%error, "cannot start the thread that detects out-of-band writers");
                 busy = false;
             }
         }
         Self { reports, halt, last_own_change, busy, first_until: Some(Instant::now() + FIRST_MAX) }
     }
 
-    /// Whether the copies must not be compared now, as until the first report.
+    /// Returns `true` if the copies must not be compared now. Also returns `true` while the data
+    /// path is waiting for the thread's first report.
     pub(super) fn busy(&self) -> bool {
         self.busy && self.first_until.is_none_or(|until| until > Instant::now())
     }
 
-    /// The data path has just changed the copy itself.
+    /// Records that the data path itself has just changed the directories.
     pub(super) fn note_own_change(&self) {
         *self.last_own_change.lock().unwrap_or_else(PoisonError::into_inner) =
             KnownCopyState::present();
@@ -148,8 +157,8 @@ impl ForeignWriters {
         Some(report)
     }
 
-    /// Ends the watch, and marks what was written last. After this no other path gets covered, and
-    /// soon the thread has nothing open.
+    /// Stops detection, and marks the last reported writes as dirty. No more paths are covered
+    /// after this call, and the thread soon closes all its descriptors.
     pub(super) fn end(self, table: &mut DirtySet) {
         self.halt.halt();
         let end = Instant::now() + END_MAX;
@@ -159,7 +168,10 @@ impl ForeignWriters {
             if let ForeignWriterReport::Written { items, .. } = report {
                 let dirty_regions: Vec<_> = items.into_iter().map(|item| table.id(item)).collect();
                 if let Err(error) = table.persist(&dirty_regions) {
-                    tracing::error!(%error, "what strangers have written cannot be noted");
+                    tracing::error!(
+                        %error,
+                        "cannot record out-of-band writes in the write-intent log"
+                    );
                 }
             }
         }
@@ -172,48 +184,51 @@ impl Drop for ForeignWriters {
     }
 }
 
-/// A file: the number of its replicated directory, and its path there.
+/// A file, given by the index of its replicated directory and its path within that directory.
 type FileAt = (usize, PathBuf);
 
-/// When a file was last modified, in seconds and nanoseconds, and its length in bytes.
+/// A file's modification time in seconds and nanoseconds, and its length in bytes.
 type Stamp = (i64, u64, i64);
 
 struct ForeignWriterSearch {
-    /// `true`: mounts lie over the directories; `false`: read-only covers.
+    /// `true` if the directories have FUSE mounts over them, `false` if they have read-only bind
+    /// mounts.
     serves: bool,
     own: OwnProcesses,
     directories: Vec<PathBuf>,
-    /// The same as their file systems name them.
+    /// The location of each directory within its file system.
     located: Vec<FileSystemPlace>,
     users: Vec<ForeignProcess>,
     bare: Vec<UncoveredPath>,
-    /// Paths in this namespace that were open when the directories were last covered.
+    /// The paths in this namespace that were writable when the directories were last covered.
     known_paths: Vec<AccessPath>,
-    /// Whether a later mount has led past a cover. It is not covered, because its owner could then
-    /// not unmount it. The watch lasts, because a process can use it after a lazy unmount.
+    /// Whether a mount that appeared after start-up has exposed a backing directory. Such a mount
+    /// is not covered, because a cover would prevent its owner from unmounting it. The flag is
+    /// never cleared, because a process can still use the mount after a lazy unmount.
     is_exposed: bool,
     names: Option<NameWatch>,
     links: OutsideLinks,
     stamps: BTreeMap<FileAt, Stamp>,
-    /// Set by a write; keeps the copies from being compared until all have been quiet.
+    /// Set after an out-of-band write. The copies are not compared until the writes have stopped.
     busy: Option<RecentWrites>,
-    /// Who was there, as last reported.
-    told: Option<ForeignWriterReport>,
-    /// No unwatched path led to the directories before this moment.
+    /// The last `Present` report that was sent.
+    last_present: Option<ForeignWriterReport>,
+    /// Until this time, all paths to the directories were watched. Later changes may have been
+    /// missed.
     unwatched_since: FileTime,
     last_own_change: Arc<Mutex<FileTime>>,
     halt: Arc<CoveringHalt>,
     waker: Arc<Waker>,
     places: ReplicatedDirectories,
-    /// Dropped last: the receiver then knows that the thread has ended.
+    /// This field is dropped last, so a disconnected channel shows that the thread has finished.
     sender: Sender<ForeignWriterReport>,
 }
 
-/// Files that were written to, and the processes that did.
+/// Files that were written, and the processes that wrote them.
 #[derive(Debug, Default)]
 struct ObservedWrites {
     files: BTreeSet<FileAt>,
-    /// Those of `files` that are directories under a new name.
+    /// The directories among `files` that were newly created or renamed.
     trees: BTreeSet<FileAt>,
     by: BTreeSet<u32>,
     /// Whether a hard link outside the replicated directories was used.
@@ -222,7 +237,7 @@ struct ObservedWrites {
 
 struct RecentWrites {
     reason: String,
-    /// Names of those who were seen to write; empty: they may have written unseen.
+    /// The names of the processes that were observed writing. Empty if the writers are unknown.
     by: BTreeSet<String>,
     until: Instant,
 }
@@ -248,7 +263,7 @@ impl ForeignWriterSearch {
             links: OutsideLinks::default(),
             stamps: BTreeMap::new(),
             busy: None,
-            told: None,
+            last_present: None,
             unwatched_since: before_now(),
             last_own_change: Arc::new(Mutex::new(before_now())),
             halt: Arc::default(),
@@ -261,7 +276,10 @@ impl ForeignWriterSearch {
     fn run(mut self) {
         let list = std::fs::File::open("/proc/self/mountinfo").ok();
         let open = self.cover().unwrap_or_else(|error| {
-            tracing::warn!(%error, "other ways to the replicated directories stay as they are");
+            tracing::warn!(
+                %error,
+                "cannot mount over the other paths to the replicated directories"
+            );
             0
         });
         self.begin_link_walk();
@@ -270,7 +288,7 @@ impl ForeignWriterSearch {
             self.look_back();
         }
         let mut look_at = Instant::now() + LOOK_PERIOD;
-        // The first turn sees what was mounted while the directories were covered.
+        // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
             let (now, woken) = (before_now(), KnownCopyState::present());
@@ -284,17 +302,19 @@ impl ForeignWriterSearch {
             }
             self.unwatched_since = now;
             self.renew_link_watch();
-            // No watch sees a new mapping, so the processes are looked at while one runs.
+            // Watches do not report new memory mappings. So the processes must be scanned regularly
+            // for as long as a watch is active.
             if Instant::now() >= look_at && (self.needs_watch() || self.links.watch.is_some()) {
                 self.bare.retain(|bare| bare.process.exists());
                 self.look();
                 self.look_at_other_modules();
                 look_at = Instant::now() + LOOK_PERIOD;
             }
-            // Taken after the look: a process that has just gone may have written before.
+            // Collect writes after the scan, because a process may have written just before
+            // exiting.
             self.report_writes();
             if !self.needs_watch() {
-                // The watch costs time at each change of the data path.
+                // Drop the watch, because it slows down every change that the data path makes.
                 self.names = None;
             }
             self.present();
@@ -311,11 +331,12 @@ impl ForeignWriterSearch {
         self.has_foreign_writers() || self.is_exposed
     }
 
-    /// Whether a new mount in this namespace leads past a cover.
+    /// Returns whether a new mount in this namespace exposes a backing directory.
     fn has_new_path(&mut self) -> bool {
         let open = self.open_paths();
         self.known_paths.retain(|way| open.contains(way));
-        // The list may miss a line while others are taken out of it, so it is read twice.
+        // A read of the mount table may skip a line during an unmount, so confirm with a second
+        // read.
         let is_new = |way| !self.known_paths.contains(way) && self.open_paths().contains(way);
         let new: Vec<AccessPath> = open.iter().filter(|way| is_new(*way)).cloned().collect();
         let mut later = later_paths();
@@ -324,7 +345,7 @@ impl ForeignWriterSearch {
         !new.is_empty()
     }
 
-    /// The paths in this namespace by which the directories can be written past their covers.
+    /// Returns the paths in this namespace through which the backing directories are writable.
     fn open_paths(&self) -> Vec<AccessPath> {
         let table = ways::mounts(Path::new("/proc/self")).unwrap_or_default();
         let all = self.located.iter().flat_map(|place| place.ways(&table));
@@ -335,7 +356,7 @@ impl ForeignWriterSearch {
         self.busy.as_ref().is_some_and(|busy| busy.until > Instant::now())
     }
 
-    /// Covers the other paths; returns how many were writable.
+    /// Covers the other paths to the directories. Returns how many of those paths were writable.
     fn cover(&mut self) -> io::Result<usize> {
         let mut open = 0;
         for directory in &self.directories {
@@ -352,15 +373,15 @@ impl ForeignWriterSearch {
         Ok(open)
     }
 
-    /// Reports what may have been written before anybody watched.
+    /// Reports what may have been written before the watch began.
     fn look_back(&mut self) {
         let go_on = || !self.halt.is_halted();
         let items = changed_since(&self.places, self.unwatched_since, go_on).unwrap_or_default();
         if !items.is_empty() {
             let reason = self.unwatched();
             let places = items.iter().map(|item| item.place().clone()).collect();
-            self.say(ForeignWriterReport::Written { items, places, reason });
-            (self.told, self.links.is_outdated) = (None, true);
+            self.send_report(ForeignWriterReport::Written { items, places, reason });
+            (self.last_present, self.links.is_outdated) = (None, true);
         }
     }
 
@@ -368,15 +389,17 @@ impl ForeignWriterSearch {
         self.names = self.names.take().or_else(|| NameWatch::new(&self.places).ok());
     }
 
-    /// Whether nothing has changed since the data path's last change, which came before a new path
-    /// was `noticed`. Then a look beneath an idle module costs no resync.
+    /// Returns whether the directories are unchanged since the data path's own last change. That
+    /// change must also be older than `noticed`, the time when the new path was detected. This
+    /// check lets an administrator inspect an idle module's backing directory without causing a
+    /// resync.
     fn is_untouched(&self, noticed: FileTime) -> bool {
         let own = *self.last_own_change.lock().unwrap_or_else(PoisonError::into_inner);
         let later = || changed_since(&self.places, own, || !self.halt.is_halted());
         own < noticed && later().is_some_and(|items| items.is_empty())
     }
 
-    /// Looks at every process, and watches those that can write.
+    /// Scans all processes, and starts watching if any of them can write out of band.
     fn look(&mut self) {
         let go_on = || !self.halt.is_halted();
         self.users = users::look(&self.located, &self.own, go_on);
@@ -391,7 +414,7 @@ impl ForeignWriterSearch {
         }
         let was_watched = self.names.is_some();
         self.watch_names();
-        // What they have open may have been written to before it was watched.
+        // These processes may have written to their open files before the watch began.
         let open = self
             .users
             .iter()
@@ -399,17 +422,17 @@ impl ForeignWriterSearch {
         let files = open.filter(|file| !self.stamps.contains_key(file)).cloned().collect();
         let mut writes = ObservedWrites { files, ..ObservedWrites::default() };
         self.modified(&mut writes);
-        self.tell(&writes);
+        self.send_writes(&writes);
     }
 
     fn report_writes(&mut self) {
         let mut writes = self.written();
         self.modified(&mut writes);
-        self.tell(&writes);
+        self.send_writes(&writes);
     }
 
-    /// Reports writes, and keeps the copies from being compared for a while.
-    fn tell(&mut self, writes: &ObservedWrites) {
+    /// Reports the writes, and blocks any comparison of the copies for a while.
+    fn send_writes(&mut self, writes: &ObservedWrites) {
         if writes.files.is_empty() {
             return;
         }
@@ -417,12 +440,12 @@ impl ForeignWriterSearch {
         let before = self.busy.take().filter(|busy| busy.until > Instant::now());
         let reason = match before {
             _ if let Some((here, there)) = &self.links.shared => format!(
-                "{} and {} are hard links between two modules, which overwrite each other's \
-                 writes: replace one of them with a copy",
+                "{} and {} are hard links between two modules, so the modules overwrite each \
+                 other's writes: replace one of the links with a copy",
                 here.display(),
                 there.display()
             ),
-            // Writers that go on are reported once.
+            // If the same processes are still writing, keep the same message so it is logged once.
             Some(before) if before.by == by && !by.is_empty() => before.reason,
             _ if self.is_blind() => self.unwatchable(),
             _ if by.is_empty() => self.in_use(),
@@ -438,30 +461,31 @@ impl ForeignWriterSearch {
         let places = writes.files.iter().map(|(number, path)| location(*number, path)).collect();
         self.busy =
             Some(RecentWrites { reason: reason.clone(), by, until: Instant::now() + QUIET });
-        self.say(ForeignWriterReport::Written { items, places, reason });
+        self.send_report(ForeignWriterReport::Written { items, places, reason });
     }
 
-    /// Says who is there, if that is news.
+    /// Reports the current out-of-band writers, if they differ from the last report.
     fn present(&mut self) {
         let busy = self.busy.as_ref().filter(|_| self.is_busy()).map(|busy| busy.reason.clone());
         let (there, is_busy) = (self.has_foreign_writers(), busy.is_some());
         let text = busy.or_else(|| there.then(|| self.in_use()));
         let report = ForeignWriterReport::Present { text, busy: is_busy };
-        if self.told.as_ref() != Some(&report) {
-            self.told = Some(report.clone());
-            self.say(report);
+        if self.last_present.as_ref() != Some(&report) {
+            self.last_present = Some(report.clone());
+            self.send_report(report);
         }
     }
 
-    fn say(&self, report: ForeignWriterReport) {
-        // The loop may have ended.
+    fn send_report(&self, report: ForeignWriterReport) {
+        // The data path's loop may have exited.
         let _ = self.sender.send(report);
         self.waker.wake();
     }
 }
 
-/// The paths that were made while a role ran. The next role does not cover them either, because it
-/// may begin on their account, and their owner could then not unmount them.
+/// Returns the paths that were mounted while a data path was running as source or target. These
+/// paths stay uncovered even when the data path starts its next role, because such a mount may
+/// itself have caused the restart. A cover would prevent the mount's owner from unmounting it.
 fn later_paths() -> MutexGuard<'static, Vec<AccessPath>> {
     static PATHS: Mutex<Vec<AccessPath>> = Mutex::new(Vec::new());
     PATHS.lock().unwrap_or_else(PoisonError::into_inner)
@@ -476,7 +500,8 @@ fn location(number: usize, path: &Path) -> Location {
     Location::new(root, path.as_os_str().as_bytes())
 }
 
-/// What may differ after somebody has written to these files, which may be new, or gone.
+/// Returns the items that may differ after writes to these files. The files may also have been
+/// created or deleted.
 fn items(files: &BTreeSet<FileAt>) -> Vec<DirtyItem> {
     let mut items = BTreeSet::new();
     for (number, path) in files {

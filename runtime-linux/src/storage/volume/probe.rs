@@ -1,5 +1,5 @@
-//! Probes the disks of replicated directories, beside the data path's thread and beneath its
-//! mounts.
+//! Checks that the disks of the replicated directories work. A probe runs outside the data path's
+//! thread, and accesses the backing directories rather than the mounts over them.
 
 use std::{
     fs::File,
@@ -23,19 +23,20 @@ use super::{
     settings::VolumeSettings,
 };
 
-/// How the directories are reached.
+/// How a probe reaches the directories.
 #[derive(Debug, Default)]
 enum ProbeAccess {
-    /// Not at all: a mount of an earlier daemon may lie over them.
+    /// The directories are not probed, because an earlier daemon's mount may still be over them.
     #[default]
     None,
-    /// By their names. No descriptor is kept, so that a disk can be unmounted and replaced.
+    /// The directories are opened by path. No descriptor is kept, so that a disk can be unmounted
+    /// and replaced.
     ByName,
-    /// Through descriptors that lead beneath the mounts of the data path.
+    /// The directories are reached through descriptors of the backing directories.
     Beneath(Vec<Option<Arc<OwnedFd>>>),
 }
 
-/// The replicated directories of a module. The data path's thread says how they can be reached.
+/// The replicated directories of a module. The data path's thread sets how probes reach them.
 #[derive(Debug)]
 pub(super) struct ProbedDirectories {
     paths: Vec<PathBuf>,
@@ -48,8 +49,8 @@ impl ProbedDirectories {
         Self { paths, access: Mutex::default() }
     }
 
-    /// The mounts of an earlier daemon are held. Their disks must be proved before this daemon goes
-    /// on with them.
+    /// Uses the backing directories that the descriptor store has kept from an earlier daemon.
+    /// Their disks must pass a probe before this daemon resumes the mounts.
     pub(super) fn held(&self, settings: &VolumeSettings) {
         let beneath = |path: &PathBuf| mounting::beneath_held(settings, path).map(Arc::new);
         *self.access() = ProbeAccess::Beneath(self.paths.iter().map(beneath).collect());
@@ -59,12 +60,12 @@ impl ProbedDirectories {
         self.access.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nothing is mounted over the directories.
+    /// Records that nothing is mounted over the directories.
     pub(super) fn uncovered(&self) {
         *self.access() = ProbeAccess::ByName;
     }
 
-    /// Gives up the descriptors of a role that could not begin.
+    /// Closes the descriptors. Call this if the data path has failed to start as source or target.
     pub(super) fn release(&self) {
         let mut access = self.access();
         if matches!(*access, ProbeAccess::Beneath(_)) {
@@ -72,7 +73,7 @@ impl ProbedDirectories {
         }
     }
 
-    /// Mounts over the directories are about to change.
+    /// Opens the backing directories, because something is about to be mounted over them.
     pub(super) fn changing(&self) {
         let mut access = self.access();
         if matches!(*access, ProbeAccess::ByName) {
@@ -81,13 +82,14 @@ impl ProbedDirectories {
         }
     }
 
-    /// A role has begun, which reaches the directories through these descriptors.
+    /// Uses the descriptors in `roots`. Call this when the data path has started as source or
+    /// target, with the descriptors that it opened for the backing directories.
     pub(super) fn beneath<'a>(&self, roots: impl Iterator<Item = &'a dyn FileHandle>) {
         let roots = roots.map(|root| Some(Arc::clone(super::fs::descriptor(root))));
         *self.access() = ProbeAccess::Beneath(roots.collect());
     }
 
-    /// Blocks for as long as a disk does.
+    /// Probes every directory. Blocks for as long as a disk hangs.
     pub(super) fn probe(&self, probe: DiskProbe) -> Outcome {
         worst_of(self.paths.iter().enumerate().filter_map(|(index, path)| {
             let root = self.root(index)?;
@@ -98,7 +100,7 @@ impl ProbedDirectories {
     }
 
     fn root(&self, index: usize) -> Option<io::Result<Arc<OwnedFd>>> {
-        // The lock keeps the data path from mounting while the name is looked up.
+        // Holding the lock prevents the data path from mounting while the path is resolved.
         match &*self.access() {
             ProbeAccess::None => None,
             ProbeAccess::ByName => Some(open_root(&self.paths[index]).map(Arc::new)),
@@ -107,7 +109,8 @@ impl ProbedDirectories {
     }
 }
 
-/// A directory that has never been used has no folder for the file, and no data to lose.
+/// Opens the probe file. If the directory has never been used, the folder for this file is missing.
+/// That is harmless, because such a directory has no data to lose.
 fn open_probe(root: &OwnedFd) -> io::Result<File> {
     let folder = rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
     let flags =

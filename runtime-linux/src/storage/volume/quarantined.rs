@@ -1,5 +1,6 @@
-//! What the quarantine needs beside the files themselves: its folders as they are reported, the
-//! stored list of replicated files, and the sizes of a copy.
+//! Support for the quarantine, where a resync saves the files that it would otherwise overwrite or
+//! delete. This file lists the quarantine folders, stores the list of replicated files, and
+//! measures the size of a copy.
 
 use std::{
     ffi::OsStr,
@@ -23,21 +24,23 @@ use havre_replication::files::{
 
 use super::settings::VolumeSettings;
 
-/// The name of the list of replicated files in the volume's state directory.
+/// The name of the file that lists the replicated files. It is in the volume's state directory.
 const LIST: &str = "quarantine-replicated";
-/// Time for measuring all directories before a resync, and the least that each of them gets.
+/// The time limit for measuring all directories before a resync. Each directory still gets at least
+/// `SIZING_SHARE_MIN`.
 const SIZING_LIMIT: Duration = Duration::from_secs(3);
 const SIZING_SHARE_MIN: Duration = Duration::from_millis(100);
-/// Entries counted at most: the number is only shown.
+/// Counting stops at this many entries, because the count is only displayed.
 const COUNTED_MAX: u64 = 1_000_000;
 
-/// Every quarantine folder in the replicated directories of a module.
+/// Returns every quarantine folder in the replicated directories of a module.
 pub(super) fn quarantined_folders(settings: &VolumeSettings) -> Vec<QuarantinedFiles> {
     let mut kept = Vec::new();
     for config in &settings.rfs.directories {
         let [housekeeping, diverged] = [HOUSEKEEPING, DIVERGED].map(OsStr::from_bytes);
         let generations = config.dir.join(housekeeping).join(diverged);
-        // Without the folder nothing was kept; one that cannot be read is not ours.
+        // If the folder is missing, nothing was quarantined. If it is unreadable, Havre did not
+        // create it.
         for entry in fs::read_dir(generations).into_iter().flatten().flatten() {
             let entries = count(&entry.path());
             kept.push(QuarantinedFiles { place: entry.path().display().to_string(), entries });
@@ -63,7 +66,7 @@ fn count(directory: &Path) -> u64 {
     entries
 }
 
-/// The size of each replicated directory, as far as it can be counted within a few seconds.
+/// Returns the size of each replicated directory, as far as it can be counted within a few seconds.
 pub(super) fn directory_sizes(places: &mut ReplicatedDirectories) -> Vec<CopySize> {
     let tops: Vec<Location> = places.tops().collect();
     let (end, mut left) = (Instant::now() + SIZING_LIMIT, tops.len());
@@ -76,18 +79,20 @@ pub(super) fn directory_sizes(places: &mut ReplicatedDirectories) -> Vec<CopySiz
     tops.into_iter().map(measure).collect()
 }
 
-/// Reads what earlier attempts at a resync noted. An unreadable list counts as empty.
+/// Reads the list of replicated files, as written by earlier resync attempts. An unreadable list
+/// counts as empty.
 pub(super) fn replicated_files(state_dir: &Path) -> ReplicatedFiles {
     let path = state_dir.join(LIST);
     let noted = fs::read(&path).unwrap_or_default();
     let list = File::options().create(true).append(true).open(&path).ok();
-    // Cut a torn last entry off, so that the next ones are aligned.
+    // Truncate a partly written last entry, so that new entries are aligned.
     let whole = noted.len() - noted.len() % ReplicatedFiles::ENTRY_BYTES;
     let list = list.filter(|list| list.set_len(whole as u64).is_ok());
     ReplicatedFiles::new(&noted, list.map(|list| Box::new(list) as _))
 }
 
-/// Deletes the list durably, when the files may hold unreplicated data again.
+/// Deletes the list of replicated files durably. Call this when those files may hold unreplicated
+/// data again.
 pub(super) fn forget_replicated_files(state_dir: &Path) -> io::Result<()> {
     match fs::remove_file(state_dir.join(LIST)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

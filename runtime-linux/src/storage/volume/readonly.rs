@@ -1,10 +1,14 @@
-//! Makes a directory read-only for everybody else: a read-only bind mount of it over itself.
+//! Makes a directory read-only for all other processes, by bind-mounting the directory read-only
+//! over itself. That mount is called the cover.
 //!
-//! Readers see changes made underneath at once; writers get `EROFS`. The cover is read-only before
-//! it is in place, so that whatever gets it by propagation (services with mount namespaces of their
-//! own) gets it so, with the restrictions of what is beneath. It survives this process, so that
-//! nobody writes while a daemon restarts. Covers are recognised by their kind: a mount whose own
-//! flags are read-only, lying directly over the same directory.
+//! Readers immediately see changes to the backing directory, and writers get `EROFS`. The cover
+//! keeps the restrictions of the underlying mount. It is made read-only before it is attached. It
+//! is therefore also read-only in the mount namespaces that it propagates to, such as the
+//! namespaces of services. The cover outlives this process, so that nothing can write while the
+//! daemon restarts.
+//!
+//! A mount is recognised as a cover if its own flags are read-only and it lies directly over the
+//! directory that it shows.
 
 use std::{io, os::fd::AsFd as _, path::Path};
 
@@ -20,7 +24,7 @@ use super::{
     ways::{FileSystemPlace, MountEntry, mounts, resolved},
 };
 
-/// Covers taken away at most: more than a restart can leave.
+/// The maximum number of stacked covers to remove. This is more than a restart can leave behind.
 const COVERS_MAX: u32 = 8;
 
 pub(super) fn cover(directory: &Path) -> io::Result<()> {
@@ -28,13 +32,14 @@ pub(super) fn cover(directory: &Path) -> io::Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let copy = open_tree(CWD, directory, flags)?;
     restrict(copy.as_fd(), StatVfsMountFlags::RDONLY, MountPropagationFlags::PRIVATE)?;
-    // A peer group of its own (mount_namespaces(7)), by which copies elsewhere are recognised.
+    // Give the cover its own peer group (mount_namespaces(7)). The cover's clones are later
+    // recognised by this group.
     restrict(copy.as_fd(), StatVfsMountFlags::empty(), MountPropagationFlags::SHARED)?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
     Ok(move_mount(&copy, c"", CWD, directory, flags)?)
 }
 
-/// Takes the cover of `directory` away, if there is one.
+/// Removes the cover of `directory`, if there is one.
 pub(super) fn uncover(directory: &Path) {
     for _ in 0..COVERS_MAX {
         if !matches!(is_covered(directory), Ok(true)) {
@@ -43,15 +48,19 @@ pub(super) fn uncover(directory: &Path) {
         match elsewhere::unmount(directory) {
             Ok(()) | Err(Errno::INVAL) => {}
             Err(error) => {
-                tracing::error!(directory = %directory.display(), %error, "cannot uncover");
+                tracing::error!(
+                    directory = %directory.display(),
+                    %error,
+                    "cannot remove read-only mount"
+                );
                 return;
             }
         }
     }
 }
 
-/// Whether a cover of ours lies over `directory`: read-only by itself over a writable file
-/// system, with the same directory beneath.
+/// Returns whether the top mount at `directory` is a cover. A cover is a read-only bind mount of a
+/// directory over itself, on a writable file system.
 fn is_covered(directory: &Path) -> io::Result<bool> {
     let at = resolved(directory);
     let table = mounts(Path::new("/proc/self"))?;
@@ -59,7 +68,7 @@ fn is_covered(directory: &Path) -> io::Result<bool> {
     Ok(is_cover(top, &table) && top.is_writable_inside)
 }
 
-/// Whether it is certain that no cover lies over `directory`, not even beneath other mounts.
+/// Returns `true` only if `directory` certainly has no cover, not even below other mounts.
 pub(super) fn lacks_cover(directory: &Path) -> bool {
     let at = resolved(directory);
     mounts(Path::new("/proc/self"))
@@ -74,7 +83,7 @@ fn is_cover(mount: &MountEntry, table: &[MountEntry]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    //! A cover as others see it.
+    //! Tests how a cover appears to other processes.
 
     use std::{fs, process::Command};
 
@@ -82,7 +91,8 @@ mod tests {
 
     use super::*;
 
-    /// What `command` says in a shell with mounts of its own, which get what is mounted later.
+    /// Starts `command` in a shell with its own mount namespace, to which later mounts propagate.
+    /// Returns the child and its `/proc` directory.
     fn shell(command: &str) -> (std::process::Child, std::path::PathBuf) {
         let mut shell = Command::new("unshare");
         shell.args(["--mount", "--propagation", "slave", "sh", "-c", command]);
@@ -92,11 +102,11 @@ mod tests {
     }
 
     #[test]
-    fn whoever_gets_the_cover_by_propagation_cannot_write_either() {
+    fn a_propagated_cover_is_read_only_too() {
         need::root();
         let parent = tempfile::tempdir().expect("tempdir");
         let (parent, directory) = (parent.path(), parent.path().join("data"));
-        // A mount that propagates, with restrictions.
+        // Create a mount that propagates and has a restriction.
         rustix::mount::mount_bind(parent, parent).expect("bind");
         rustix::mount::mount_change(parent, MountPropagationFlags::SHARED).expect("shared");
         let flags = rustix::mount::MountFlags::BIND | rustix::mount::MountFlags::NOSUID;
@@ -116,7 +126,8 @@ mod tests {
         let kept = StatVfsMountFlags::RDONLY | StatVfsMountFlags::NOSUID;
         assert!(flags.contains(kept), "{flags:?}");
         let go = rustix::fs::OFlags::CREATE | rustix::fs::OFlags::WRONLY;
-        rustix::fs::openat(&beneath, "go", go, 0o600.into()).expect("beneath it is writable");
+        rustix::fs::openat(&beneath, "go", go, 0o600.into())
+            .expect("the backing directory is writable");
         let status = child.wait().expect("the shell ends");
         uncover(&directory);
         let written = directory.join("x").exists();

@@ -7,7 +7,7 @@ use std::{
 
 use rustix::{fs::StatVfsMountFlags, mount::MountPropagationFlags};
 
-/// `MOUNT_ATTR_*` of include/uapi/linux/mount.h, and the flags that say the same.
+/// The `MOUNT_ATTR_*` values of include/uapi/linux/mount.h, with the equivalent `statvfs` flags.
 const KNOWN: [(StatVfsMountFlags, u64); 4] = [
     (StatVfsMountFlags::RDONLY, 1),
     (StatVfsMountFlags::NOSUID, 2),
@@ -15,7 +15,7 @@ const KNOWN: [(StatVfsMountFlags, u64); 4] = [
     (StatVfsMountFlags::NOEXEC, 8),
 ];
 
-/// `struct mount_attr` of the same file.
+/// `struct mount_attr` of include/uapi/linux/mount.h.
 #[repr(C)]
 struct MountAttributes {
     set: u64,
@@ -24,8 +24,8 @@ struct MountAttributes {
     user_namespace: u64,
 }
 
-/// Forbids on the mount `tree` what these flags forbid, besides what it forbids already, and says
-/// how it propagates from now on (empty: as before).
+/// Adds the restrictions in `flags` to the mount `tree`, and sets its propagation type. An empty
+/// `propagation` leaves the type unchanged.
 pub(super) fn restrict(
     tree: BorrowedFd<'_>,
     flags: StatVfsMountFlags,
@@ -38,8 +38,8 @@ pub(super) fn restrict(
         propagation: propagation.bits().into(),
         user_namespace: 0,
     };
-    // SAFETY: the path is an empty string that ends with zero, the structure is the kernel's and
-    // has the length that is given; the call only reads both.
+    // SAFETY: the path is an empty NUL-terminated string. The structure has the kernel's layout and
+    // the given length. The call only reads these two arguments.
     let result = unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,

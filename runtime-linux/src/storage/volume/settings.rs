@@ -12,24 +12,26 @@ use super::trust::SyncTrust;
 #[derive(Debug, Clone)]
 pub struct VolumeSettings {
     pub module: ModuleId,
-    /// Digest of the module's configuration; data paths with different ones do not cooperate.
+    /// The digest of the module's configuration. Data paths with different digests do not
+    /// cooperate.
     pub signature: u64,
     /// Element `<rfs>` of the configuration.
     pub rfs: RfsConfig,
-    /// Directory for the intent log: durable, not replicated.
+    /// The directory for the write-intent log. It is durable and not replicated.
     pub state_dir: PathBuf,
-    /// Where a source listens: this node's address on the network of replication, and
-    /// `ModuleConfig::data_port`.
+    /// The address on which a source listens. It combines this node's address on the replication
+    /// network with the port `ModuleConfig::data_port`.
     pub listen: SocketAddr,
-    /// Where a target connects: the peer's.
+    /// Where a target connects: the address on which the peer listens.
     pub peer: SocketAddr,
-    /// How the peer is recognised.
+    /// How the peer is authenticated.
     pub security: ConnectionSecurity,
-    /// Socket of the process that keeps mounts while this daemon restarts; see [`crate::storage::descriptor_store`].
+    /// The socket of the descriptor store, which keeps mounts alive while this daemon restarts. See
+    /// [`crate::storage::descriptor_store`].
     pub descriptor_store: Option<PathBuf>,
-    /// Whether syncs of the replicated directories can be believed.
+    /// Whether a successful sync of the replicated directories proves that the data is on disk.
     pub trust: SyncTrust,
-    /// For names of streams; drawn at random for each run of the daemon.
+    /// The seed for stream IDs. It is chosen at random each time the daemon starts.
     pub seed: u64,
 }
 
@@ -38,7 +40,7 @@ impl VolumeSettings {
         PeerLink { listen: self.listen, peer: self.peer, security: self.security.clone() }
     }
 
-    /// Opens the marks of the module's copy on this node.
+    /// Opens the module's write-intent log on this node, and returns the dirty set that it records.
     pub(super) fn open_dirty_set(&self) -> io::Result<DirtySet> {
         crate::storage::volume::intent_log::open_dirty_set(
             &self.state_dir,
@@ -46,7 +48,8 @@ impl VolumeSettings {
         )
     }
 
-    /// Digest of what is replicated: the directories in their order, and what is left out of each.
+    /// Returns a digest of what is replicated: the directories in order, with the exclusions of
+    /// each.
     pub(super) fn scope(&self) -> ReplicationScope {
         let mut hasher = blake3::Hasher::new();
         let mut add = |bytes: &[u8]| {

@@ -1,11 +1,14 @@
-//! Replicated directories in the role of source: the mounts, sockets and threads around
-//! `havre_replication::files::source`.
+//! The data path of the source, which is the node where the application writes. The logic is in
+//! `havre_replication::files::source`. This file adds the mounts, sockets and threads.
 //!
-//! Requests of the application are taken in a batch from each mount, submitted to the machine one
-//! by one, applied at once when it says so, shipped and answered. Marks are made durable in line;
-//! flushes run in the ring, syncs of whole file systems and the reading of a resynchronisation on
-//! helper threads. Shipping is in `source/shipping.rs`, the target's connection in
-//! `source/peer.rs`, copying in `source/copying.rs`.
+//! The application's requests are read in batches from each mount and submitted one by one to the
+//! state machine. When the state machine allows it, the data path applies a request, ships it
+//! (sends it to the target) and replies to the application. Dirty regions are logged synchronously
+//! on this thread. File flushes run in an `io_uring`. Helper threads sync whole file systems and
+//! read the data for a resync.
+//!
+//! `source/shipping.rs` sends changes, `source/peer.rs` holds the connection to the target, and
+//! `source/copying.rs` does the resync.
 
 use std::{collections::HashMap, os::fd::BorrowedFd, path::PathBuf, sync::Arc};
 
@@ -71,8 +74,8 @@ use flushing::Flushing;
 use intake::Intake;
 use shipping::Shipping;
 
-/// An open request of the application.
-#[expect(clippy::large_enum_variant, reason = "a box would be an allocation for each request")]
+/// A request from the application that still awaits its reply.
+#[expect(clippy::large_enum_variant, reason = "boxing would allocate for each request")]
 enum PendingOperation {
     Waiting(u8, Operation, DirtyRegionSet),
     Flushing(u8, Operation),
@@ -87,13 +90,13 @@ pub(super) enum SourceReport {
     WrittenBack,
 }
 
-/// A data path that is source.
+/// A data path in the role of source.
 pub(super) struct SourceDataPath {
     pub(super) state: SourceDriverState,
     pub(super) files: FileSource,
-    /// The search for what others changed before the start. No target is admitted before it ends:
-    /// `admissions` wait.
-    looking: Option<BackgroundSearch>,
+    /// The background scan for offline changes. While it runs, any command that admits a target is
+    /// queued in `admissions`.
+    offline_scan: Option<BackgroundSearch>,
     admissions: Vec<(OpId, SourceCommand)>,
     out_of_band_writers: ForeignWriters,
     sessions: Vec<FuseSession>,
@@ -103,7 +106,7 @@ pub(super) struct SourceDataPath {
     pending: HashMap<RequestTicket, PendingOperation>,
     free: Vec<RequestTicket>,
     next_ticket: u32,
-    /// The order to end, until the kernel has handed over what it holds back.
+    /// The command to stop, which waits here until the kernel has written back its cache.
     closing: Option<(OpId, SourceCommand)>,
     trust: SyncTrust,
     flushing: Flushing,
@@ -113,20 +116,20 @@ pub(super) struct SourceDataPath {
     cork: StreamCork,
     copying: ItemCopying,
     verification: SourceVerification,
-    /// When noted modification times are set next; `None`: nothing has happened since the last
-    /// time.
+    /// When to apply the modification times that the FUSE sessions have deferred. `None` if nothing
+    /// has happened since they were last applied.
     settle_at: Option<Instant>,
     settings: VolumeSettings,
-    /// Mounts that are gone, by their position.
+    /// The indices of the mounts that have disappeared.
     gone: Vec<usize>,
 }
 
-/// How often noted modification times are set.
+/// How often the deferred modification times are applied.
 const SETTLE_PERIOD: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl SourceDataPath {
-    /// Mounts over every directory. After a failure nothing is mounted.
-    #[expect(clippy::result_large_err, reason = "the table is given back, once in a mount")]
+    /// Mounts over every directory. If this fails, nothing stays mounted.
+    #[expect(clippy::result_large_err, reason = "the error returns the dirty set, once per mount")]
     pub(super) fn start(
         settings: &VolumeSettings,
         mut table: DirtySet,
@@ -141,7 +144,7 @@ impl SourceDataPath {
                     syncs_prove: settings.trust.holds(),
                     ..SourceConfig::new(settings.module, settings.signature, rfs, bytes)
                 };
-                let looking = BackgroundSearch::begin(&mut table, &places, waker);
+                let offline_scan = BackgroundSearch::begin(&mut table, &places, waker);
                 let intent = Intent::recovered(table.dirty_regions());
                 let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
                 let machine = ReplicationSource::new(config, generation, intent, rng);
@@ -150,7 +153,7 @@ impl SourceDataPath {
                     state: SourceDriverState::new(machine),
                     copying: ItemCopying::new(places.clone(), files.history.counter(), waker),
                     files,
-                    looking,
+                    offline_scan,
                     admissions: Vec::new(),
                     out_of_band_writers: ForeignWriters::begin(settings, &places, waker, true),
                     verification: SourceVerification::new(verification::setup(
@@ -205,24 +208,24 @@ impl SourceDataPath {
         Ok((sessions, ReplicatedDirectories::new(roots)))
     }
 
-    /// Bytes of frames that the target has not received.
+    /// Returns the size in bytes of the frames that the target has not yet received.
     #[cfg(test)]
     pub(super) fn kept_bytes(&self) -> usize {
         self.shipping.kept_bytes()
     }
 
-    /// Something else than the application has changed what lies under these marks.
+    /// Reports that something other than the application has changed these regions.
     fn marked(&mut self, dirty_regions: Vec<DirtyRegionId>, reason: String) {
         dirty_regions.iter().for_each(|dirty_region| self.files.history.doubt(*dirty_region));
         self.tell(SourceInput::Marked { dirty_regions, reason });
     }
 
-    /// Marks what others changed before the start, once that is known, and then admits the target.
+    /// When the scan has finished, marks the offline changes as dirty and admits the target.
     fn take_offline_changes(&mut self) -> bool {
-        let Some(looking) = &self.looking else { return false };
-        let Some(dirty_regions) = looking.ended(&mut self.files.dirty) else { return false };
-        self.looking = None;
-        let reason = "others have changed this copy".to_owned();
+        let Some(offline_scan) = &self.offline_scan else { return false };
+        let Some(dirty_regions) = offline_scan.ended(&mut self.files.dirty) else { return false };
+        self.offline_scan = None;
+        let reason = "this copy was changed while it was not being replicated".to_owned();
         self.marked(dirty_regions, reason);
         for (op, command) in std::mem::take(&mut self.admissions) {
             self.tell(SourceInput::Command { op, command });
@@ -231,7 +234,7 @@ impl SourceDataPath {
         true
     }
 
-    /// Ends: unmounts, and gives the marks back.
+    /// Stops the data path, unmounts, and returns the dirty set.
     pub(super) fn end(mut self, settings: &VolumeSettings) -> DirtySet {
         self.out_of_band_writers.end(&mut self.files.dirty);
         for (_, pending) in self.pending.drain() {
@@ -252,19 +255,20 @@ impl SourceDataPath {
         self.files.dirty
     }
 
-    /// Descriptors to poll for reading besides those of [`peer_poll`](Self::peer_poll).
+    /// Returns the descriptors to poll for reading, in addition to those from
+    /// [`peer_poll`](Self::peer_poll).
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
-        // The descriptor of a mount that is gone is always ready.
+        // Skip mounts that have disappeared, because their descriptors always poll as ready.
         let mounted = self.sessions.iter().filter(|session| !session.has_ended());
         mounted.map(FuseSession::fd).chain(self.flushing.ring.fd()).collect()
     }
 
-    /// The connection's descriptors, and whether each waits to write.
+    /// Returns the descriptors of the connection to the target, with the events to poll for.
     pub(super) fn peer_poll(&self) -> Vec<rustix::event::PollFd<'_>> {
         self.peer.awaited().collect()
     }
 
-    /// When [`turn`](Self::turn) must be called even if nothing happens.
+    /// Returns when [`turn`](Self::turn) must be called even if nothing happens.
     pub(super) fn deadline(&self) -> Instant {
         let machine = self.state.machine.deadline().unwrap_or(Instant::FAR_FUTURE);
         let machine = machine.min(self.copying.paused_until.unwrap_or(machine));
@@ -272,21 +276,21 @@ impl SourceDataPath {
         machine.min(self.settle_at.unwrap_or(machine)).min(self.peer.deadline())
     }
 
-    /// The loop was woken: any descriptor may be ready.
+    /// Records that the loop has woken up, so any descriptor may be ready.
     pub(super) fn woken(&mut self) {
         self.peer.look();
         self.cork.listen();
     }
 
-    /// The loop is about to sleep: nothing more will come to be sent together. Says whether that
-    /// has given it something to do.
+    /// Sends the buffered frames before the loop sleeps, because no further frames can join the
+    /// batch. Returns whether the connection was lost. In that case the loop has more work to do.
     pub(super) fn rest(&mut self) -> bool {
         let was_connected = self.peer.connection.is_some();
         self.flush_peer();
         was_connected != self.peer.connection.is_some()
     }
 
-    /// Does what can be done now; says whether it did anything.
+    /// Does all the work that is possible now. Returns whether there was any.
     pub(super) fn turn(&mut self) -> bool {
         let mut active = self.take_requests();
 
@@ -295,8 +299,8 @@ impl SourceDataPath {
         active |= self.take_offline_changes() | self.take_out_of_band_writers();
         active |= self.take_peer();
         if self.closing.is_some() && self.state.machine.is_held_up() {
-            // Otherwise the kernel's cache would wait for a target that is gone, and the end for
-            // the cache.
+            // Drop the target. Otherwise write-back would wait for an unresponsive target, and the
+            // shutdown would wait for write-back.
             self.input(SourceInput::Part);
         }
         let now = clock::now();
@@ -318,7 +322,8 @@ impl SourceDataPath {
 
     fn submit(&mut self, root: u8, operation: Operation) {
         let Some(ticket) = self.free.pop().or_else(|| self.new_ticket()) else {
-            // More than the kernel ever sends at once.
+            // The tickets have run out. This should not happen, because the kernel never has this
+            // many requests outstanding.
             let files = self.sessions[usize::from(root)].files();
             let applied = files.applied(operation, Err(Errno::AGAIN));
             files.reply(applied);
@@ -394,14 +399,14 @@ impl SourceDataPath {
 
     fn time_to_ship(&mut self, root: u8, applied: &AppliedOperation) -> Option<(FileId, FileTime)> {
         let sets = |change: &ReplicatedChange| matches!(change, ReplicatedChange::SetTimes { .. });
-        // With the write-back cache the kernel keeps the times of written files and reports them
-        // later.
-        let told_later = |change: &ReplicatedChange| {
+        // With the write-back cache, the kernel maintains the times of written files and reports
+        // them later.
+        let reported_later = |change: &ReplicatedChange| {
             self.write == WriteMode::Back && matches!(change, ReplicatedChange::Write { .. })
         };
         let changes = applied.changes();
         let file = applied.operation().file()?;
-        if changes.iter().any(sets) || changes.iter().all(told_later) {
+        if changes.iter().any(sets) || changes.iter().all(reported_later) {
             return None;
         }
         let files = self.sessions[usize::from(root)].files();

@@ -1,10 +1,10 @@
-//! Replicated directories in the role of target: the socket and threads around
-//! `havre_replication::files::target`.
+//! The data path of the target, which is the node that receives changes. The logic is in
+//! `havre_replication::files::target`. This file adds the socket and the threads.
 //!
-//! While it follows, the directory is read-only for everybody else: a read-only bind mount lies
-//! over it, so that readers see what is replicated at once and without this process; changes go
-//! through descriptors opened before. What arrives in one batch is acknowledged first and carried
-//! out then; syncs run beside.
+//! A read-only bind mount (the cover) lies over each directory, so other processes cannot write
+//! there. Readers see replicated changes immediately, and their reads do not involve this process.
+//! The target writes through descriptors that it opened before mounting the cover. Each batch of
+//! changes is acknowledged first and applied afterwards. Syncs run in the background.
 
 use std::{collections::VecDeque, ops::Range, os::fd::BorrowedFd, sync::Arc};
 
@@ -59,24 +59,25 @@ use super::{
 };
 use crate::{daemon::clock, process::waker::Waker};
 
-/// How many files a target keeps open.
+/// Returns the maximum number of files that a target keeps open.
 fn open_max() -> usize {
     usize::try_from(crate::process::open_files::raise() / 2).unwrap_or(usize::MAX).min(16_384)
 }
 
-/// An element that waits for its turn.
+/// A stream element that has been received but not yet applied.
 struct WaitingElement {
     seq: Seq,
     element: StreamElement,
     payload: Range<usize>,
 }
 
-/// A data path that is target.
+/// A data path in the role of target.
 pub(super) struct TargetDataPath {
     state: TargetDriverState,
     files: FileTarget,
-    /// The search for what others changed before the start. No connection is made before it ends.
-    looking: Option<BackgroundSearch>,
+    /// The background scan for offline changes. The target does not connect until the scan has
+    /// finished.
+    offline_scan: Option<BackgroundSearch>,
     out_of_band_writers: ForeignWriters,
     quarantine: TargetQuarantine,
     settings: VolumeSettings,
@@ -92,8 +93,8 @@ pub(super) struct TargetDataPath {
 }
 
 impl TargetDataPath {
-    /// Covers the directories and begins to connect.
-    #[expect(clippy::result_large_err, reason = "the table is given back, once in a role")]
+    /// Makes the directories read-only for other processes, and starts connecting to the source.
+    #[expect(clippy::result_large_err, reason = "the error returns the dirty set, once per role")]
     pub(super) fn start(
         settings: &VolumeSettings,
         mut table: DirtySet,
@@ -112,15 +113,15 @@ impl TargetDataPath {
         };
         let repair = verification::prepare_repair(settings, &mut places, &mut table);
         quarantine.has_event |= repair.is_some();
-        // What an earlier role wrote may be in the cache only, and later syncs may cover only files
-        // that change from here on.
+        // Sync everything now, because writes from this node's previous role may still be cached.
+        // Later syncs may flush only the files that change from now on.
         let mut applier = ChangeApplier::new(places, open_max());
         let synced = settings.trust.sync_everything(applier.places());
         if synced.is_err() && table.persist(&[DirtyRegionId::EVERYTHING]).is_err() {
             settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
             return Err((table, VolumeError::Unsynced));
         }
-        let looking = BackgroundSearch::begin(&mut table, applier.places(), waker);
+        let offline_scan = BackgroundSearch::begin(&mut table, applier.places(), waker);
         let config = TargetConfig {
             module: settings.module,
             signature: settings.signature,
@@ -131,7 +132,7 @@ impl TargetDataPath {
         state.reports.events = repair.unwrap_or_default();
         Ok(Self {
             state,
-            looking,
+            offline_scan,
             out_of_band_writers: ForeignWriters::begin(settings, applier.places(), waker, false),
             verification: TargetVerification::new(verification::setup(
                 settings,
@@ -171,7 +172,7 @@ impl TargetDataPath {
         self.files.applier.places()
     }
 
-    /// Ends: uncovers the directories, and gives the marks back.
+    /// Stops the data path, removes the read-only mounts, and returns the dirty set.
     pub(super) fn end(mut self) -> DirtySet {
         self.out_of_band_writers.end(&mut self.files.dirty);
         self.settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
@@ -192,15 +193,15 @@ impl TargetDataPath {
         earliest(machine, self.peer.deadline()).unwrap_or(Instant::FAR_FUTURE)
     }
 
-    /// Does what can be done now; says whether it did anything.
+    /// Does all the work that is possible now. Returns whether there was any.
     pub(super) fn turn(&mut self) -> bool {
         let now = clock::now();
         let mut active = self.take_out_of_band_writers()
             | self.turn_quarantine(now)
             | self.take_searched_dirty_regions();
-        if let Some(looking) = &self.looking {
-            let ended = looking.ended(&mut self.files.dirty).is_some();
-            self.looking.take_if(|_| ended);
+        if let Some(offline_scan) = &self.offline_scan {
+            let ended = offline_scan.ended(&mut self.files.dirty).is_some();
+            self.offline_scan.take_if(|_| ended);
             active |= ended;
         } else if !self.waits() {
             self.handle_timeout(now);
@@ -224,7 +225,7 @@ impl TargetDataPath {
         self.state.reports.events.extend(self.verification.event.take());
         self.flush();
         if let Err(error) = self.ring.submit() {
-            tracing::error!(%error, "the disk ring takes nothing");
+            tracing::error!(%error, "cannot submit flushes to io_uring");
         }
         active
     }
@@ -234,7 +235,7 @@ impl TargetDataPath {
         self.input(TargetInput::Disconnected { reason: reason.to_owned() });
         assert!(
             self.waiting.is_empty(),
-            "what has arrived is carried out before a loss is noticed"
+            "received elements are applied before a lost connection is handled"
         );
     }
 
@@ -256,7 +257,7 @@ impl TargetDataPath {
         true
     }
 
-    /// Takes everything that has arrived, acknowledges it, then carries it out.
+    /// Reads all messages that have arrived, acknowledges them, and then applies them.
     fn take_batch(&mut self) {
         let Some(connection) = &mut self.peer.connection else { return };
         let (input, arrived) = connection.lend_input();
@@ -276,11 +277,12 @@ impl TargetDataPath {
                 }
             }
         }
-        // Before the acknowledgement, so that the copy shows a change right after its barrier.
+        // Save the dirty regions before acknowledging. A change can then be applied, and become
+        // visible here, right after its barrier returns on the source.
         let saved = self.files.save_dirty_regions();
         self.input(TargetInput::BatchEnd);
         if let Err(error) = self.peer.flush() {
-            // Acted on below, after what has arrived was carried out with its bytes.
+            // Handle the error below, after the received elements have been applied.
             fault.get_or_insert(error.to_string());
         }
         self.apply_due(&input, saved);
@@ -310,7 +312,7 @@ impl TargetDataPath {
         }
     }
 
-    /// `saved`: whether the marks of these elements are durable.
+    /// Applies the waiting elements. `saved` is the result of making their dirty regions durable.
     fn apply_due(&mut self, input: &[u8], saved: Result<(), StoreFailure>) {
         while let Some(waiting) = self.waiting.pop_front() {
             let payload = input.get(waiting.payload.clone()).unwrap_or_default();
@@ -338,17 +340,17 @@ impl TargetDataPath {
                     .map_or(Ok(()), Err)?;
                 let done = self.files.carry_out(element, payload);
                 self.out_of_band_writers.note_own_change();
-                done.map_err(|failure| StoreFailure(self.in_words(failure)))?
+                done.map_err(|failure| StoreFailure(self.describe_failure(failure)))?
             }
         };
         answer.iter().for_each(|answer| self.peer.send(answer));
         Ok(())
     }
 
-    fn in_words(&mut self, ElementFailure { text, cause }: ElementFailure) -> String {
+    fn describe_failure(&mut self, ElementFailure { text, cause }: ElementFailure) -> String {
         let Some(error) = cause else { return text };
         let question = self.ask_for_room(&error);
-        question.unwrap_or_else(|| usable::disk_in_words(&self.settings, &error, text))
+        question.unwrap_or_else(|| usable::describe_disk_error(&self.settings, &error, text))
     }
 
     fn flush_files(&mut self, files: &[UnflushedFile]) {
@@ -403,7 +405,7 @@ impl TargetDriver for TargetDataPath {
     }
 
     fn begin_stream(&mut self) {
-        // Nothing of the last stream is bound, compared or kept.
+        // Discard the previous stream's file bindings, comparisons and other state.
         self.files.applier.unbind_all();
         self.compare_copies();
     }
@@ -428,7 +430,7 @@ impl TargetDriver for TargetDataPath {
         let trust = self.settings.trust.clone();
         self.syncer.run(move |results| {
             let ok = trust.sync_everything(&places).is_ok();
-            // The loop may have ended.
+            // The data path's loop may have exited.
             let _ = results.send(ok);
         });
     }

@@ -1,4 +1,4 @@
-//! Trees of files for tests: read, compared, made at random.
+//! Test helpers that read, compare and randomly generate directory trees.
 
 pub mod pair;
 #[cfg(test)]
@@ -15,20 +15,20 @@ use std::{
 #[cfg(test)]
 pub(crate) use self::random::*;
 
-/// Longest wait for anything: it ends a test that would hang.
+/// The timeout for every wait, so that a test fails instead of hanging.
 pub const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
-/// Waits until `is_so` holds, and fails after [`PATIENCE`].
+/// Waits until `condition` returns `true`. Panics after [`WAIT_LIMIT`].
 #[track_caller]
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let end = Instant::now() + WAIT_LIMIT;
-    while !is_so() {
+    while !condition() {
         assert!(Instant::now() < end, "{what}: not within {WAIT_LIMIT:?}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// All that two equal trees have in common: what is replicated.
+/// A snapshot of all the replicated entries in a directory tree.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tree {
     entries: BTreeMap<PathBuf, TestNode>,
@@ -38,25 +38,25 @@ pub struct Tree {
 struct TestNode {
     mode: u32,
     owner: (u32, u32),
-    /// Of files only.
+    /// The modification time, for regular files only.
     modified: Option<(i64, i64)>,
     content: Option<blake3::Hash>,
     size: u64,
     link: Option<PathBuf>,
     device: u64,
     xattrs: havre_replication::fs::Xattrs,
-    /// The first of the names that the file has in this tree.
+    /// The first of the file's hard links in this tree.
     first_name: PathBuf,
 }
 
 impl Tree {
-    /// Reads a tree, without what is never replicated.
+    /// Reads a tree, skipping the entries that are never replicated.
     #[track_caller]
     pub fn read(root: &Path) -> Self {
         Self::read_without(root, |_| false)
     }
 
-    /// The same, also without the paths that are `excluded`.
+    /// Like [`read`](Self::read), but also skips the paths that are `excluded`.
     #[track_caller]
     pub fn read_without(root: &Path, excluded: fn(&Path) -> bool) -> Self {
         let mut tree = Self::default();
@@ -64,7 +64,8 @@ impl Tree {
         tree
     }
 
-    /// Drops the directories that `other` lacks and that have stayed for their excluded entries.
+    /// Removes leftover directories from this snapshot. A leftover is missing from `other`, and
+    /// exists here only because it contains excluded entries.
     pub fn without_leftovers(mut self, root: &Path, other: &Self) -> Self {
         let is_full = |at| fs::read_dir(root.join(at)).is_ok_and(|mut it| it.next().is_some());
         self.entries.retain(|at, _| other.entries.contains_key(at) || !is_full(at.clone()));
@@ -119,7 +120,7 @@ impl Tree {
     }
 }
 
-/// Fails with the first differences.
+/// Panics if the trees differ, and shows the first differences.
 #[track_caller]
 pub fn assert_equal(a: &Tree, b: &Tree) {
     let mut differences = Vec::new();

@@ -1,5 +1,5 @@
-//! Two data paths in one process, with real mounts and a real connection: what is written on the
-//! source is on the target, whatever is cut in between.
+//! Tests with two data paths in one process, using real mounts and a real connection. Everything
+//! that is written on the source must reach the target, even after interruptions.
 
 mod apply;
 mod barriers;
@@ -47,7 +47,7 @@ fn what_is_written_on_the_source_is_on_the_target() {
         let pair = Pair::running(contract, WriteMode::Back);
         let source = |name| pair.source.path(name);
         write_synced(&source("a"), &pattern(300_000, 1));
-        // What the target has received it may still have to write.
+        // The target acknowledges on receipt, so it may not have written the data yet.
         let first = pair.target.path("a");
         until("the content", || fs::metadata(&first).is_ok_and(|file| file.len() == 300_000));
         fs::create_dir(source("d")).expect("mkdir");
@@ -86,7 +86,7 @@ fn the_targets_directory_is_read_only_for_everyone_else() {
 }
 
 #[test]
-fn a_barrier_waits_for_the_peer_until_the_source_may_go_on_alone() {
+fn a_barrier_waits_for_the_peer_until_the_source_is_standalone() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     write_synced(&pair.source.path("f"), b"before");
@@ -105,12 +105,12 @@ fn a_barrier_waits_for_the_peer_until_the_source_may_go_on_alone() {
 }
 
 #[test]
-fn after_a_cut_only_changed_regions_are_copied() {
+fn after_a_disconnection_only_changed_regions_are_copied() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     fs::create_dir(pair.source.path("db")).expect("mkdir");
     write_synced(&pair.source.path("db/big"), &pattern(24 << 20, 3));
-    // Clean marks: a full stop of both, then a start.
+    // Stop both nodes and restart the source, so that no region is dirty.
     pair.source.ask_ok(VolumeRequest::Close { clean: true });
     pair.target.crash();
     pair.generation += 1;
@@ -182,7 +182,7 @@ fn a_promoted_target_holds_everything_that_barriers_promised() {
 }
 
 #[test]
-fn a_renamed_directory_is_not_copied_after_a_cut() {
+fn a_renamed_directory_is_not_copied_after_a_disconnection() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     fs::create_dir(pair.source.path("old")).expect("mkdir");
@@ -199,7 +199,7 @@ fn a_renamed_directory_is_not_copied_after_a_cut() {
 }
 
 #[test]
-fn data_kept_from_a_split_brain_are_told_now_and_at_each_start() {
+fn files_quarantined_after_a_split_brain_are_reported_now_and_at_each_start() {
     need::root();
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     write_synced(&pair.source.path("same"), b"same");
@@ -217,11 +217,11 @@ fn data_kept_from_a_split_brain_are_told_now_and_at_each_start() {
         generation: generation(1),
         quarantine_as: Some(generation(7)),
     });
-    let told = |event: &VolumeEvent| match event {
+    let quarantine_report = |event: &VolumeEvent| match event {
         VolumeEvent::QuarantinedFiles(kept) if !kept.is_empty() => Some(kept.clone()),
         _ => None,
     };
-    let kept = pair.target.wait(told);
+    let kept = pair.target.wait(quarantine_report);
     let place = pair.target.path(".havre/diverged").join(generation(7).to_string());
     assert_eq!(kept.len(), 1);
     assert_eq!((Path::new(&kept[0].place), kept[0].entries), (&*place, 2));
@@ -229,5 +229,5 @@ fn data_kept_from_a_split_brain_are_told_now_and_at_each_start() {
     pair.source.wait_caught_up();
     pair.target.crash();
     pair.target.boot();
-    assert_eq!(pair.target.wait(told), kept, "the next start tells it too");
+    assert_eq!(pair.target.wait(quarantine_report), kept, "the next start reports it too");
 }

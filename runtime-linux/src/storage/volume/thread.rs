@@ -1,7 +1,8 @@
-//! The thread of one module's data path: role, loop, and the way in for the control loop.
+//! The thread that runs one module's data path, and its handle. The control loop uses the handle to
+//! send requests to the thread.
 //!
-//! The loop takes what is ready from every descriptor, spins for a moment when it was busy, then
-//! sleeps in `poll`.
+//! The thread's loop handles every descriptor that is ready. When it runs out of work, the loop
+//! spins briefly, and then sleeps in `poll`.
 
 use std::{
     fs::File,
@@ -38,20 +39,21 @@ use crate::{daemon::clock, process::waker::Waker};
 
 mod roles;
 
-/// Longest sleep, so that a lost wake-up is a delay and no standstill.
+/// The longest sleep, so that a lost wake-up causes a delay rather than a hang.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
-/// Longest sleep with something due: `poll` does not count the time for which the machine sleeps.
+/// The longest sleep while a deadline is pending. The limit is needed because the timeout of `poll`
+/// stops running while the machine is suspended.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 enum VolumeControl {
     Request(VolumeRequest, oneshot::Sender<Outcome>),
     End,
-    /// The daemon dies: nothing is unmounted, nobody is answered.
+    /// Simulates a crash of the daemon: nothing is unmounted, and no request gets a reply.
     #[cfg(test)]
     Die,
 }
 
-/// The way to a module's data path. When it is dropped, the data path ends.
+/// A handle to a module's data path. Dropping the handle stops the data path.
 #[derive(Debug)]
 pub struct VolumeHandle {
     module: ModuleId,
@@ -63,13 +65,14 @@ pub struct VolumeHandle {
 }
 
 impl VolumeHandle {
-    /// Whether a holder had kept every mount of an earlier daemon when this data path started:
-    /// applications wait there, and the next source takes the mounts over.
+    /// Returns whether all mounts of an earlier daemon were still in the descriptor store when this
+    /// data path started. If so, applications are blocked on those mounts. The mounts are resumed
+    /// when the data path becomes the source.
     pub const fn mounts_outlived(&self) -> bool {
         self.mounts_outlived
     }
 
-    /// Carries out one order. Orders are carried out in the sequence of the calls, except that
+    /// Executes one request. Requests run in the order of the calls, except that
     /// [`VolumeRequest::Fence`] and [`VolumeRequest::Probe`] overtake the others.
     pub async fn request(&self, request: VolumeRequest) -> Outcome {
         if let VolumeRequest::Probe(StorageProbe { target: StorageTarget::DataDisk, max_age }) =
@@ -79,7 +82,7 @@ impl VolumeHandle {
             return on_a_thread(move || directories.probe(DiskProbe { module, max_age })).await;
         }
         let (sender, receiver) = oneshot::channel();
-        let ended = || Outcome::Failed("the data path has ended: restart the module".into());
+        let ended = || Outcome::Failed("the data path has stopped: restart the module".into());
         if self.control.send(VolumeControl::Request(request, sender)).is_err() {
             return ended();
         }
@@ -90,7 +93,7 @@ impl VolumeHandle {
 
 #[cfg(test)]
 impl VolumeHandle {
-    /// Ends as a killed daemon does.
+    /// Stops the data path as if the daemon had been killed.
     pub(super) fn die(mut self) {
         self.control.send(VolumeControl::Die).expect("the thread runs");
         self.waker.wake();
@@ -101,7 +104,7 @@ impl VolumeHandle {
 
 impl Drop for VolumeHandle {
     fn drop(&mut self) {
-        // The thread may have ended already.
+        // The thread may have exited already.
         let _ = self.control.send(VolumeControl::End);
         self.waker.wake();
         if let Some(thread) = self.thread.take() {
@@ -110,9 +113,10 @@ impl Drop for VolumeHandle {
     }
 }
 
-/// Starts the data path of a module: idle. News come through the second value.
+/// Starts a module's data path in the idle role. Returns its handle and the receiver for its
+/// events.
 ///
-/// Fails if the thread or its descriptors cannot be made; directories are looked at only by
+/// Fails if the thread or its descriptors cannot be created. The directories are not checked until
 /// [`VolumeRequest::Prepare`].
 pub fn start(
     settings: VolumeSettings,
@@ -120,7 +124,7 @@ pub fn start(
     let mounts_outlived = mounting::all_are_held(&settings);
     let waker = Arc::new(Waker::new()?);
     let (control, commands) = channel();
-    let (event, receiver) = mpsc::unbounded_channel();
+    let (events, receiver) = mpsc::unbounded_channel();
     let name = format!("havre-{}", settings.module);
     let (module, directories) = (settings.module, Arc::new(ProbedDirectories::of(&settings)));
     if mounts_outlived {
@@ -134,7 +138,7 @@ pub fn start(
             settings,
             waker: own,
             commands,
-            event,
+            events,
             roles,
             table,
             labels,
@@ -147,10 +151,11 @@ pub fn start(
     Ok((VolumeHandle { module, directories, mounts_outlived, control, waker, thread }, receiver))
 }
 
-/// What the loop does after it has looked at its orders.
+/// What the loop does after it has handled its commands.
 enum LoopDecision {
     GoOn,
-    /// The daemon goes away: requests under way fail, marks stay, directories are freed.
+    /// The daemon is exiting. Pending requests fail, dirty regions are kept, and the directories
+    /// are unmounted.
     End,
     #[cfg(test)]
     Die,
@@ -160,12 +165,13 @@ struct VolumeThread {
     settings: VolumeSettings,
     waker: Arc<Waker>,
     commands: Receiver<VolumeControl>,
-    event: mpsc::UnboundedSender<VolumeEvent>,
+    events: mpsc::UnboundedSender<VolumeEvent>,
     roles: DataPathRoles<SourceDataPath, TargetDataPath, oneshot::Sender<Outcome>>,
-    /// The dirty regions while there is no role, once they have been read.
+    /// The dirty set, if it has been read and the data path is idle. While the data path is a
+    /// source or target, that role owns the dirty set.
     table: Option<DirtySet>,
     labels: CopyLabels,
-    /// The kernel's list of mounts, which tells when it changes.
+    /// The kernel's mount table, which is polled for changes.
     mounts: Option<File>,
     probed: Arc<ProbedDirectories>,
 }
@@ -200,13 +206,13 @@ impl DataPathDriver for VolumeThread {
     }
 
     fn answer(&mut self, asker: Self::Asker, outcome: Outcome) {
-        // Whoever asked may have gone away.
+        // The requester may have stopped waiting.
         let _ = asker.send(outcome);
     }
 
     fn report(&mut self, event: VolumeEvent) {
-        // Nobody listens only while the daemon ends.
-        let _ = self.event.send(event);
+        // Sending fails only while the daemon is exiting.
+        let _ = self.events.send(event);
     }
 }
 
@@ -244,12 +250,12 @@ impl VolumeThread {
                     source.woken();
                 }
                 match &mut self.roles.role {
-                    DataPathRole::Source(source) if mounts_changed => source.look_at_mounts(),
-                    DataPathRole::Target(target) if mounts_changed => target.look_at_mounts(),
+                    DataPathRole::Source(source) if mounts_changed => source.check_mounts(),
+                    DataPathRole::Target(target) if mounts_changed => target.check_mounts(),
                     _ => {}
                 }
             } else {
-                // Spinning must not keep other threads from the processor.
+                // Spinning must not starve other threads of CPU time.
                 std::thread::yield_now();
             }
         }
@@ -269,7 +275,7 @@ impl VolumeThread {
         }
     }
 
-    /// Sleeps until something is to do; says whether the kernel's list of mounts has changed.
+    /// Sleeps until there is work to do. Returns whether the kernel's mount table has changed.
     fn sleep(&self) -> bool {
         let (reading, peers, deadline) = match &self.roles.role {
             DataPathRole::Source(source) => {
@@ -296,7 +302,7 @@ impl VolumeThread {
             tv_sec: i64::try_from(span.as_secs()).unwrap_or(1),
             tv_nsec: span.subsec_nanos().into(),
         };
-        // Interrupted or not: the loop looks at everything.
+        // An interruption is harmless, because the loop checks everything anyway.
         let _ = poll(&mut fds, Some(&limit));
         self.waker.reset();
         fds.get(others).is_some_and(|mounts| !mounts.revents().is_empty())

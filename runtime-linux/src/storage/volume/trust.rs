@@ -1,13 +1,15 @@
-//! Whether a successful sync proves that the disk holds what was written.
+//! Tracks whether a successful sync proves that the written data is on disk.
 //!
-//! After a sync has failed Linux counts the pages concerned as clean: later syncs succeed, reads
-//! show what was written, and the disk may never have got it (fsync(2), "BUGS" of older systems;
-//! kernel, Documentation/filesystems/vfs.rst, "Handling errors during writeback"). From then on
-//! nothing that is read here proves anything: a source clears no marks, and a target has every
-//! marked block written again instead of comparing it.
+//! After a failed sync, Linux marks the affected pages as clean. Later syncs then succeed, and
+//! reads return the written data, although the disk may never have received it. From then on,
+//! reading local data proves nothing. A source therefore clears no dirty regions. A target gets
+//! every dirty block rewritten instead of comparing it.
 //!
-//! The failure is noted in a file that outlives the daemon. A reboot empties the cache, so a note
-//! of another boot means nothing.
+//! The failure is recorded in a file called the note, which outlives the daemon. A note from an
+//! earlier boot is ignored, because a reboot empties the page cache.
+//!
+//! Sources: fsync(2), section "BUGS" on older systems; Linux, Documentation/filesystems/vfs.rst,
+//! "Handling errors during writeback".
 
 use std::{
     fs, io,
@@ -22,11 +24,12 @@ use std::{
 use havre_replication::files::directories::ReplicatedDirectories;
 use rustix::io::Errno;
 
-/// Where notes are kept: in memory, so that a full or failing disk does not lose them.
+/// The directory for notes. It is in memory, so that notes are not lost when a disk is full or
+/// failing.
 const NOTES: &str = "/run/havre";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The trust of one module's data path in its disks. Copies share it.
+/// Whether one module's data path can trust its syncs. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct SyncTrust(Arc<SyncTrustState>);
 
@@ -34,14 +37,14 @@ pub struct SyncTrust(Arc<SyncTrustState>);
 struct SyncTrustState {
     lost: AtomicBool,
     note: PathBuf,
-    /// Syncs still to be failed instead of carried out.
+    /// For tests: this many upcoming syncs will report a failure.
     #[cfg(test)]
     failures: std::sync::atomic::AtomicU32,
 }
 
 impl SyncTrust {
-    /// The trust of a module's data path in this boot of the machine. `state_dir` and `module`
-    /// tell data paths apart.
+    /// Loads the trust state of a module's data path for the current boot. `state_dir` and `module`
+    /// together identify the data path.
     pub fn of(state_dir: &Path, module: &str) -> Self {
         let digest = blake3::hash(state_dir.as_os_str().as_encoded_bytes()).to_hex();
         let notes = Path::new(NOTES);
@@ -52,7 +55,7 @@ impl SyncTrust {
         Self::noted_in(dir.join(format!("{module}-{}.unsynced", &digest[..16])))
     }
 
-    /// Trust that is noted in a given file.
+    /// Loads the trust state from the file `note`.
     pub fn noted_in(note: PathBuf) -> Self {
         let lost = fs::read(&note).is_ok_and(|noted| boot_id().is_none_or(|boot| boot == noted));
         Self(Arc::new(SyncTrustState {
@@ -63,12 +66,13 @@ impl SyncTrust {
         }))
     }
 
-    /// Whether no sync has failed since the machine started, or all has been written again since.
+    /// Returns `true` if no sync has failed since boot, or if all affected data has been rewritten
+    /// since the failure.
     pub fn holds(&self) -> bool {
         !self.0.lost.load(Ordering::Acquire)
     }
 
-    /// Passes the result of a sync on, and notes a failure.
+    /// Returns the result of a sync unchanged. If the sync failed, records the failure.
     pub fn heed(&self, result: io::Result<()>) -> io::Result<()> {
         let result = self.injected().unwrap_or(result);
         if let Err(error) = &result
@@ -77,11 +81,12 @@ impl SyncTrust {
         {
             tracing::error!(
                 %error,
-                "the disk failed to take what was written: it will be written again from the peer",
+                "the disk failed to store written data: the data will be copied again from the \
+                 peer",
             );
             if let Err(error) = fs::write(&self.0.note, boot_id().unwrap_or_default()) {
                 let note = self.0.note.display();
-                tracing::error!(%error, %note, "the failure cannot be noted");
+                tracing::error!(%error, %note, "cannot record the failed sync");
             }
         }
         result
@@ -92,25 +97,30 @@ impl SyncTrust {
         self.heed(rustix::fs::syncfs(file_system).map_err(io::Error::from))
     }
 
-    /// Syncs a file: its data and what is needed to read them back, or everything.
+    /// Syncs a file, with `fdatasync` if `data_only` is set and with `fsync` otherwise.
     pub fn sync_file(&self, file: impl AsFd, data_only: bool) -> io::Result<()> {
         let sync = if data_only { rustix::fs::fdatasync } else { rustix::fs::fsync };
         self.heed(sync(file).map_err(io::Error::from))
     }
 
-    /// Syncs the file systems of every replicated directory; later ones are left out after a
-    /// failure.
+    /// Syncs the file system of every replicated directory, stopping at the first failure.
     pub fn sync_everything(&self, places: &ReplicatedDirectories) -> io::Result<()> {
         places.roots().try_for_each(|dir| self.sync(super::fs::descriptor(dir)))
     }
 
-    /// Trusts the disk again: what may have been in the cache only was written and synced anew.
+    /// Trusts the disk again. After a failed sync, some data may exist only in the cache. Call this
+    /// when all such data has been rewritten and synced.
     pub fn restore(&self) {
         if self.0.lost.swap(false, Ordering::AcqRel)
             && let Err(error) = fs::remove_file(&self.0.note)
         {
             let note = self.0.note.display();
-            tracing::warn!(%error, %note, "cannot be removed: more will be copied than needed");
+            tracing::warn!(
+                %error,
+                %note,
+                "cannot remove the record of a failed sync: the next resync may copy more than \
+                 needed"
+            );
         }
     }
 
@@ -127,7 +137,7 @@ impl SyncTrust {
         failed.then(|| Err(Errno::IO.into()))
     }
 
-    /// Lets the next syncs fail as those of a broken disk do.
+    /// Makes the next `syncs` syncs fail as they would on a broken disk.
     #[cfg(test)]
     pub(super) fn fail_next(&self, syncs: u32) {
         self.0.failures.store(syncs, Ordering::Release);
@@ -138,7 +148,7 @@ fn boot_id() -> Option<Vec<u8>> {
     fs::read(BOOT_ID).ok()
 }
 
-/// Whether an error says that there was nothing to write, or that writing was not tried.
+/// Returns whether the error means that there was nothing to write, or that no write was attempted.
 fn was_not_tried(error: &io::Error) -> bool {
     let known = Errno::from_io_error(error);
     matches!(known, Some(Errno::INVAL | Errno::BADF | Errno::ROFS | Errno::NOSYS | Errno::INTR))
@@ -164,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_of_another_boot_means_nothing() {
+    fn a_note_from_another_boot_is_ignored() {
         let dir = tempfile::tempdir().expect("tempdir");
         let note = dir.path().join("note");
         fs::write(&note, b"another boot").expect("write");
@@ -172,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_of_what_cannot_be_synced_breaks_no_trust() {
+    fn an_unsupported_sync_does_not_lose_trust() {
         let dir = tempfile::tempdir().expect("tempdir");
         let trust = SyncTrust::noted_in(dir.path().join("note"));
         assert!(trust.heed(Err(Errno::INVAL.into())).is_err() && trust.holds());

@@ -1,8 +1,8 @@
-//! Files without a name for which no descriptor can be spared: each gets a hidden name below
-//! [`HOUSEKEEPING`] of its replicated directory.
+//! Keeps unnamed files alive when no descriptor can be spared for them. Each such file gets a
+//! hidden hard link below [`HOUSEKEEPING`] in its replicated directory.
 //!
-//! A data path begins with [`clear`]: after a crash of the machine nobody uses these files any
-//! more.
+//! A data path calls [`clear`] when it starts. Any links that remain from a machine crash are no
+//! longer in use.
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 
@@ -20,15 +20,17 @@ fn path(number: u64) -> Vec<u8> {
     [HOUSEKEEPING, FOLDER, format!("{number:x}").as_bytes()].join(&b'/')
 }
 
-/// Names an open file that was made without a name.
+/// Gives a hidden name to an open file that was created with `O_TMPFILE`.
 ///
-/// `ENOENT`: it had a name once, and can never get one again.
+/// Returns `ENOENT` if the file has had a name before, because such a file can never be linked
+/// again.
 pub fn keep(root: BorrowedFd<'_>, file: BorrowedFd<'_>, number: u64) -> Result<(), Errno> {
     let link = |place: &[u8]| rustix::fs::linkat(file, "", root, place, AtFlags::EMPTY_PATH);
     put(root, number, link)
 }
 
-/// Gives a file that is about to lose the name `name` in `directory` another one.
+/// Gives a hidden name to the file `name` in `directory`. Call this just before the file is
+/// unlinked.
 pub fn link(
     root: BorrowedFd<'_>,
     directory: BorrowedFd<'_>,
@@ -39,7 +41,7 @@ pub fn link(
     put(root, number, link)
 }
 
-/// Links a file here; the folder is made if it is not there.
+/// Creates the hidden link by calling `link`. Creates the folder if it is missing.
 fn put(
     root: BorrowedFd<'_>,
     number: u64,
@@ -68,9 +70,9 @@ pub fn open(root: BorrowedFd<'_>, number: u64) -> Result<OwnedFd, Errno> {
     rustix::fs::openat(root, path(number), flags, Mode::empty())
 }
 
-/// Removes one of them, if it is there.
+/// Removes the hidden name `number`, if it exists.
 pub fn remove(root: BorrowedFd<'_>, number: u64) {
-    // What stays is removed by the next start.
+    // If this fails, the next start removes the file.
     let _ = rustix::fs::unlinkat(root, path(number), AtFlags::empty());
 }
 

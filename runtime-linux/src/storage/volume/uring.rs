@@ -1,10 +1,10 @@
-//! The disk ring: flushes that run beside the module's thread instead of stopping it.
+//! Flushes files asynchronously through `io_uring`, so that the module's thread does not block.
 //!
-//! A flush takes a fraction of a millisecond to seconds; meanwhile the thread goes on receiving,
-//! shipping and acknowledging. Writes themselves go to the page cache with `pwrite`, which is
-//! faster than a ring for one copy of bytes (reference: docs/performance.md).
+//! A flush can take a fraction of a millisecond, or several seconds. During that time the thread
+//! continues to receive, send and acknowledge changes. Writes do not use the ring. They only copy
+//! memory into the page cache, and `pwrite` does that faster (see docs/performance.md).
 //!
-//! Where the kernel gives no ring, a helper thread flushes, one file after the other.
+//! If `io_uring` is unavailable, a helper thread flushes one file at a time.
 
 use std::{
     collections::HashMap,
@@ -21,14 +21,14 @@ use crate::process::waker::Waker;
 #[cfg(test)]
 mod tests;
 
-/// Flushes that may be under way at once; more wait for room.
+/// The size of the submission queue. When the queue is full, it is submitted to make space.
 const ENTRIES: u32 = 256;
 
-/// Flushes under way. The loop learns of an end by the descriptor or by its waker.
+/// The flushes in progress. Completions wake the loop through the ring's descriptor or the waker.
 pub struct FlushRing {
     way: FlushMethod,
-    /// Keeps each descriptor open until its flush has ended.
-    flying: HashMap<u64, Arc<OwnedFd>>,
+    /// Keeps each descriptor open until its flush has finished.
+    in_flight: HashMap<u64, Arc<OwnedFd>>,
 }
 
 enum FlushMethod {
@@ -37,15 +37,15 @@ enum FlushMethod {
 }
 
 impl FlushRing {
-    /// Makes a ring, or does without where the kernel forbids io_uring
-    /// (`kernel.io_uring_disabled`, the filters of containers) or has no memory for it.
+    /// Creates a ring. Falls back to a helper thread if the kernel forbids `io_uring`
+    /// (`kernel.io_uring_disabled`, or a container's seccomp filter) or has no memory for the ring.
     pub fn new(waker: &Arc<Waker>) -> Self {
-        static TOLD: Once = Once::new();
+        static WARNED: Once = Once::new();
         match IoUring::new(ENTRIES) {
             Ok(ring) => Self::by(FlushMethod::Kernel(Box::new(ring))),
             Err(error) => {
-                TOLD.call_once(|| {
-                    tracing::warn!(%error, "no io_uring here: a thread syncs, one file at a time");
+                WARNED.call_once(|| {
+                    tracing::warn!(%error, "io_uring is unavailable: syncing one file at a time");
                 });
                 Self::without(waker)
             }
@@ -57,21 +57,22 @@ impl FlushRing {
     }
 
     fn by(way: FlushMethod) -> Self {
-        Self { way, flying: HashMap::new() }
+        Self { way, in_flight: HashMap::new() }
     }
 
-    /// Queues a flush of an open file: its data and what is needed to read them back, or
-    /// everything. `token` names it in [`completed`](Self::completed) and must not be under way.
+    /// Queues a flush of an open file, like `fdatasync` if `data_only` is set and like `fsync`
+    /// otherwise. [`completed`](Self::completed) later returns `token`. No other flush in progress
+    /// may have the same token.
     pub fn flush(&mut self, token: u64, file: Arc<OwnedFd>, data_only: bool) -> io::Result<()> {
-        assert!(!self.flying.contains_key(&token), "a token names one flush at a time");
+        assert!(!self.in_flight.contains_key(&token), "a token names one flush at a time");
         if let FlushMethod::Thread(helper) = &self.way {
             let open = Arc::clone(&file);
             helper.run(move |results| {
                 let sync = if data_only { rustix::fs::fdatasync } else { rustix::fs::fsync };
-                // The loop may have ended.
+                // The data path's loop may have exited.
                 let _ = results.send((token, sync(&open).map_err(io::Error::from)));
             });
-            self.flying.insert(token, file);
+            self.in_flight.insert(token, file);
             return Ok(());
         }
         let mut operation = opcode::Fsync::new(types::Fd(file.as_raw_fd()));
@@ -80,7 +81,7 @@ impl FlushRing {
         }
         let entry = operation.build().user_data(token);
         while let FlushMethod::Kernel(ring) = &mut self.way {
-            // SAFETY: the entry refers to no memory, and its descriptor stays open in `flying`
+            // SAFETY: the entry refers to no memory, and its descriptor stays open in `in_flight`
             // until the completion has been taken.
             let pushed = unsafe { ring.submission().push(&entry) };
             if pushed.is_ok() {
@@ -88,15 +89,15 @@ impl FlushRing {
             }
             self.submit()?;
         }
-        self.flying.insert(token, file);
+        self.in_flight.insert(token, file);
         Ok(())
     }
 
-    /// Hands everything queued to the kernel. It may take a part only (a request is bad, or there
-    /// is no memory for all of them): the rest is offered again until it takes nothing.
+    /// Submits all queued flushes to the kernel. The kernel may accept only some of them, if a
+    /// request is invalid or memory is short. The rest are then submitted again.
     ///
     /// # Errors
-    /// If it takes nothing; what is queued stays queued.
+    /// Fails if the kernel accepts none. The remaining flushes stay queued.
     pub fn submit(&mut self) -> io::Result<()> {
         let FlushMethod::Kernel(ring) = &mut self.way else { return Ok(()) };
         while !ring.submission().is_empty() {
@@ -107,13 +108,14 @@ impl FlushRing {
         Ok(())
     }
 
-    /// Takes a flush that has ended: its token and result.
+    /// Returns the token and result of a finished flush, if there is one.
     pub fn completed(&mut self) -> Option<(u64, io::Result<()>)> {
         let (token, result) = match &mut self.way {
             FlushMethod::Thread(helper) => helper.result()?,
             FlushMethod::Kernel(ring) => {
                 if ring.completion().is_empty() && ring.submission().cq_overflow() {
-                    // More have ended than the ring has room for: the kernel has kept the others.
+                    // The completion queue has overflowed. Fetch the entries that the kernel has
+                    // kept.
                     ring.submit().ok()?;
                 }
                 let entry = ring.completion().next()?;
@@ -124,14 +126,16 @@ impl FlushRing {
                 (entry.user_data(), result)
             }
         };
-        self.flying.remove(&token);
+        self.in_flight.remove(&token);
         Some((token, result))
     }
 
-    /// Becomes readable when a flush has ended; `None`: the waker tells it.
+    /// Returns a descriptor that becomes readable when a flush has finished. Returns `None` if a
+    /// helper thread is used, because that thread signals the waker instead.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         match &self.way {
-            // SAFETY: the descriptor is open as long as the ring, which the result borrows.
+            // SAFETY: the descriptor stays open as long as the ring exists, and the result borrows
+            // the ring.
             FlushMethod::Kernel(ring) => Some(unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) }),
             FlushMethod::Thread(_) => None,
         }

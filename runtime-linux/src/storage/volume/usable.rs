@@ -1,4 +1,4 @@
-//! Whether a replicated directory can be used; if not, why and what to do, in words.
+//! Checks whether a replicated directory can be used. The errors give the cause and the remedy.
 
 use std::{io, os::unix::fs::MetadataExt as _, path::Path};
 
@@ -9,10 +9,10 @@ use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 use super::{mounting, settings::VolumeSettings};
 use crate::{fuse, process::open_files, storage::volume::error::VolumeError};
 
-/// Looks at a directory before it is mounted over, or covered.
+/// Checks a directory before anything is mounted over it.
 ///
 /// # Errors
-/// It cannot be used: why, and what to do.
+/// Fails with the cause and the remedy if the directory cannot be used.
 pub(super) fn check(
     settings: &VolumeSettings,
     config: &ReplicatedConfig,
@@ -45,13 +45,14 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Such an overlay gives files another device than directories.
+/// Returns whether `directory` is on an overlay of several file systems. Such an overlay reports
+/// different device numbers for files and directories.
 /// Source: Linux, Documentation/filesystems/overlayfs.rst, "Inode properties".
 fn is_mixed_overlay(directory: &Path, device: u64) -> bool {
     if !rustix::fs::statfs(directory).is_ok_and(|it| it.f_type == libc::OVERLAYFS_SUPER_MAGIC) {
         return false;
     }
-    // Before Linux 6.10 an overlay makes no file without a name.
+    // Before Linux 6.10, overlayfs lacks `O_TMPFILE`, so fall back to the existing entries.
     let new = rustix::fs::open(directory, OFlags::TMPFILE | OFlags::WRONLY, Mode::empty());
     let mut entries = directory.read_dir().into_iter().flatten().flatten();
     match new.and_then(rustix::fs::fstat) {
@@ -60,10 +61,10 @@ fn is_mixed_overlay(directory: &Path, device: u64) -> bool {
     }
 }
 
-/// Raises the limit of open files: each node keeps up to 4096 open for a directory.
+/// Raises the open-file limit, because a node keeps up to 4096 files open for each directory.
 ///
 /// # Errors
-/// It cannot be raised far enough.
+/// Fails if the limit cannot be raised far enough.
 pub(super) fn check_limits() -> Result<(), VolumeError> {
     const LEAST: u64 = 8192;
     match open_files::raise() {
@@ -72,8 +73,9 @@ pub(super) fn check_limits() -> Result<(), VolumeError> {
     }
 }
 
-/// What a failed write into the copy means. `otherwise`: what to say if nothing better is known.
-pub(super) fn disk_in_words(
+/// Explains a failed write to a replicated directory. Returns `otherwise` if the error has no
+/// specific explanation.
+pub(super) fn describe_disk_error(
     settings: &VolumeSettings,
     error: &io::Error,
     otherwise: String,
@@ -88,16 +90,17 @@ pub(super) fn disk_in_words(
         {
             let (place, remedy) = (full.display(), room::remedy(full));
             format!(
-                "no room for this copy of {place}: {remedy}; replication goes on by itself then"
+                "no room for this copy of {place}: {remedy}; replication then resumes \
+                 automatically"
             )
         }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => format!(
-            "no room for this copy of {places}: make room on its file system (or raise the \
-             quota); replication goes on by itself then"
+            "no room for this copy of {places}: free some space on its file system (or raise the \
+             quota); replication then resumes automatically"
         ),
         io::ErrorKind::ReadOnlyFilesystem => format!(
-            "the file system of {places} is read-only: check the disk, remount it (`mount -o \
-             remount,rw`); replication goes on by itself then"
+            "the file system of {places} is read-only: check the disk and remount it (`mount -o \
+             remount,rw`); replication then resumes automatically"
         ),
         _ => otherwise,
     }

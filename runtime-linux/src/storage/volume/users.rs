@@ -1,9 +1,10 @@
-//! Who has had a replicated directory open since before it was replicated.
+//! Finds processes that opened a replicated directory before replication began.
 //!
-//! A mount and a read-only cover lie over paths only. A process whose working directory, open
-//! directories, files open for writing or shared mappings are beneath goes on writing there: on a
-//! primary nobody replicates it, on a secondary it spoils the copy. What a process has open is
-//! told by the mount through which it was opened, because names differ between mount namespaces.
+//! Mounting over a directory affects only new path lookups. A process can therefore keep writing to
+//! the backing directory. It may do so through its working directory, an open directory, a file
+//! that is open for writing, or a shared mapping. On a primary such writes are not replicated, and
+//! on a secondary they corrupt the copy. Paths differ between mount namespaces, so an open file is
+//! identified by the mount that was used to open it.
 
 use std::{
     collections::BTreeSet,
@@ -15,19 +16,21 @@ use rustix::fs::{FileType, OFlags};
 
 use super::ways::{AccessPath, FileSystemPlace, mount_behind, mounts, processes};
 
-/// A process that can write beneath.
+/// A process that can write to a backing directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ForeignProcess {
-    /// Its directory in `/proc`.
+    /// The process's directory in `/proc`.
     pub(super) process: PathBuf,
     name: String,
-    /// The unit of the service manager to which it belongs.
+    /// The systemd unit that the process belongs to.
     unit: Option<String>,
-    /// What it has open for writing: the number of the replicated directory, and the path there.
+    /// The files that the process has open for writing. Each is given by the index of its
+    /// replicated directory and its path within that directory.
     pub(super) files: BTreeSet<(usize, PathBuf)>,
-    /// Files that it has mapped or can map, and so can change without a system call.
+    /// The files that the process has mapped or can map. The process can change these files without
+    /// a system call.
     pub(super) mapped: BTreeSet<(usize, PathBuf)>,
-    /// The directories that it uses.
+    /// The indices of the replicated directories that the process uses.
     pub(super) directories: BTreeSet<usize>,
 }
 
@@ -43,13 +46,13 @@ impl fmt::Display for ForeignProcess {
 }
 
 impl ForeignProcess {
-    /// One of which nothing is known yet.
+    /// Creates an empty entry for `process`.
     pub(super) fn new(process: PathBuf) -> Self {
         let (name, unit, files, mapped, directories) = Default::default();
         Self { process, name, unit, files, mapped, directories }
     }
 
-    /// Adds its name and its service; `None` if it uses no replicated directory.
+    /// Fills in the process's name and unit. Returns `None` if it uses no replicated directory.
     pub(super) fn named(mut self) -> Option<Self> {
         self.directories.first()?;
         let read = |name| fs::read_to_string(self.process.join(name)).unwrap_or_default();
@@ -61,40 +64,44 @@ impl ForeignProcess {
         pid(&self.process)
     }
 
-    /// What to do about it. What is started again on a node that `serves` writes to the mount.
+    /// Returns the remedy for the administrator. `serves` is `true` on the primary. There it is
+    /// enough to restart a service, because the service then writes through the FUSE mount.
     pub(super) fn remedy(&self, serves: bool) -> String {
         match (&self.unit, self.files.is_empty() && self.mapped.is_empty()) {
             (Some(unit), _) if serves => {
-                format!("`systemctl disable {unit}`, `systemctl restart {unit}`")
+                format!("run `systemctl disable {unit}`, then `systemctl restart {unit}`")
             }
-            (Some(unit), _) => format!("`systemctl disable --now {unit}`"),
-            (None, true) => format!("end {} (a shell: `cd` elsewhere)", self.name),
-            (None, false) => format!("end {}", self.name),
+            (Some(unit), _) => format!("run `systemctl disable --now {unit}`"),
+            (None, true) => format!("stop {} (if it is a shell, `cd` elsewhere)", self.name),
+            (None, false) => format!("stop {}", self.name),
         }
     }
 }
 
-/// Ways of one mount namespace, each with the number of the directory to which it leads.
+/// The access paths of one mount namespace. Each path comes with the index of the replicated
+/// directory that it leads to.
 pub(super) type AccessPaths = Vec<(usize, AccessPath)>;
 
-/// The processes of this daemon, which have descriptors beneath by right.
+/// The processes of this daemon. They are allowed to have the backing directories open.
 #[derive(Debug, Clone)]
 pub(super) struct OwnProcesses {
-    /// Daemon, guard, and a holder that this release started.
+    /// The executable of the daemon. The watchdog runs the same executable. So does the descriptor
+    /// store, if this release started it.
     program: Option<String>,
-    /// A holder may be of another release, which lies elsewhere.
+    /// The PID of the descriptor store, which may run the executable of another release.
     descriptor_store: Option<u32>,
 }
 
 impl OwnProcesses {
-    /// This process, and the one that holds its mounts.
+    /// Returns this daemon's processes, given the PID of its descriptor store.
     pub(super) fn with_descriptor_store(descriptor_store: Option<u32>) -> Self {
         Self { program: program(Path::new("/proc/self")), descriptor_store }
     }
 
-    /// Whether it writes for the data path.
+    /// Returns whether writes by `pid` are the data path's own writes.
     pub(super) fn writes_as(&self, pid: u32) -> bool {
-        // A data path that was begun by an earlier release writes through a mount of others.
+        // Recognise these writes by PID, not by mount. A data path may have been started by an
+        // earlier release, and it then writes through a mount that other processes use too.
         pid == std::process::id() || self.descriptor_store == Some(pid)
     }
 
@@ -104,7 +111,7 @@ impl OwnProcesses {
     }
 }
 
-/// Looks at every process; `go_on` is asked before each.
+/// Scans all processes. Calls `go_on` before each process, and stops early if it returns `false`.
 pub(super) fn look(
     places: &[FileSystemPlace],
     own: &OwnProcesses,
@@ -129,7 +136,7 @@ pub(super) fn look(
     users
 }
 
-/// The ways that a process has to these places, and could write through.
+/// Returns the writable access paths that a process has to `places`.
 fn ways(places: &[FileSystemPlace], process: &Path) -> AccessPaths {
     let mounts = mounts(process).unwrap_or_default();
     let found = places.iter().map(|place| place.ways(&mounts)).enumerate();
@@ -141,14 +148,14 @@ fn pid(process: &Path) -> Option<u32> {
     process.file_name()?.to_str()?.parse().ok()
 }
 
-/// The program of a process, which may have been replaced by a newer release.
+/// Returns the path of a process's executable, even if a newer release has replaced the file.
 fn program(process: &Path) -> Option<String> {
     let link = fs::read_link(process.join("exe")).ok()?;
     let link = link.to_string_lossy();
     Some(link.strip_suffix(" (deleted)").unwrap_or(&link).to_owned())
 }
 
-/// What the process does beneath; `None`: nothing.
+/// Returns how the process uses the backing directories, or `None` if it does not use them.
 fn user(process: PathBuf, ways: &AccessPaths) -> Option<ForeignProcess> {
     let mut user = ForeignProcess::new(process);
     for SharedMapping { device, path, .. } in shared_mappings(&user.process) {
@@ -174,11 +181,12 @@ fn user(process: PathBuf, ways: &AccessPaths) -> Option<ForeignProcess> {
 }
 
 impl ForeignProcess {
-    /// Takes note if the link leads beneath, to a directory or to a file that is open for writing.
+    /// Records `link` if its target is inside a backing directory. The target must be a directory,
+    /// or a file that is open for writing.
     fn uses(&mut self, link: &Path, ways: &AccessPaths, flags: impl FnOnce() -> OFlags) {
         let Ok(to) = fs::read_link(link) else { return };
-        // The text decides first, because looking at what is there may wait for a file system that
-        // does not answer. A file that has lost its name is in no copy.
+        // Check the link's text first, because examining its target may block on a hung file
+        // system. A deleted file is not part of any copy.
         let leads = |(_, way): &&(usize, AccessPath)| way.inside(&to).is_some();
         if !ways.iter().any(|way| leads(&way)) || to.as_os_str().as_encoded_bytes().ends_with(GONE)
         {
@@ -200,12 +208,12 @@ impl ForeignProcess {
     }
 }
 
-/// What the kernel appends to names that are gone.
+/// The suffix that the kernel appends to the paths of deleted files.
 pub(super) const GONE: &[u8] = b" (deleted)";
 
-/// A shared mapping of a file that a process can write to.
+/// A writable shared mapping of a file.
 pub(super) struct SharedMapping {
-    /// Leads to the file.
+    /// The link in `/proc` that leads to the file.
     pub(super) link: PathBuf,
     device: String,
     path: PathBuf,
@@ -214,7 +222,7 @@ pub(super) struct SharedMapping {
 pub(super) fn shared_mappings(process: &Path) -> Vec<SharedMapping> {
     let maps = fs::read(process.join("maps")).unwrap_or_default();
     let parse = |line: &str| {
-        // Addresses, rights, offset, device, inode, path.
+        // The fields are addresses, permissions, offset, device, inode and path.
         let mut fields = line.split_ascii_whitespace();
         let (start, end) = fields.next()?.split_once('-')?;
         fields.next().filter(|rights| rights.contains('w') && rights.ends_with('s'))?;
@@ -228,14 +236,14 @@ pub(super) fn shared_mappings(process: &Path) -> Vec<SharedMapping> {
     String::from_utf8_lossy(&maps).lines().filter_map(parse).collect()
 }
 
-/// A device of `maps`, in hexadecimal numbers, as lists of mounts write it.
+/// Converts a hexadecimal device number from `maps` to the decimal form that mount tables use.
 fn device(shown: &str) -> Option<String> {
     let (major, minor) = shown.split_once(':')?;
     let number = |text| u32::from_str_radix(text, 16).ok();
     Some(format!("{}:{}", number(major)?, number(minor)?))
 }
 
-/// The service in which a process runs, by its control groups. Sessions of users are none.
+/// Returns the service that a process runs in, given its cgroups. User sessions do not count.
 fn unit(groups: &str) -> Option<String> {
     let group = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
     let unit = group.rsplit('/').find(|part| part.ends_with(".service"))?;
@@ -273,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn who_can_write_beneath_is_found_and_who_reads_or_is_ours_is_not() {
+    fn writers_are_found_but_not_readers_or_our_own_processes() {
         let place = tempfile::tempdir().expect("a directory");
         let (used, free) = (place.path().join("used"), place.path().join("used-not"));
         fs::create_dir_all(used.join("below")).expect("mkdir");

@@ -1,4 +1,4 @@
-//! Connects the verification of copies to replicated directories.
+//! Sets up verification for replicated directories. A verification compares the two nodes' copies.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -30,8 +30,9 @@ pub(super) fn setup(
     }
 }
 
-/// Quarantines and marks what an administrator wants repaired. Returns `None` if nothing is, and
-/// otherwise a warning for each file that stays as it is.
+/// Quarantines the files that an administrator has asked to repair, and marks them as dirty.
+/// Returns `None` if no repair was requested. Otherwise returns a warning for each file that cannot
+/// be repaired.
 pub(super) fn prepare_repair(
     settings: &VolumeSettings,
     places: &mut ReplicatedDirectories,
@@ -41,6 +42,6 @@ pub(super) fn prepare_repair(
     let warning = |(difference, why)| RequestedRepair::failure(&roots(settings), difference, why);
     Some(match repair::prepare_repair(places, table, &differences, &folder) {
         Ok(failed) => failed.into_iter().map(warning).collect(),
-        Err(error) => vec![VolumeEvent::Warning(format!("nothing is repaired: {error}"))],
+        Err(error) => vec![VolumeEvent::Warning(format!("nothing was repaired: {error}"))],
     })
 }

@@ -1,6 +1,7 @@
-//! Reports of the kernel on who changes a file system: fanotify(7), which rustix lacks.
+//! Watches a file system to find out which processes change it. This uses fanotify(7), which rustix
+//! does not support.
 //!
-//! Writes to a shared mapping are not reported.
+//! The kernel does not report writes through a shared mapping.
 
 use std::{
     io,
@@ -24,36 +25,37 @@ mod names;
 pub(super) use links::LinkWatch;
 pub(super) use names::NameWatch;
 
-/// Room for events of one call.
+/// The size of the buffer for one read of events.
 const BUFFER_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
 struct FanotifyGroup(OwnedFd);
 
 impl FanotifyGroup {
-    /// `reports` are the flags that say how events name their files.
+    /// Creates an fanotify group. The flags in `reports` select how an event identifies its file.
     fn new(reports: libc::c_uint) -> io::Result<Self> {
-        // Writes to one file are one event until it is taken: there are not many at a time.
+        // An unlimited queue is safe, because the kernel merges unread writes to the same file.
         let queue = libc::FAN_UNLIMITED_QUEUE;
         let flags = libc::FAN_CLASS_NOTIF | libc::FAN_CLOEXEC | libc::FAN_NONBLOCK | queue;
         let files = libc::O_RDONLY | libc::O_CLOEXEC | libc::O_LARGEFILE | libc::O_NOATIME;
-        // SAFETY: the call takes numbers only, and returns a new descriptor or -1.
+        // SAFETY: the call takes only integers, and returns a new descriptor or -1.
         let group = unsafe { libc::fanotify_init(flags | reports, files.cast_unsigned()) };
         if group < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the descriptor was just made and belongs to nobody else.
+        // SAFETY: the descriptor was just created, so nothing else owns it.
         Ok(Self(unsafe { OwnedFd::from_raw_fd(group) }))
     }
 
-    /// Watches the file systems of replicated directories for changes of files, and for `more`.
+    /// Watches the file systems of the replicated directories for file changes, and for the
+    /// additional events in `more`.
     fn of_file_systems(
         places: &ReplicatedDirectories,
         reports: libc::c_uint,
         more: u64,
     ) -> io::Result<Self> {
         let group = Self::new(reports)?;
-        // Only its end tells of a shared mapping.
+        // `FAN_CLOSE_WRITE` is the only event that a writable shared mapping causes.
         let events = more | libc::FAN_ATTRIB | libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
         for root in places.roots().map(descriptor) {
             match group.mark(events, root) {
@@ -71,13 +73,13 @@ impl FanotifyGroup {
         let path = magic_path(on.as_fd(), b"");
         let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
         let (group, flags) = (self.0.as_raw_fd(), libc::FAN_MARK_ADD | libc::FAN_MARK_FILESYSTEM);
-        // SAFETY: the path ends with zero and is only read.
+        // SAFETY: the path is NUL-terminated, and the call only reads it.
         let result =
             unsafe { libc::fanotify_mark(group, flags, events, libc::AT_FDCWD, path.as_ptr()) };
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// Hands over the bytes of each event that waits. It fails if the kernel has dropped some.
+    /// Calls `taken` with the bytes of each pending event. Fails if the kernel has dropped events.
     fn take(&self, mut taken: impl FnMut(&[u8])) -> io::Result<()> {
         let (mut buffer, mut complete) = (vec![0; BUFFER_BYTES], Ok(()));
         loop {
@@ -96,7 +98,8 @@ impl FanotifyGroup {
                 taken(bytes);
                 rest = after;
             }
-            // A busy file system never runs out of events, and the rest can wait for the next call.
+            // A busy file system produces events without end, so stop here and leave the rest for
+            // the next call.
             if len < BUFFER_BYTES / 2 {
                 return complete;
             }
@@ -108,7 +111,7 @@ impl FanotifyGroup {
 struct FanotifyEvent {
     len: usize,
     mask: u64,
-    /// Zero if the process cannot be seen from here.
+    /// The PID, or zero if the process is not visible in this PID namespace.
     pid: u32,
 }
 
@@ -120,14 +123,15 @@ fn parse(events: &[u8]) -> Option<FanotifyEvent> {
     })
 }
 
-/// The file handle in the record of this kind that follows an event, and what follows the handle.
+/// Finds the event's information record of type `kind`. Returns the record's file handle and the
+/// bytes after that handle.
 fn record(event: &[u8], kind: u8) -> Option<(KernelHandle, &[u8])> {
     let mut records = event.get(24..)?;
     loop {
         let [own, _, length @ ..] = *records.first_chunk::<4>()?;
         let (record, rest) = records.split_at_checked(u16::from_ne_bytes(length).max(4).into())?;
         if own == kind {
-            // Before the handle are the header of the record and the `fsid`.
+            // Skip the record's header and the `fsid`.
             return KernelHandle::split_off(record.get(4 + 8..)?);
         }
         records = rest;

@@ -1,9 +1,10 @@
-//! Every way to a replicated directory: the mounts, in any mount namespace, through which the same
-//! files are reached.
+//! Finds every access path to a replicated directory. An access path is a mount, in any mount
+//! namespace, that leads to the directory's files.
 //!
-//! What lies over a directory covers one path. A bind mount, and a mount namespace without
-//! propagation (a container, a unit with private mounts), lead past it. The kernel's lists of
-//! mounts name places by file system and path within it, which is the same for all of them.
+//! A mount over a directory hides only one path. Bind mounts bypass that mount. So do mount
+//! namespaces without propagation, such as those of containers and of systemd units with private
+//! mounts. The kernel's mount tables identify a directory by its file system and its path within
+//! that file system. This pair is the same in every namespace.
 
 use std::{
     ffi::OsString,
@@ -19,35 +20,36 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatxFlags};
 
 use crate::fuse;
 
-/// Mounts that lie over each other at one place at most, as far as this looks.
+/// The maximum number of stacked mounts that are examined at one path.
 const STACKED_MAX: usize = 64;
 
-/// One line of the kernel's list.
+/// One line of the kernel's mount table, `/proc/PID/mountinfo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MountEntry {
     pub(super) id: u64,
     pub(super) parent: u64,
-    /// Of the file system: `major:minor`.
+    /// The file system's device number, as `major:minor`.
     pub(super) device: String,
-    /// What of the file system is mounted.
+    /// The root of the mount, as a path within its file system.
     pub(super) root: PathBuf,
-    /// Where, as the process sees it whose list this is.
+    /// The mount point, as seen by the process that owns the table.
     pub(super) point: PathBuf,
     pub(super) read_only: bool,
-    /// Mounts with the same number are copies of each other, in whatever namespace.
+    /// The peer group. Mounts in the same group are clones of each other, in any namespace.
     pub(super) group: Option<u64>,
     pub(super) kind: String,
-    /// Whether the file system itself can be written to.
+    /// Whether the file system itself is writable, regardless of this mount's flags.
     pub(super) is_writable_inside: bool,
 }
 
 impl MountEntry {
-    /// Whether it lies over what the way leads to.
+    /// Returns whether this mount hides the access path `way`.
     pub(super) fn hides(&self, way: &AccessPath) -> bool {
         self.parent == way.mount && way.at.starts_with(&self.point)
     }
 
-    /// Whether it shows what `ours` shows, a mount or a read-only cover of this program.
+    /// Returns whether this mount is a clone of `ours`. The mount `ours` is one that Havre created:
+    /// either a FUSE mount or a read-only bind mount.
     pub(super) fn is_copy_of(&self, ours: &Self) -> bool {
         let cover = self.read_only && ours.read_only && self.group.is_some();
         self.kind == ours.kind
@@ -57,12 +59,13 @@ impl MountEntry {
     }
 }
 
-/// The path without symbolic links, as the kernel lists it. Does not ask what is mounted there.
+/// Resolves the symbolic links in a path, so that it matches the mount table. Sends no request to
+/// any file system mounted at that path.
 pub(super) fn resolved(directory: &Path) -> PathBuf {
     fs::canonicalize(directory).unwrap_or_else(|_| directory.to_owned())
 }
 
-/// The mounts that a process sees; `process` is its directory in `/proc`.
+/// Returns the mount table of a process. `process` is its directory in `/proc`.
 pub(super) fn mounts(process: &Path) -> io::Result<Vec<MountEntry>> {
     let table = fs::read(process.join("mountinfo"))?;
     Ok(table.split(|byte| *byte == b'\n').filter_map(parse).collect())
@@ -98,28 +101,29 @@ fn unescape(shown: &[u8]) -> PathBuf {
     OsString::from_vec(bytes).into()
 }
 
-/// A directory as its file system names it.
+/// A directory, identified by its file system and its path within that file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FileSystemPlace {
     pub(super) device: String,
     path: PathBuf,
 }
 
-/// A mount that leads to a place, or to a part of it.
+/// A mount through which a directory, or a part of it, can be reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct AccessPath {
-    /// The mount's number, and its file system.
+    /// The mount's ID, and the device number of its file system.
     pub(super) mount: u64,
     pub(super) device: String,
-    /// Where the place, or that part, is there.
+    /// The path at which the directory, or the part, appears.
     pub(super) at: PathBuf,
-    /// The part, seen from the place; empty: all of it.
+    /// The visible part, relative to the directory. Empty if the whole directory is visible.
     pub(super) part: PathBuf,
     pub(super) read_only: bool,
 }
 
 impl FileSystemPlace {
-    /// The directory at `directory`, whatever of ours lies over it. Asks no file system.
+    /// Locates the backing directory at `directory`, ignoring Havre's mounts over it. Sends no
+    /// request to any file system.
     pub(super) fn beneath(directory: &Path) -> io::Result<Self> {
         let absent = || io::Error::from(io::ErrorKind::NotFound);
         let at = resolved(directory);
@@ -136,13 +140,15 @@ impl FileSystemPlace {
         Err(absent())
     }
 
-    /// What the mount shows at the path `at`; `None`: it does not reach there.
+    /// Returns the directory that `mount` shows at the path `at`, or `None` if `at` is outside the
+    /// mount.
     pub(super) fn under(mount: &MountEntry, at: &Path) -> Option<Self> {
         let below = at.strip_prefix(&mount.point).ok()?;
         Some(Self { device: mount.device.clone(), path: join(&mount.root, below) })
     }
 
-    /// The ways that a list of mounts has to this place; what lies over one is not considered.
+    /// Returns the access paths to this directory in a mount table. The result includes paths that
+    /// are hidden by other mounts.
     pub(super) fn ways(&self, mounts: &[MountEntry]) -> Vec<AccessPath> {
         let ours = mounts.iter().filter(|mount| mount.device == self.device);
         let way = |mount: &MountEntry| {
@@ -161,24 +167,25 @@ impl FileSystemPlace {
 }
 
 impl AccessPath {
-    /// Where something seen through this mount is in the place; `None`: elsewhere.
+    /// Converts a path seen through this mount to a path within the directory. Returns `None` if
+    /// the path is outside the directory.
     pub(super) fn inside(&self, seen: &Path) -> Option<PathBuf> {
         Some(join(&self.part, seen.strip_prefix(&self.at).ok()?))
     }
 }
 
-/// As [`Path::join`], without a slash at the end if there is nothing to append.
+/// Like [`Path::join`], but adds no trailing slash if `below` is empty.
 fn join(path: &Path, below: &Path) -> PathBuf {
     if below.as_os_str().is_empty() { path.to_owned() } else { path.join(below) }
 }
 
-/// The number of the mount through which something was opened.
+/// Returns the ID of the mount through which a file was opened.
 pub(super) fn mount_of(opened: impl AsFd) -> io::Result<u64> {
     let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
     Ok(rustix::fs::statx(opened, c"", flags, StatxFlags::MNT_ID)?.stx_mnt_id)
 }
 
-/// The same for where a link of `/proc` leads to, and what is there.
+/// Follows a link in `/proc`, and returns the mount ID and the file type of its target.
 pub(super) fn mount_behind(link: &Path) -> io::Result<(u64, FileType)> {
     let mask = StatxFlags::MNT_ID | StatxFlags::TYPE;
     let about = rustix::fs::statx(CWD, link, AtFlags::STATX_DONT_SYNC, mask)?;
@@ -188,17 +195,17 @@ pub(super) fn mount_behind(link: &Path) -> io::Result<(u64, FileType)> {
 /// A mount namespace, and one of the processes in it.
 #[derive(Debug)]
 pub(super) struct MountNamespace {
-    /// What the kernel calls it.
+    /// The kernel's name for the namespace.
     pub(super) name: PathBuf,
     /// The process, as a directory in `/proc`.
     pub(super) process: PathBuf,
     pub(super) mounts: Vec<MountEntry>,
 }
 
-/// Every mount namespace that has a process which can be seen from here, this one first.
+/// Returns the mount namespace of every visible process, starting with this process's namespace.
 ///
-/// Only this one if the machine's first process lives in another: then this program was isolated,
-/// and must not reach into other namespaces.
+/// If PID 1 is in a different namespace, returns only this process's namespace. In that case the
+/// program was deliberately isolated and must not change other namespaces.
 pub(super) fn namespaces() -> Vec<MountNamespace> {
     let mut known: Vec<MountNamespace> = Vec::new();
     let mut add = |process: PathBuf| {
@@ -210,24 +217,24 @@ pub(super) fn namespaces() -> Vec<MountNamespace> {
         }
     };
     add("/proc/self".into());
-    if is_meant_for_others() {
+    if may_enter_other_namespaces() {
         processes().for_each(add);
     }
     known
 }
 
 #[cfg(not(test))]
-fn is_meant_for_others() -> bool {
+fn may_enter_other_namespaces() -> bool {
     let own = fs::read_link("/proc/self/ns/mnt");
     own.is_ok_and(|own| fs::read_link("/proc/1/ns/mnt").is_ok_and(|first| first == own))
 }
 
 #[cfg(test)]
-const fn is_meant_for_others() -> bool {
+const fn may_enter_other_namespaces() -> bool {
     true
 }
 
-/// The processes that can be seen from here, as directories in `/proc`.
+/// Returns the visible processes, as directories in `/proc`.
 pub(super) fn processes() -> impl Iterator<Item = PathBuf> {
     let all = fs::read_dir("/proc").into_iter().flatten().flatten();
     let is_process =
@@ -235,7 +242,8 @@ pub(super) fn processes() -> impl Iterator<Item = PathBuf> {
     all.filter(is_process).map(|entry| entry.path()).filter(|process| is_seen(process)).map(living)
 }
 
-/// A process whose first thread has ended shows its files only under another thread.
+/// Returns the `/proc` directory of a live thread of `process`. If the main thread has exited, the
+/// process's files are visible only under another thread.
 fn living(process: PathBuf) -> PathBuf {
     let lives = |thread: &PathBuf| fs::read_link(thread.join("ns/mnt")).is_ok();
     if lives(&process) {
@@ -250,7 +258,7 @@ const fn is_seen(_process: &Path) -> bool {
     true
 }
 
-/// Tests leave the machine on which they run alone: they see their own children.
+/// In tests, only the test's own children are visible, so that tests do not disturb the machine.
 #[cfg(test)]
 fn is_seen(process: &Path) -> bool {
     let status = fs::read_to_string(process.join("status")).unwrap_or_default();
@@ -260,7 +268,7 @@ fn is_seen(process: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    //! Lists as kernels write them.
+    //! Tests with mount tables in the kernel's format.
 
     use super::*;
 
@@ -287,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn mounts_of_the_directory_above_it_and_in_it_are_ways_to_it_and_others_are_not() {
+    fn only_mounts_of_an_ancestor_or_a_subdirectory_are_access_paths() {
         let place = FileSystemPlace { device: "8:2".into(), path: "/srv/app".into() };
         let ways = place.ways(&table());
         let found: Vec<_> = ways.iter().map(|w| (w.mount, &*w.at, &*w.part, w.read_only)).collect();

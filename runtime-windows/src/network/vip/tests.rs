@@ -1,4 +1,4 @@
-//! Virtual addresses on a network that exists only in memory.
+//! Tests virtual IP addresses on a simulated, in-memory network.
 
 use havre_runtime::system::vip::AnnouncementRepetition;
 
@@ -10,10 +10,10 @@ use crate::{
 
 #[derive(Default)]
 struct ModelState {
-    cluster_status: NetworkSnapshot,
-    /// Questions that another host will still answer.
+    snapshot: NetworkSnapshot,
+    /// The number of requests that another host will still answer.
     claims: u32,
-    /// Another host has the address and was not heard.
+    /// Whether another host has the address but does not answer requests for it.
     hidden_holder: bool,
     announcements: u32,
     resets: u32,
@@ -27,15 +27,15 @@ impl ModelNetwork {
         self.0.lock().expect("no panic")
     }
 
-    /// Card and prefix of the virtual address.
+    /// Returns the interface and the prefix length of the virtual IP.
     fn place(&self) -> Option<(u32, u8)> {
-        self.state().cluster_status.find(vip().addr).map(|address| (address.nic, address.prefix))
+        self.state().snapshot.find(vip().addr).map(|address| (address.nic, address.prefix))
     }
 }
 
 impl NetworkStack for ModelNetwork {
     fn read(&self) -> io::Result<NetworkSnapshot> {
-        Ok(self.state().cluster_status.clone())
+        Ok(self.state().snapshot.clone())
     }
 
     fn claimant(&self, _: u32, _: IpAddr, _: DuplicateDetection) -> io::Result<Option<String>> {
@@ -49,12 +49,12 @@ impl NetworkStack for ModelNetwork {
         if self.state().hidden_holder {
             address.standing = AddressStanding::Duplicate;
         }
-        self.state().cluster_status.addresses.push(address);
+        self.state().snapshot.addresses.push(address);
         Ok(())
     }
 
     fn remove(&self, address: NicAddress) -> io::Result<()> {
-        self.state().cluster_status.addresses.retain(|own| *own != address);
+        self.state().snapshot.addresses.retain(|own| *own != address);
         Ok(())
     }
 
@@ -78,14 +78,10 @@ fn node(allowed: fn() -> bool) -> (ModelNetwork, ModuleAddresses<ModelNetwork>) 
     let network = ModelNetwork::default();
     for (host, prefix, has_link) in [(1, 16, true), (2, 24, false), (3, 24, true)] {
         let (index, addr) = (u32::from(host), [192, 0, 2, host].into());
-        let cluster_status = &mut network.state().cluster_status;
-        cluster_status.nics.push(NetworkInterface {
-            index,
-            name: format!("Ethernet {index}"),
-            has_link,
-        });
+        let snapshot = &mut network.state().snapshot;
+        snapshot.nics.push(NetworkInterface { index, name: format!("Ethernet {index}"), has_link });
         let standing = AddressStanding::Usable;
-        cluster_status.addresses.push(NicAddress { nic: index, addr, prefix, standing });
+        snapshot.addresses.push(NicAddress { nic: index, addr, prefix, standing });
     }
     let [interval, elapse] = [5, 100].map(Duration::from_secs);
     let reroute = [(vip().addr, AnnouncementRepetition { interval, elapse })].into();
@@ -97,14 +93,14 @@ fn node(allowed: fn() -> bool) -> (ModelNetwork, ModuleAddresses<ModelNetwork>) 
 fn an_address_is_set_announced_kept_and_removed() {
     let (network, addresses) = node(|| true);
     network.state().claims = 1;
-    addresses.add(&vip()).expect("the former holder lets go");
+    addresses.add(&vip()).expect("the former holder releases the address");
     assert_eq!(network.place(), Some((3, 24)), "the narrowest network with a link");
     until("announcements are repeated", || network.state().announcements > 2);
-    network.state().cluster_status.addresses.pop();
+    network.state().snapshot.addresses.pop();
     until("it is set again", || network.place().is_some());
-    assert_eq!(addresses.remove(vip().addr), Ok(true));
+    assert_eq!(addresses.remove(vip().addr).ok(), Some(true));
     until("its keeper ends", || Arc::strong_count(&addresses.0) == 1);
-    assert_eq!(addresses.remove(vip().addr), Ok(false));
+    assert_eq!(addresses.remove(vip().addr).ok(), Some(false));
     assert_eq!(network.state().resets, 1);
 }
 
@@ -112,30 +108,36 @@ fn an_address_is_set_announced_kept_and_removed() {
 fn an_address_of_another_host_is_refused() {
     let (network, addresses) = node(|| true);
     network.state().hidden_holder = true;
-    assert!(addresses.add(&vip()).expect_err("in use").contains("conflict"));
+    assert!(addresses.add(&vip()).expect_err("in use").to_string().contains("conflict"));
     assert_eq!(network.place(), None);
     network.state().claims = u32::MAX;
-    assert!(addresses.add(&vip()).expect_err("in use").contains("02-00-00-00-00-07"));
+    assert!(addresses.add(&vip()).expect_err("in use").to_string().contains("02-00-00-00-00-07"));
 }
 
 #[test]
-fn nothing_is_set_after_a_removal_or_after_the_guards_deadline() {
+fn nothing_is_set_after_a_removal_or_after_the_watchdogs_deadline() {
     let (network, addresses) = node(|| true);
     let command = addresses.command(vip().addr);
-    assert_eq!(addresses.remove(vip().addr), Ok(false));
-    addresses.carry_out(&vip(), command, DuplicateDetection::Quick).expect_err("overtaken");
+    assert_eq!(addresses.remove(vip().addr).ok(), Some(false));
+    addresses
+        .carry_out(&vip(), command, DuplicateDetection::Quick)
+        .expect_err("overtaken")
+        .to_string();
     assert_eq!(network.place(), None);
     let (network, addresses) = node(|| false);
-    assert!(addresses.add(&vip()).expect_err("too late").contains("stood still"));
+    assert!(addresses.add(&vip()).expect_err("too late").to_string().contains("was stalled"));
     assert_eq!(network.state().resets, 0, "not even for a moment");
 }
 
 #[test]
-fn a_named_card_is_taken_and_a_missing_one_is_told() {
+fn a_named_interface_is_used_and_a_missing_one_is_reported() {
     let (network, addresses) = node(|| true);
     let on = |name: &str| VirtualIp { interface: Some(name.to_owned()), ..vip() };
-    assert!(addresses.look(&on("eth0")).expect_err("unknown").contains("ipconfig"));
-    addresses.look(&VirtualIp { addr: [10, 0, 0, 1].into(), ..vip() }).expect_err("no network");
+    assert!(addresses.look(&on("eth0")).expect_err("unknown").to_string().contains("ipconfig"));
+    addresses
+        .look(&VirtualIp { addr: [10, 0, 0, 1].into(), ..vip() })
+        .expect_err("no network")
+        .to_string();
     addresses.add(&on("ethernet 1")).expect("set");
     assert_eq!(network.place(), Some((1, 16)));
     drop(addresses);

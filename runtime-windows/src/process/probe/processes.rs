@@ -1,5 +1,5 @@
-//! The processes that a checker or `havre kill` means. Case does not matter, nor whether a name is
-//! given with its `.exe`.
+//! Finds the processes that a checker or `havre kill` refers to. Names match regardless of case,
+//! and with or without the extension `.exe`.
 
 use havre_core::config::pattern;
 use havre_runtime::system::probe::{
@@ -11,11 +11,11 @@ use windows_sys::Win32::Security::{TOKEN_INFORMATION_CLASS, TokenElevation, Toke
 
 use crate::process::{self, ProcessEnd, ProcessHandle};
 
-/// Where services run, and so all that the scripts of the service Havre start.
+/// The session in which services run. All processes that Havre's scripts start run there too.
 const SERVICE_SESSION: usize = 0;
 
 #[derive(Debug, Clone)]
-pub(crate) struct WindowsProcesses {
+pub struct WindowsProcesses {
     name: String,
     name_regex: Option<Regex>,
     arg_regex: Option<Regex>,
@@ -47,7 +47,8 @@ impl WindowsProcesses {
         })
     }
 
-    /// One that cannot be opened counts if its name is all that is asked for.
+    /// Returns whether a process is alive and its command line matches. If the process cannot be
+    /// opened, it matches only a search without a command-line pattern.
     fn matches_process(&self, pid: u32) -> bool {
         let Ok(process) = ProcessHandle::open(pid) else { return self.arg_regex.is_none() };
         let fits = |regex: &Regex| {
@@ -56,7 +57,8 @@ impl WindowsProcesses {
         !process.has_ended() && self.arg_regex.as_ref().is_none_or(fits)
     }
 
-    /// Whoever started them, but without this process.
+    /// Returns the PIDs of all matching processes except this process, regardless of who started
+    /// them.
     fn scan(&self) -> Result<Vec<u32>, ProbeError> {
         let all =
             process::list().map_err(|error| ProbeError::system("list of processes", error))?;
@@ -82,9 +84,9 @@ impl ProcessSearch for WindowsProcesses {
     }
 }
 
-/// `havre kill`; returns numbers and command lines. Windows has no signal that asks a process to
-/// end, so both levels kill.
-pub(crate) fn kill(
+/// Implements `havre kill`. Returns the PID and the command line of each matching process. Windows
+/// has no signal that asks a process to exit, so every level except `Test` kills the process.
+pub fn kill(
     name: &str,
     argregex: Option<&str>,
     level: KillLevel,
@@ -92,7 +94,7 @@ pub(crate) fn kill(
     let search = WindowsProcesses::new(name, None, argregex, ProcessOrigin::new(0))?;
     let opened =
         Vec::from_iter(search.scan()?.into_iter().map(|pid| (pid, ProcessHandle::open(pid))));
-    // Again, now that they are open: a number may have got a new owner meanwhile.
+    // Scan again now that the processes are open, because a PID may have been reused in between.
     let still = search.scan()?;
     let mut done = Vec::new();
     for (pid, process) in opened.into_iter().filter(|(pid, _)| still.contains(pid)) {
@@ -115,7 +117,7 @@ mod tests {
     use crate::testing::{block_on, mark, sleeper, until};
 
     #[test]
-    fn a_process_is_found_in_any_case_and_killed_and_its_end_is_told() {
+    fn a_process_is_found_in_any_case_and_killed_and_its_exit_is_reported() {
         let mut child = sleeper("watched").spawn().expect("it starts");
         let program = std::env::current_exe().expect("a path");
         let name = program.file_stem().expect("a name").to_string_lossy().to_uppercase();
@@ -127,15 +129,15 @@ mod tests {
         until("it is seen", || count(&search(&name, None)) == Finding::Count(1));
         assert_eq!(count(&search("x", Some(r"^HAVRE.*\.exe$"))), Finding::Count(1));
         assert_eq!(count(&search("havre", None)), Finding::Count(0));
-        let command = |level| kill(&format!("{name}.exe"), argregex.as_deref(), level);
-        assert_eq!(command(KillLevel::Test).expect("listed")[0].0, child.id());
+        let kill_at = |level| kill(&format!("{name}.exe"), argregex.as_deref(), level);
+        assert_eq!(kill_at(KillLevel::Test).expect("listed")[0].0, child.id());
         block_on(async {
-            let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-            let report = move |finding| drop(tell.send(finding));
+            let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
+            let report = move |finding| drop(sender.send(finding));
             tokio::task::spawn_local(watch(search(&name, None), report));
-            assert_eq!(told.recv().await, Some(Finding::Count(1)));
-            assert_eq!(command(KillLevel::Terminate).expect("killed").len(), 1);
-            assert_eq!(told.recv().await, Some(Finding::Count(0)));
+            assert_eq!(receiver.recv().await, Some(Finding::Count(1)));
+            assert_eq!(kill_at(KillLevel::Terminate).expect("killed").len(), 1);
+            assert_eq!(receiver.recv().await, Some(Finding::Count(0)));
         });
         assert!(!child.wait().expect("it is ours").success());
     }

@@ -1,7 +1,9 @@
-//! Programs of checkers and error handlers: bounded in time and in what is kept of their output.
+//! Runs the programs of checkers and error handlers. Limits how long they run and how much of their
+//! output is kept.
 //!
-//! A program has ended when its own process has. The rest of its job is killed then, except after
-//! a repair that succeeded: that has started the application, or a part of it.
+//! A program counts as finished when its own process has exited. The other processes in its job
+//! object are then killed. The exception is a successful *repair* (an error handler's program),
+//! because the processes that it leaves running belong to the application.
 
 use std::{
     cell::RefCell,
@@ -28,18 +30,18 @@ use crate::{
     win32::codepage,
 };
 
-/// What is kept of a program's output, for the message; the rest is read and dropped.
+/// How much of a program's output is kept for the message. The rest is read and discarded.
 const KEPT_BYTES: u64 = 512;
-/// How long the output of a program that has ended may take to arrive.
+/// How long to wait for the output of a program that has exited.
 const OUTPUT_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) enum ProgramKind {
-    /// With its arguments.
+    /// A checker's program, with its arguments.
     Checker(Vec<String>),
     Repair,
 }
 
-/// Dropping the sender of a checker ends its program.
+/// The running program of each checker. Dropping a checker's sender kills its program.
 #[derive(Debug, Default)]
 pub(super) struct RunningPrograms(RefCell<BTreeMap<CheckerKey, oneshot::Sender<()>>>);
 
@@ -55,11 +57,13 @@ impl RunningPrograms {
         let (wanted, unwanted) = oneshot::channel();
         self.0.borrow_mut().insert(asker, wanted);
         let (exec, place) = (exec.to_owned(), place.clone());
-        // Not on the agent's thread: an antivirus may look at a program for seconds.
+        // Start the program outside the agent's thread, because an antivirus may scan the program
+        // for seconds.
         let started =
             on_a_thread(move || {
                 let path = HostSystem::Windows.find_program(&place.user_bin, &exec).ok_or_else(|| {
-                format!("{exec} does not exist: put it into the module's bin and install it again")
+                format!("{exec} does not exist: put the program into the module's bin folder and \
+                    install the module again")
             })?;
                 StartedProgram::start(&path, kind, &place).map_err(|error| remedy(&path, &error))
             });
@@ -71,7 +75,7 @@ impl RunningPrograms {
         };
         tokio::select! {
             biased;
-            _ = unwanted => Finding::Down("it was killed".to_owned()),
+            _ = unwanted => Finding::Down("the program was killed".to_owned()),
             found = work => found.unwrap_or_else(Finding::Unable),
             text = late => Finding::Down(text),
         }
@@ -84,9 +88,9 @@ impl RunningPrograms {
 
 struct StartedProgram {
     child: Child,
-    /// Killed when this is dropped.
+    /// The program's job, which is killed when this value is dropped.
     job: Option<Job>,
-    /// The module's job, for a repair.
+    /// The module's job, if the program is a repair.
     module: Option<Job>,
 }
 
@@ -104,7 +108,7 @@ impl StartedProgram {
     }
 
     async fn finding(mut self) -> io::Result<Finding> {
-        let said = self.child.stdout.take().map(first_line).transpose()?;
+        let output_line = self.child.stdout.take().map(first_line).transpose()?;
         ProcessEnd::of(self.child.id())?.comes().await;
         let status = self.child.wait()?;
         if status.success() {
@@ -115,10 +119,10 @@ impl StartedProgram {
             }
             return Ok(Finding::Up);
         }
-        // Its children may have its output open.
+        // Kill the job first, because the program's children may keep its output open.
         drop(self);
-        if let Some(said) = said
-            && let Ok(Ok(line)) = timeout(OUTPUT_LIMIT, said).await
+        if let Some(output_line) = output_line
+            && let Ok(Ok(line)) = timeout(OUTPUT_LIMIT, output_line).await
             && !line.is_empty()
         {
             return Ok(Finding::Down(format!("{status}: {line}")));
@@ -129,21 +133,21 @@ impl StartedProgram {
 
 impl Drop for StartedProgram {
     fn drop(&mut self) {
-        // It cannot be refused to the one who made the job.
+        // This cannot fail, because the creator of a job may always terminate it.
         let _ = self.job.as_ref().map(Job::terminate);
     }
 }
 
 fn first_line(output: ChildStdout) -> io::Result<oneshot::Receiver<String>> {
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     std::thread::Builder::new().spawn(move || {
         let (mut output, mut line) = (BufReader::new(output), Vec::new());
         output.by_ref().take(KEPT_BYTES).read_until(b'\n', &mut line)?;
-        // Nobody listens if the program has succeeded.
-        let _ = tell.send(codepage::decode(&line).trim().to_owned());
+        // If the program has succeeded, the receiver is already gone.
+        let _ = sender.send(codepage::decode(&line).trim().to_owned());
         io::copy(&mut output, &mut io::sink())
     })?;
-    Ok(told)
+    Ok(receiver)
 }
 
 #[cfg(test)]

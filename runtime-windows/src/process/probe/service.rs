@@ -1,7 +1,7 @@
-//! Does a Windows service run, and when does it end?
+//! Checks whether a Windows service is running, and watches for it to stop.
 //!
-//! The end of its process says so at once. One that shares its process with others is asked for
-//! twice a second.
+//! If the service has its own process, the exit of that process is noticed immediately. A service
+//! that shares its process with other services is polled twice a second.
 
 use std::{future::pending, io, time::Duration};
 
@@ -13,10 +13,10 @@ use windows_service::service::{ServiceExitCode, ServiceState};
 use crate::process::{ProcessEnd, manager};
 
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
-/// Time that the service manager needs to notice that a process has ended.
+/// The time that the service manager needs to notice that a process has exited.
 const SETTLE: Duration = Duration::from_millis(20);
 
-/// With its process, while it runs.
+/// Returns the state of a service and, while the service is running, its PID.
 pub(super) fn state(name: &str) -> (Finding, Option<u32>) {
     let found = match manager::status(name) {
         Ok(status) => match (status.current_state, status.exit_code) {
@@ -33,11 +33,11 @@ pub(super) fn state(name: &str) -> (Finding, Option<u32>) {
 }
 
 pub(super) async fn watch(name: String, report: impl Fn(Finding)) {
-    let mut told = None;
+    let mut reported = None;
     loop {
         let asked = name.clone();
         let (found, pid) = on_a_thread(move || state(&asked)).await;
-        if told.replace(found.clone()).as_ref() != Some(&found) {
+        if reported.replace(found.clone()).as_ref() != Some(&found) {
             report(found);
         }
         let ended = async {

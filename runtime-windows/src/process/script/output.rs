@@ -1,8 +1,9 @@
-//! What scripts and the programs they start print.
+//! Collects the output of scripts, and of the programs that they start.
 //!
-//! A pipe would break when the daemon is restarted. So each script appends to a file, whose first
-//! eight bytes say how far it has been read: the next daemon goes on from there. A file that has
-//! grown long is emptied, which may lose a line that is printed at that moment.
+//! A pipe would break when the daemon is restarted, so each script appends to a file instead. The
+//! file's first eight bytes record how far the file has been read, and the next daemon continues
+//! from there. When a file has grown too long, it is truncated. A line that is being printed at
+//! that moment may be lost.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -20,10 +21,11 @@ use tracing::debug;
 const SUFFIX: &str = ".havre-output";
 const HEADER_BYTES: u64 = 8;
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
-/// Windows tells of a file's growth only when its cache is written out, so it is looked at.
+/// The interval at which the files are polled. Change notifications cannot be used, because Windows
+/// reports a file's growth only when its cache is flushed.
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
-/// The files of one module.
+/// The output files of one module.
 #[derive(Debug)]
 pub(super) struct OutputFiles {
     directory: PathBuf,
@@ -32,12 +34,13 @@ pub(super) struct OutputFiles {
 }
 
 impl OutputFiles {
-    /// Reads them, those of an earlier run too, until the result is dropped.
+    /// Starts reading the output files in `directory`, including those from an earlier daemon.
+    /// Reading continues until the returned value is dropped.
     pub(super) fn follow(directory: &Path, sink: ScriptLineSink) -> io::Result<Arc<Self>> {
         let all = Arc::new(Self { directory: directory.to_owned(), sink, files: Mutex::default() });
         for entry in fs::read_dir(directory)? {
             if let Some(script) = entry?.file_name().to_string_lossy().strip_suffix(SUFFIX) {
-                // The script's next run tries again, and tells.
+                // Ignore errors here. The script's next run tries again and reports the error.
                 let _ = all.open(script);
             }
         }
@@ -55,7 +58,7 @@ impl OutputFiles {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens the file of a script for a process to print into.
+    /// Opens a script's output file, for use as the standard output of a process.
     pub(super) fn open(&self, script: &str) -> io::Result<File> {
         let path = self.directory.join(format!("{script}{SUFFIX}"));
         if let Entry::Vacant(place) = self.files().entry(script.to_owned()) {
@@ -66,11 +69,12 @@ impl OutputFiles {
             }
             place.insert(OutputFile { file, lines: ScriptLines::new(script, self.sink.clone()) });
         }
-        // Some programs ask for the attributes of their output, which takes the right to read.
+        // Open the file for reading too, because some programs query the attributes of their
+        // output.
         OpenOptions::new().read(true).append(true).open(path)
     }
 
-    /// Passes on everything that has been printed so far, now that a script has ended.
+    /// Passes on everything that a script has printed so far. Called when the script has exited.
     pub(super) fn finish(&self, script: &str) {
         if let Some(output) = self.files().get_mut(script) {
             output.drain();
@@ -87,12 +91,12 @@ struct OutputFile {
 
 impl OutputFile {
     fn drain(&mut self) {
-        if let Err(error) = self.read_on() {
+        if let Err(error) = self.read_new_output() {
             debug!(%error, "the output of a script cannot be read");
         }
     }
 
-    fn read_on(&mut self) -> io::Result<()> {
+    fn read_new_output(&mut self) -> io::Result<()> {
         let mut header = [0; HEADER_BYTES as usize];
         self.file.seek_read(&mut header, 0)?;
         let end = self.file.metadata()?.len().max(HEADER_BYTES);
@@ -126,11 +130,11 @@ mod tests {
     use crate::testing::{WAIT_LIMIT, until};
 
     #[test]
-    fn the_next_daemon_reads_on_and_a_flood_leaves_a_small_file() {
+    fn the_next_daemon_continues_reading_and_a_flood_leaves_a_small_file() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (tell, told) = channel();
-        let sink = ScriptLineSink::new(move |_, line| drop(tell.send(line.to_owned())));
-        let next = || told.recv_timeout(WAIT_LIMIT).expect("a line");
+        let (sender, receiver) = channel();
+        let sink = ScriptLineSink::new(move |_, line| drop(sender.send(line.to_owned())));
+        let next = || receiver.recv_timeout(WAIT_LIMIT).expect("a line");
         let first = OutputFiles::follow(directory.path(), sink.clone()).expect("follows");
         let mut program = first.open("start_prim").expect("opens");
         program.write_all(b"one\r\n").expect("prints");

@@ -1,4 +1,4 @@
-//! Scripts run, print, hang and fail as real processes.
+//! Tests with real scripts that run, print, hang and fail.
 
 use std::{
     fs,
@@ -25,7 +25,8 @@ pub(crate) struct TestModule {
 
 impl TestModule {
     pub(crate) fn new() -> Self {
-        // Beside this program, so that the commands are links and not copies.
+        // Use a directory next to this program, so that the commands can be links instead of
+        // copies.
         let own = std::env::current_exe().expect("a path");
         let directory = tempfile::tempdir_in(own.parent().expect("a folder")).expect("made");
         let [safe, safe_bin, safe_var, user_bin, user_conf, user_var] =
@@ -52,13 +53,13 @@ impl TestModule {
     }
 
     fn scripts(&self) -> (WindowsScripts, Receiver<String>) {
-        let (tell, told) = channel();
-        let sink = ScriptLineSink::new(move |_, line| drop(tell.send(line.to_owned())));
-        (WindowsScripts::new(self.place.clone(), sink).expect("prepared"), told)
+        let (sender, receiver) = channel();
+        let sink = ScriptLineSink::new(move |_, line| drop(sender.send(line.to_owned())));
+        (WindowsScripts::new(self.place.clone(), sink).expect("prepared"), receiver)
     }
 }
 
-/// The processes of a job that [`sleeper_line`] has started.
+/// Returns the processes in a job that were started with [`sleeper_line`].
 pub(crate) fn sleepers(job: &Job) -> Vec<ProcessHandle> {
     let all = process::list().expect("listed");
     let own = all.iter().find(|process| process.pid == std::process::id()).expect("it runs");
@@ -117,14 +118,14 @@ fn a_family_of_processes_is_killed_without_a_job() {
     let mut command = launch(&module.place.user_bin.join("parent.cmd"));
     let mut parent = seen.spawn(command.stdout(Stdio::null()), None).expect("it starts");
     crate::testing::until("the child runs", || sleepers(&seen).len() == 1);
-    // A console that is slow to end by itself counts as an error.
+    // Ignore the result, because a console process that is slow to exit would count as an error.
     let _ = ProcessHandle::open(parent.id()).expect("it runs").kill_family();
     crate::testing::until("the child ends", || sleepers(&seen).is_empty());
     assert!(!parent.wait().expect("it ends").success());
 }
 
 #[test]
-fn a_powershell_script_gets_the_same() {
+fn a_powershell_script_gets_the_same_arguments_and_environment() {
     let module = TestModule::new();
     let path = module.place.user_bin.join("start_prim.ps1");
     let mut shell = std::process::Command::new(launch(&path).get_program());

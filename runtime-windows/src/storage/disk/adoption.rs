@@ -1,11 +1,12 @@
-//! `havre volume adopt`: moves the files of a directory onto a new virtual disk.
+//! `havre volume adopt`: moves the files of a directory (DIR) onto a new virtual disk. The command
+//! can be interrupted at any point:
 //!
-//! | after an interruption | the data are in | the next attempt |
+//! | interrupted | the data is in | the next attempt |
 //! |---|---|---|
-//! | while `adopting\draft.img` is filled | DIR | begins anew |
-//! | it is complete and renamed `filled.img` | DIR | begins anew: DIR may have changed |
-//! | DIR is set aside | `filled.img`, `before-N` | finishes |
-//! | it is renamed `disk.img` | `disk.img`, `before-N` | is not needed |
+//! | while `adopting\draft.img` is being filled | DIR | starts again |
+//! | after the image was renamed to `filled.img` | DIR | starts again, as DIR may have changed |
+//! | after DIR was moved to `before-N` | `filled.img`, `before-N` | finishes the adoption |
+//! | after the image was renamed to `disk.img` | `disk.img`, `before-N` | is not needed |
 
 use std::{
     fs, io,
@@ -31,47 +32,49 @@ use super::{
 };
 use crate::storage::image::{self, resident::ResidentMemory};
 
-/// Partition tables, Windows' reserved partition, and the log and tables of an empty NTFS.
+/// The space that an empty disk needs: for the partition tables, for Windows' reserved partition,
+/// and for the log and metadata of NTFS.
 const EMPTY_DISK_BYTES: u64 = 128 << 20;
-/// With its header, the image must be a file that NTFS with usual clusters can hold.
+/// The largest default size of a disk. The image, including its header, must fit into one file on
+/// an NTFS with the default cluster size.
 const USUAL_BYTES_MAX: u64 = DISK_BYTES_MAX - (1 << 30);
 
 pub(crate) struct DiskAdoption<'a> {
     pub(crate) host: Arc<dyn DiskHost>,
     pub(crate) place: &'a DiskPlace,
-    /// Takes a line for the user.
-    pub(crate) tell: &'a dyn Fn(String),
+    /// Prints a line of progress for the user.
+    pub(crate) report: &'a dyn Fn(String),
 }
 
 impl DiskAdoption<'_> {
     pub(crate) fn run(&self, size: Option<u64>) -> Result<()> {
-        let Self { host, place, tell } = self;
+        let Self { host, place, report } = self;
         let (dir, image, filled) = (place.dir.display(), place.image(), self.file("filled.img"));
         security::act_as_backup_program();
         self.disks().look()?;
         let _claim = place.claim()?;
-        ensure!(!image.try_exists()?, "{} is there already", image.display());
+        ensure!(!image.try_exists()?, "{} already exists", image.display());
         match place.look(&**host)? {
             content if content != PlaceContent::Files && filled.try_exists()? => {
-                tell("finishing an adoption that was interrupted".into());
+                report("finishing an adoption that was interrupted".into());
             }
-            PlaceContent::Missing => bail!("{dir} is missing: make it, or put the data there"),
+            PlaceContent::Missing => bail!("{dir} is missing: create it, or put the data there"),
             PlaceContent::Junction => bail!(
-                "{dir} is a junction without a disk: remove it with rmdir, and put the data in its \
-                 place; what it held earlier is in {}",
+                "{dir} is a junction without a disk: remove it with rmdir, and put the data in \
+                 its place; the directory's earlier contents are in {}",
                 place.folder.display()
             ),
             PlaceContent::Empty | PlaceContent::Files => {
                 let made = self.make(size, &filled).inspect_err(|_| drop(self.clear()));
-                made.with_context(|| format!("{dir} stays as it is"))?;
+                made.with_context(|| format!("{dir} was not changed"))?;
             }
         }
-        let finished = place.take(&**host, tell).and_then(|()| rename_durably(&filled, &image));
+        let finished = place.take(&**host, report).and_then(|()| rename_durably(&filled, &image));
         if finished.is_ok() || matches!(place.look(&**host), Ok(PlaceContent::Files)) {
-            // What stays only takes room.
+            // Leftover files only waste space, so errors are ignored.
             let _ = self.clear();
         }
-        finished.context("nothing is lost, give the command again")
+        finished.context("nothing is lost; run the command again")
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -101,27 +104,31 @@ impl DiskAdoption<'_> {
         disks.detach(DismountKind::Forced)?;
         self.clear()?;
         self.place.check(dir)?;
-        (self.tell)(format!("looking at {}", dir.display()));
+        (self.report)(format!("scanning {}", dir.display()));
         let survey = TreeSurvey::of(dir)?;
         let size = size_for(survey.room(), DriveRoom::at(&self.place.folder)?, size)?;
-        (self.tell)(format!("making and formatting a disk of {}", bytes(size)));
+        (self.report)(format!("creating and formatting a disk of {}", bytes(size)));
         DiskImage::create(image::SYSTEM.open, &draft, size).context(draft.display().to_string())?;
-        let _resident = ResidentMemory::reserve().context("memory is short")?;
+        let _resident = ResidentMemory::reserve().context("not enough memory")?;
         let (volume, _) = BlockVolume::serve_alone(self.settings())?;
         let copied = disks.attach_new().and_then(|()| {
             security::seal(&self.place.mount_point())?;
-            copy::tree(dir, &self.place.data(), &survey, self.tell)
+            copy::tree(dir, &self.place.data(), &survey, self.report)
         });
         copied.and(disks.detach(DismountKind::Orderly))?;
-        // Windows loses cached writes without telling their writer, so look at what has arrived.
-        (self.tell)("mounting the disk again, and comparing".into());
+        // Windows can lose cached writes without reporting an error, so verify what has reached the
+        // disk.
+        (self.report)("mounting the disk again, and comparing".into());
         let compared = disks.attach();
         let compared =
-            compared.and_then(|()| copy::compare(dir, &self.place.data(), &survey, self.tell));
+            compared.and_then(|()| copy::compare(dir, &self.place.data(), &survey, self.report));
         compared.and(disks.detach(DismountKind::Orderly))?;
         volume.send_command_and_wait(VolumeRequest::Close { clean: true })?;
         drop(volume);
-        ensure!(TreeSurvey::of(dir)? == survey, "files changed meanwhile: stop the application");
+        ensure!(
+            TreeSurvey::of(dir)? == survey,
+            "files changed during the copy: stop the application"
+        );
         rename_durably(&draft, filled)
     }
 }
@@ -136,7 +143,10 @@ pub(super) fn size_for(files: u64, drive: DriveRoom, wanted: Option<u64>) -> Res
     let needed = files + EMPTY_DISK_BYTES;
     let size = wanted.unwrap_or(drive.total.min(USUAL_BYTES_MAX) >> 20 << 20);
     let (text, free) = (bytes(needed), bytes(drive.free));
-    ensure!(needed <= drive.free, "the copy needs {text}, and the drive has {free}: make room");
-    ensure!(needed <= size, "the disk needs {text} at least: give a larger --size");
+    ensure!(
+        needed <= drive.free,
+        "the copy needs {text}, but the drive has only {free} free: free some space"
+    );
+    ensure!(needed <= size, "the disk needs at least {text}: give a larger --size");
     Ok(size)
 }

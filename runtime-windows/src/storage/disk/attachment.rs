@@ -1,11 +1,11 @@
-//! The ways from a served target to mounted file systems, and back.
+//! Attaches the disks of an iSCSI target and mounts their file systems, and reverses these steps.
 //!
 //! ```text
 //! attach:  log in - disk online - mount
 //! detach:  flush - unmount - dismount - disk offline - log out
 //! ```
-//! Nothing is remembered: each step asks Windows how things stand. So either way can begin in any
-//! state, also in the one that a dead daemon left.
+//! No state is remembered, because each step asks Windows for the current state. Either sequence
+//! can therefore start from any state, including the state that a dead daemon left behind.
 
 use std::{
     fs::{self, File},
@@ -26,22 +26,23 @@ use super::{
 };
 
 const PAUSE: Duration = Duration::from_millis(50);
-/// Less than this behind a partition is its alignment and the copy of the partition table.
+/// Alignment and the backup partition table leave at most this much space after a partition. If
+/// there is more space, the disk has grown.
 const SLACK_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DismountKind {
     Orderly,
-    /// The target answers no more: what Windows has cached is given up.
+    /// The target no longer responds, so the data in Windows' cache is discarded.
     Forced,
 }
 
-/// The disks of one target.
+/// The disks of one iSCSI target.
 pub(crate) struct DiskAttachment {
     pub(super) host: Arc<dyn DiskHost>,
-    /// By logical unit number.
+    /// The location of each disk, indexed by logical unit number.
     pub(super) places: Vec<DiskPlace>,
-    /// Ends an attempt to attach.
+    /// Setting this flag aborts an attempt to attach the disks.
     pub(super) fenced: AtomicBool,
     target: String,
     notes: PathBuf,
@@ -57,29 +58,32 @@ impl DiskAttachment {
         Self { host, places, fenced: AtomicBool::new(false), target, notes: notes.to_owned() }
     }
 
-    /// Finds what would keep this node from attaching, and changes nothing.
+    /// Checks for anything that would keep this node from attaching the disks. Changes nothing.
     pub(crate) fn look(&self) -> Result<()> {
         self.places.iter().try_for_each(|place| place.look(&*self.host).map(drop))?;
         self.host.is_logged_in(&self.target).map(drop)
     }
 
-    /// Mounts disks that hold data.
+    /// Attaches and mounts disks that already hold data.
     pub(crate) fn attach(&self) -> Result<()> {
-        let _turn = self.turn();
+        let _lock = self.turn();
         self.log_in()?;
         for (place, lun) in self.places.iter().zip(0..) {
             let named = || format!("the disk of {}", place.dir.display());
             self.online(lun).and_then(|disk| self.mount(&disk, place)).with_context(named)?;
             let data = place.data();
-            self.insist(|| Ok(fs::metadata(&data)?)).with_context(|| {
-                format!("{} cannot be read; see what Ntfs says in the event log", data.display())
+            self.retry_unless_fenced(|| Ok(fs::metadata(&data)?)).with_context(|| {
+                format!(
+                    "{} cannot be read; see the entries from the source Ntfs in the event log",
+                    data.display()
+                )
             })?;
             place.check(&data)?;
         }
         Ok(())
     }
 
-    /// Formats and mounts disks of zeros.
+    /// Attaches, formats and mounts blank disks.
     pub(super) fn attach_new(&self) -> Result<()> {
         self.log_in()?;
         for (place, lun) in self.places.iter().zip(0..) {
@@ -90,7 +94,7 @@ impl DiskAttachment {
         Ok(())
     }
 
-    /// Gives file systems the room that `havre volume grow` has added.
+    /// Extends the file systems into the space that `havre volume grow` has added.
     pub(crate) fn extend(&self) -> Result<()> {
         let sizes = self.access()?.sizes;
         for disk in self.host.disks(&self.target)? {
@@ -102,22 +106,26 @@ impl DiskAttachment {
         Ok(())
     }
 
-    /// Goes through all steps whatever fails. An error: the session stands, or an orderly dismount
-    /// may have lost cached data.
+    /// Detaches the disks. Every step is performed, even if an earlier step fails. Returns an error
+    /// if the iSCSI session still exists afterwards, or if an orderly dismount may have lost cached
+    /// data.
     pub(crate) fn detach(&self, kind: DismountKind) -> Result<()> {
-        let _turn = self.turn();
+        let _lock = self.turn();
         let flushed = if kind == DismountKind::Orderly { self.flush() } else { Ok(()) };
-        self.places.iter().for_each(|place| pass(self.host.unmount(&place.mount_point())));
+        self.places
+            .iter()
+            .for_each(|place| ignore_failure(self.host.unmount(&place.mount_point())));
         if self.retry(|| self.host.is_logged_in(&self.target))? {
             self.retry(|| self.log_out()).context(
-                "Windows does not let go of the disks; end what uses them, or restart the machine",
+                "Windows does not release the disks; stop the programs that use them, or restart \
+                 the machine",
             )?;
         }
-        flushed.context("what Windows had cached may not have reached the disk")
+        flushed.context("data in Windows' cache may not have reached the disk")
     }
 
     fn flush(&self) -> Result<()> {
-        // A disk that fails must not cost the others their flush.
+        // Flush every disk, even if the flush of an earlier disk fails.
         let flushed =
             Vec::from_iter(self.places.iter().map(|it| self.host.flush(&it.mount_point())));
         flushed.into_iter().collect()
@@ -126,9 +134,9 @@ impl DiskAttachment {
     fn log_out(&self) -> Result<()> {
         for disk in self.host.disks(&self.target).unwrap_or_default() {
             if let Ok(Some(partition)) = self.host.partition(&disk) {
-                pass(self.host.dismount(&partition));
+                ignore_failure(self.host.dismount(&partition));
             }
-            pass(self.host.set_offline(&disk));
+            ignore_failure(self.host.set_offline(&disk));
         }
         self.host.log_out(&self.target)
     }
@@ -139,17 +147,19 @@ impl DiskAttachment {
 
     fn log_in(&self) -> Result<()> {
         let access = self.access()?;
-        let logged_in = self.insist(|| match self.host.is_logged_in(&self.target)? {
-            true => Ok(()),
-            false => self.host.log_in(&access),
-        });
+        let logged_in =
+            self.retry_unless_fenced(|| match self.host.is_logged_in(&self.target)? {
+                true => Ok(()),
+                false => self.host.log_in(&access),
+            });
         logged_in.with_context(|| format!("Windows' initiator cannot log in at {}", access.portal))
     }
 
     fn online(&self, lun: u8) -> Result<SessionDisk> {
-        self.insist(|| {
+        self.retry_unless_fenced(|| {
             let disk = self.host.disks(&self.target)?.into_iter().find(|disk| disk.lun == lun);
-            let disk = disk.context("it does not appear; see iScsiPrt in the event log")?;
+            let disk =
+                disk.context("the disk does not appear in Windows; see iScsiPrt in the event log")?;
             self.host.set_online(&disk).context("it cannot be set online").map(|()| disk)
         })
     }
@@ -160,26 +170,30 @@ impl DiskAttachment {
 
     fn mount(&self, disk: &SessionDisk, place: &DiskPlace) -> Result<()> {
         let at = place.mount_point();
-        self.insist(|| {
+        self.retry_unless_fenced(|| {
             let mounted = self.host.mount(&self.partition(disk)?, &at);
             mounted.with_context(|| format!("it cannot be mounted at {}", at.display()))
         })
     }
 
     pub(super) fn may_serve(&self) -> Result<()> {
-        ensure!(!self.fenced.load(Ordering::SeqCst), "this node has lost the right to serve");
+        ensure!(
+            !self.fenced.load(Ordering::SeqCst),
+            "this node is no longer permitted to run the application"
+        );
         Ok(())
     }
 
-    /// As [`retry`](Self::retry), until a fence.
-    fn insist<T>(&self, step: impl Fn() -> Result<T>) -> Result<T> {
+    /// Like [`retry`](Self::retry), but gives up as soon as the node is fenced.
+    fn retry_unless_fenced<T>(&self, step: impl Fn() -> Result<T>) -> Result<T> {
         self.retry(|| match self.may_serve() {
             Ok(()) => step().map(Ok),
             Err(fenced) => Ok(Err(fenced)),
         })?
     }
 
-    /// Devices come and go in their own time, and refuse everything meanwhile.
+    /// Repeats a step until it succeeds or the grace period is over. Devices take time to appear
+    /// and disappear, and refuse all requests in the meantime.
     fn retry<T>(&self, step: impl Fn() -> Result<T>) -> Result<T> {
         let begun = Instant::now();
         loop {
@@ -191,15 +205,19 @@ impl DiskAttachment {
         }
     }
 
-    /// The guard may still be detaching when the next daemon wants to attach. A system disk that
-    /// has no room for the lock must keep neither from its work.
+    /// Takes a lock that allows only one attach or detach at a time. The watchdog may still be
+    /// detaching when the next daemon wants to attach.
+    ///
+    /// Returns `None` if the lock file cannot be created or locked. The caller then continues
+    /// without the lock, because a full system disk must not block either process.
     fn turn(&self) -> Option<File> {
         store::open_private(&self.notes.join("attach.lock")).ok().filter(|it| it.lock().is_ok())
     }
 }
 
-/// For a step that the logout makes up for.
-fn pass(result: Result<()>) {
+/// Logs the failure of a step and otherwise ignores it. The logout that follows makes up for the
+/// failed step.
+fn ignore_failure(result: Result<()>) {
     if let Err(error) = result {
         tracing::debug!(error = format!("{error:#}"), "a step before the logout failed");
     }

@@ -1,5 +1,6 @@
-//! Copies a tree with streams, attributes, times, owners and access lists. Links are copied as
-//! links and never followed; the names of a hard link become files of their own.
+//! Copies a directory tree, including alternate data streams, attributes, times, owners and access
+//! control lists. Links are copied as links and are never followed. Each name of a hard-linked file
+//! becomes a separate file.
 
 use std::{
     ffi::c_void,
@@ -27,12 +28,13 @@ use super::{
 };
 use crate::win32::{check, is_code, wide};
 
-const TELL_PERIOD: Duration = Duration::from_secs(2);
-/// A record in the table of files, and the unused end of a cluster.
+const REPORT_PERIOD: Duration = Duration::from_secs(2);
+/// The overhead of one entry: a record in the master file table, and the unused end of a cluster.
 const ENTRY_BYTES: u64 = 8 << 10;
 const COMPARED_BYTES: u64 = 1 << 20;
 
-/// Differs after any change of names, sizes or times of files.
+/// A summary of a directory tree. The summary changes if a name changes, or if a file's size or
+/// modification time changes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TreeSurvey {
     entries: u64,
@@ -41,7 +43,7 @@ pub(super) struct TreeSurvey {
 }
 
 impl TreeSurvey {
-    /// Fails if a program has a file open for writing.
+    /// Scans a tree. Fails if any file in the tree is open for writing.
     pub(super) fn of(root: &Path) -> Result<Self> {
         let (mut entries, mut bytes, mut digest) = (0, 0, blake3::Hasher::new());
         walk(root, root, |path, _, facts| {
@@ -58,13 +60,14 @@ impl TreeSurvey {
         Ok(Self { entries, bytes, digest: digest.finalize() })
     }
 
-    /// What a copy takes at most.
+    /// Returns an upper bound for the space that a copy of the tree needs.
     pub(super) fn room(&self) -> u64 {
         self.bytes + self.entries * ENTRY_BYTES
     }
 }
 
-/// Visits each entry with its place in both trees, a folder before what it holds.
+/// Calls `visit` for each entry, with its path in both trees. A folder is visited before its
+/// contents.
 fn walk(
     from: &Path,
     to: &Path,
@@ -88,7 +91,8 @@ fn walk(
     Ok(())
 }
 
-/// Only such paths may be long, or have names that end in a dot.
+/// Adds the prefix `\\?\`. Only paths with this prefix may be long or contain names that end in a
+/// dot.
 fn verbatim(path: &Path) -> PathBuf {
     let mut text = std::ffi::OsString::from(r"\\?\");
     text.push(path);
@@ -106,15 +110,20 @@ fn open_at_rest(path: &Path) -> Result<File> {
     }
 }
 
-/// Makes `to`.
-pub(super) fn tree(from: &Path, to: &Path, all: &TreeSurvey, tell: &dyn Fn(String)) -> Result<()> {
-    let mut progress = CopyProgress::new("copied", all, tell);
+/// Copies the tree `from` to the new directory `to`.
+pub(super) fn tree(
+    from: &Path,
+    to: &Path,
+    all: &TreeSurvey,
+    report: &dyn Fn(String),
+) -> Result<()> {
+    let mut progress = CopyProgress::new("copied", all, report);
     walk(from, to, |from, to, facts| {
         if facts.is_symlink() {
             links::copy(from, to, facts)?;
         } else if facts.is_dir() {
             fs::create_dir(to)?;
-            // SAFETY: the name ends in a zero.
+            // SAFETY: the name is zero-terminated.
             check(unsafe { SetFileAttributesW(wide(to).as_ptr(), facts.file_attributes()) })?;
         } else {
             copy_file(from, to, &mut progress)?;
@@ -122,9 +131,10 @@ pub(super) fn tree(from: &Path, to: &Path, all: &TreeSurvey, tell: &dyn Fn(Strin
         }
         Ok(())
     })?;
-    progress.tell(0);
-    // Afterwards: filling a folder changes its time, and its rights may forbid it.
-    tell(format!("copying rights and times of {} files and folders", all.entries));
+    progress.report(0);
+    // Copy times and permissions last. Adding files to a folder changes the folder's time, and the
+    // folder's permissions might forbid adding files.
+    report(format!("copying permissions and times of {} files and folders", all.entries));
     let mut origin = RightsOrigin::Own;
     walk(from, to, |from, to, facts| {
         let times = FileTimes::new().set_created(facts.created()?).set_modified(facts.modified()?);
@@ -145,12 +155,14 @@ fn copy_file(from: &Path, to: &Path, progress: &mut CopyProgress) -> io::Result<
         _: HANDLE,
         progress: *const c_void,
     ) -> u32 {
-        // SAFETY: it is the pointer from below, which nothing else uses during the copy.
+        // SAFETY: this is the pointer that is passed to `CopyFileExW` below, and nothing else uses
+        // it during the copy.
         unsafe { &mut *progress.cast_mut().cast::<CopyProgress>() }.note(done.cast_unsigned());
         PROGRESS_CONTINUE
     }
     let (from, to, progress) = (wide(from), wide(to), std::ptr::from_mut(progress).cast());
-    // SAFETY: the names end in zeros, and `moved` is only called before the function returns.
+    // SAFETY: the names are zero-terminated, and `moved` is called only before the function
+    // returns.
     check(unsafe { CopyFileExW(from.as_ptr(), to.as_ptr(), Some(moved), progress, null_mut(), 0) })
 }
 
@@ -159,15 +171,16 @@ pub(super) fn compare(
     from: &Path,
     to: &Path,
     all: &TreeSurvey,
-    tell: &dyn Fn(String),
+    report: &dyn Fn(String),
 ) -> Result<()> {
-    let mut progress = CopyProgress::new("compared", all, tell);
+    let mut progress = CopyProgress::new("compared", all, report);
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     let next = |file: &File, part: &mut Vec<u8>| {
         part.clear();
         file.take(COMPARED_BYTES).read_to_end(part)
     };
-    let differs = "its copy differs: is the application stopped, and has the drive room?";
+    let differs =
+        "its copy differs: check that the application is stopped and that the drive has free space";
     walk(from, to, |from, to, facts| {
         to.symlink_metadata().context(differs)?;
         if facts.is_file() {
@@ -179,7 +192,7 @@ pub(super) fn compare(
         }
         Ok(())
     })?;
-    progress.tell(0);
+    progress.report(0);
     Ok(())
 }
 
@@ -187,13 +200,13 @@ struct CopyProgress<'a> {
     verb: &'static str,
     done: u64,
     total: u64,
-    told: Instant,
+    reported_at: Instant,
     listener: &'a dyn Fn(String),
 }
 
 impl<'a> CopyProgress<'a> {
     fn new(verb: &'static str, all: &TreeSurvey, listener: &'a dyn Fn(String)) -> Self {
-        Self { verb, done: 0, total: all.bytes, told: Instant::now(), listener }
+        Self { verb, done: 0, total: all.bytes, reported_at: Instant::now(), listener }
     }
 
     fn add(&mut self, count: u64) {
@@ -201,16 +214,17 @@ impl<'a> CopyProgress<'a> {
         self.note(0);
     }
 
-    /// `partly`: bytes of a file that is under way.
+    /// Reports progress if a report is due. `partly` is how many bytes of the current file have
+    /// been copied.
     fn note(&mut self, partly: u64) {
-        if self.told.elapsed() >= TELL_PERIOD {
-            self.tell(partly);
+        if self.reported_at.elapsed() >= REPORT_PERIOD {
+            self.report(partly);
         }
     }
 
-    fn tell(&mut self, partly: u64) {
+    fn report(&mut self, partly: u64) {
         let (done, total) = (bytes(self.done + partly), bytes(self.total));
         (self.listener)(format!("{} {done} of {total}", self.verb));
-        self.told = Instant::now();
+        self.reported_at = Instant::now();
     }
 }

@@ -1,4 +1,4 @@
-//! What replicated directories ask of Windows beyond plain files.
+//! The operations that replicated directories need from Windows, apart from ordinary file access.
 
 use std::{
     path::{Path, PathBuf},
@@ -8,55 +8,61 @@ use std::{
 use anyhow::Result;
 use havre_runtime::volume::block::DiskAccess;
 
-/// A disk that the initiator has found at one of our targets.
+/// A disk that the iSCSI initiator has found at one of Havre's targets.
 #[derive(Debug, Clone)]
 pub(crate) struct SessionDisk {
     pub(crate) lun: u8,
-    /// Names this disk for good, whereas Windows gives its number to the next one that comes.
+    /// The device path, which identifies this disk permanently. The disk number is unsuitable,
+    /// because Windows reuses it for the next disk that appears.
     pub(crate) device: PathBuf,
 }
 
-/// The one partition with a file system on a disk.
+/// The partition that holds the file system. Each disk has only one such partition.
 #[derive(Debug, Clone)]
 pub(crate) struct DiskPartition {
     /// `\\?\Volume{GUID}`.
     pub(crate) volume: String,
-    /// Bytes from the beginning of the disk.
+    /// The offset of the partition's end, in bytes from the beginning of the disk.
     pub(crate) end: u64,
 }
 
-/// Each call may block for as long as the initiator holds requests.
+/// Windows' iSCSI initiator and disk management. Each call may block for as long as the initiator
+/// has requests pending.
 pub(crate) trait DiskHost: Send + Sync {
-    /// How long devices get to come and go.
+    /// Returns how long devices may take to appear or disappear.
     fn grace_period(&self) -> Duration;
 
-    /// Also while the session has lost its connection. An error: the initiator cannot be used.
+    /// Returns whether a session with the target exists, even if it has lost its connection. Fails
+    /// if the initiator cannot be used.
     fn is_logged_in(&self, target: &str) -> Result<bool>;
     fn log_in(&self, access: &DiskAccess) -> Result<()>;
-    /// Is refused while a disk is in use. Without a session it does nothing.
+    /// Logs out of the target. Fails while a disk is in use. Does nothing if there is no session.
     fn log_out(&self, target: &str) -> Result<()>;
-    /// They appear some time after the login.
+    /// Returns the target's disks. They appear some time after the login.
     fn disks(&self, target: &str) -> Result<Vec<SessionDisk>>;
 
     fn set_online(&self, disk: &SessionDisk) -> Result<()>;
     fn set_offline(&self, disk: &SessionDisk) -> Result<()>;
-    /// It appears some time after the disk is online.
+    /// Returns the disk's partition. It appears some time after the disk has gone online.
     fn partition(&self, disk: &SessionDisk) -> Result<Option<DiskPartition>>;
-    /// Refuses a disk that has another serial number, or a partition table.
+    /// Partitions and formats a disk. Fails if the disk has a different serial number or already
+    /// has a partition table.
     fn format(&self, disk: &SessionDisk, serial: &str) -> Result<()>;
-    /// Lets partition and file system fill the disk.
+    /// Extends the partition and its file system to fill the disk.
     fn extend(&self, disk: &SessionDisk, serial: &str) -> Result<()>;
 
-    /// Flushes what is mounted there, if anything is. Works without the initiator's service.
+    /// Flushes the file system that is mounted at `at`, if there is one. This works without the
+    /// initiator's service.
     fn flush(&self, at: &Path) -> Result<()>;
-    /// Open files become invalid.
+    /// Dismounts the file system. Open files on it become invalid.
     fn dismount(&self, partition: &DiskPartition) -> Result<()>;
-    /// Makes the folder `at`. Does nothing if the partition is mounted there.
+    /// Creates the folder `at` and mounts the partition there. Does nothing if it is already
+    /// mounted there.
     fn mount(&self, partition: &DiskPartition, at: &Path) -> Result<()>;
-    /// Removes the folder `at`, if it is there.
+    /// Removes the mount point `at`, if it exists.
     fn unmount(&self, at: &Path) -> Result<()>;
 
-    /// Makes a junction, whose target need not exist.
+    /// Creates a junction. Its target does not have to exist.
     fn link(&self, dir: &Path, to: &Path) -> Result<()>;
     fn link_of(&self, dir: &Path) -> Option<PathBuf>;
 }

@@ -1,5 +1,6 @@
-//! [`DiskHost`] by Windows' own functions. What a takeover needs is called directly; formatting and
-//! extending, which are rare, are left to the Storage commands of PowerShell.
+//! Implements [`DiskHost`] with Windows' own APIs. The operations that a takeover needs call these
+//! APIs directly. Disks are rarely formatted or extended, so those two operations use PowerShell's
+//! Storage commands.
 
 mod initiator;
 pub(super) mod links;
@@ -33,13 +34,14 @@ use windows_sys::Win32::{
 
 use super::host::{DiskHost, DiskPartition, SessionDisk};
 use crate::{
-    storage::image::control::{ask, tell},
+    storage::image::control::{query, send_control},
     win32::{check, from_wide, wide},
 };
 
-/// Windows installs a disk that it sees for the first time, which takes many seconds.
+/// How long devices may take to appear. When Windows sees a disk for the first time, it installs
+/// the disk, which takes many seconds.
 const WAIT_LIMIT: Duration = Duration::from_secs(40);
-/// Enough for questions to a device, and it mounts no file system.
+/// This access mode is enough to query a device, and does not cause a file system to be mounted.
 const NO_ACCESS: u32 = 0;
 const FULL_ACCESS: u32 = GENERIC_READ | GENERIC_WRITE;
 
@@ -66,7 +68,8 @@ impl DiskHost for NativeDisks {
         initiator::disks(target)
     }
 
-    /// A server's usual policy leaves a disk on a shared bus offline and read-only.
+    /// Also clears the read-only attribute, because Windows Server's default policy leaves a disk
+    /// on a shared bus offline and read-only.
     fn set_online(&self, disk: &SessionDisk) -> Result<()> {
         set_attributes(disk, DISK_ATTRIBUTE_OFFLINE | DISK_ATTRIBUTE_READ_ONLY, 0)
     }
@@ -77,11 +80,12 @@ impl DiskHost for NativeDisks {
 
     fn partition(&self, disk: &SessionDisk) -> Result<Option<DiskPartition>> {
         let number = number_of(disk)?;
-        // Those that give no answer are empty drives, or span several disks: none is ours.
+        // If the query fails for a volume, skip that volume. It is an empty drive or spans several
+        // disks, so it cannot be Havre's.
         Ok(volumes()?.into_iter().find_map(|volume| {
             let device = device(&volume, NO_ACCESS).ok()?;
             let VOLUME_DISK_EXTENTS { NumberOfDiskExtents: count, Extents: [extent] } =
-                ask(&device, IOCTL_VOLUME_GET_VOLUME_DISK_EXTENTS).ok()?;
+                query(&device, IOCTL_VOLUME_GET_VOLUME_DISK_EXTENTS).ok()?;
             let end = (extent.StartingOffset + extent.ExtentLength).cast_unsigned();
             (count == 1 && extent.DiskNumber == number).then_some(DiskPartition { volume, end })
         }))
@@ -104,9 +108,10 @@ impl DiskHost for NativeDisks {
 
     fn dismount(&self, partition: &DiskPartition) -> Result<()> {
         let volume = device(&partition.volume, FULL_ACCESS)?;
-        // It asks indexers and scanners to let go. One that does not must not hold up a takeover.
-        let _ = tell(&volume, FSCTL_LOCK_VOLUME, &());
-        Ok(tell(&volume, FSCTL_DISMOUNT_VOLUME, &())?)
+        // The lock request makes indexers and scanners release the volume. Ignore a failure,
+        // because a program that keeps the volume open must not delay a takeover.
+        let _ = send_control(&volume, FSCTL_LOCK_VOLUME, &());
+        Ok(send_control(&volume, FSCTL_DISMOUNT_VOLUME, &())?)
     }
 
     fn mount(&self, partition: &DiskPartition, at: &Path) -> Result<()> {
@@ -116,7 +121,7 @@ impl DiskHost for NativeDisks {
         }
         self.unmount(at)?;
         fs::create_dir(at)?;
-        // SAFETY: both names end in a zero.
+        // SAFETY: both names are zero-terminated.
         Ok(check(unsafe { SetVolumeMountPointW(point.as_ptr(), wide(root).as_ptr()) })?)
     }
 
@@ -124,10 +129,12 @@ impl DiskHost for NativeDisks {
         if at.symlink_metadata().is_err() {
             return Ok(());
         }
-        // It may fail for a volume that is gone; removing the folder ends the mount all the same.
-        // SAFETY: the name ends in a zero.
+        // The call may fail if the volume is gone. Removing the folder then ends the mount anyway.
+        // SAFETY: the name is zero-terminated.
         unsafe { DeleteVolumeMountPointW(wide(at.join("")).as_ptr()) };
-        fs::remove_dir(at).with_context(|| format!("move {} away", at.display()))
+        fs::remove_dir(at).with_context(|| {
+            format!("cannot remove the mount point {}: move it away", at.display())
+        })
     }
 
     fn link(&self, dir: &Path, to: &Path) -> Result<()> {
@@ -145,12 +152,12 @@ fn device(path: impl AsRef<Path>, access: u32) -> io::Result<File> {
 
 fn number_of(disk: &SessionDisk) -> io::Result<u32> {
     let device = device(&disk.device, NO_ACCESS)?;
-    Ok(ask::<STORAGE_DEVICE_NUMBER>(&device, IOCTL_STORAGE_GET_DEVICE_NUMBER)?.DeviceNumber)
+    Ok(query::<STORAGE_DEVICE_NUMBER>(&device, IOCTL_STORAGE_GET_DEVICE_NUMBER)?.DeviceNumber)
 }
 
 fn set_attributes(disk: &SessionDisk, mask: u64, wanted: u64) -> Result<()> {
     let device = device(&disk.device, FULL_ACCESS)?;
-    let [_version, present]: [u64; 2] = ask(&device, IOCTL_DISK_GET_DISK_ATTRIBUTES)?;
+    let [_version, present]: [u64; 2] = query(&device, IOCTL_DISK_GET_DISK_ATTRIBUTES)?;
     if present & mask != wanted {
         let change = SET_DISK_ATTRIBUTES {
             Version: size_of::<SET_DISK_ATTRIBUTES>() as u32,
@@ -158,20 +165,21 @@ fn set_attributes(disk: &SessionDisk, mask: u64, wanted: u64) -> Result<()> {
             AttributesMask: mask,
             ..Default::default()
         };
-        tell(&device, IOCTL_DISK_SET_DISK_ATTRIBUTES, &change)?;
-        tell(&device, IOCTL_DISK_UPDATE_PROPERTIES, &())?;
+        send_control(&device, IOCTL_DISK_SET_DISK_ATTRIBUTES, &change)?;
+        send_control(&device, IOCTL_DISK_UPDATE_PROPERTIES, &())?;
     }
     Ok(())
 }
 
-/// Without the backslash at its end, with which it would name the root folder.
+/// Returns a volume's name without the trailing backslash. With the backslash, the name would refer
+/// to the volume's root folder.
 fn volume_name(root: &[u16]) -> String {
     from_wide(root).trim_end_matches('\\').to_owned()
 }
 
 fn volume_at(point: &Path) -> io::Result<String> {
     let (point, mut root) = (wide(point.join("")), [0; MAX_PATH as usize]);
-    // SAFETY: the name ends in a zero, and the buffer has that room.
+    // SAFETY: the name is zero-terminated, and the buffer has the size that is passed.
     check(unsafe {
         GetVolumeNameForVolumeMountPointW(point.as_ptr(), root.as_mut_ptr(), MAX_PATH)
     })?;
@@ -180,7 +188,8 @@ fn volume_at(point: &Path) -> io::Result<String> {
 
 fn volumes() -> io::Result<Vec<String>> {
     let (mut name, mut all) = ([0; MAX_PATH as usize], Vec::new());
-    // SAFETY: the buffer has that room; the search is used while it is open, and closed once.
+    // SAFETY: the buffer has the size that is passed. The search handle is used only while it is
+    // open, and is closed exactly once.
     unsafe {
         let search = FindFirstVolumeW(name.as_mut_ptr(), MAX_PATH);
         check((search != INVALID_HANDLE_VALUE).into())?;
@@ -198,7 +207,7 @@ fn change_partition(action: &str, disk: &SessionDisk, serial: &str) -> Result<()
     powershell::run(include_str!("native/partition.ps1"), &values).map(drop)
 }
 
-/// In bytes.
+/// The free and the total space of a drive, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DriveRoom {
     pub(crate) free: u64,
@@ -208,7 +217,7 @@ pub(crate) struct DriveRoom {
 impl DriveRoom {
     pub(crate) fn at(folder: &Path) -> io::Result<Self> {
         let (folder, mut free, mut total) = (wide(folder), 0, 0);
-        // SAFETY: the name ends in a zero, and the last number may be left out.
+        // SAFETY: the name is zero-terminated, and the last output pointer may be null.
         check(unsafe { GetDiskFreeSpaceExW(folder.as_ptr(), &mut free, &mut total, null_mut()) })?;
         Ok(Self { free, total })
     }

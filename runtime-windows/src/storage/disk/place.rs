@@ -1,13 +1,14 @@
-//! A replicated directory and the folder beside it.
+//! The paths that belong to a replicated directory (DIR), and the folder that Havre keeps next to
+//! it.
 //!
 //! ```text
-//! DIR                  junction to DIR.havre\volume\data; leads nowhere except on the primary
+//! DIR                  junction to DIR.havre\volume\data; dangling except on the primary
 //! DIR.havre\disk.img   the image
 //! DIR.havre\volume     where NTFS is mounted
 //! DIR.havre\before-1   what DIR held before it became a junction
 //! ```
-//! The application gets a folder and not the root, where Windows keeps "System Volume Information"
-//! and where Microsoft supports no databases of SQL Server (KB 819546).
+//! The application gets a subfolder instead of the volume's root. Windows keeps "System Volume
+//! Information" in the root, and Microsoft does not support SQL Server databases there (KB 819546).
 
 use std::{
     fs::{self, File},
@@ -27,7 +28,7 @@ pub(crate) struct DiskPlace {
     to_check: Vec<PathBuf>,
 }
 
-/// What is at the name of the directory.
+/// What currently exists at the path of the replicated directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PlaceContent {
     Missing,
@@ -37,7 +38,8 @@ pub(super) enum PlaceContent {
 }
 
 impl DiskPlace {
-    /// By logical unit number; none for whole disks.
+    /// Returns the places of a module's directories, indexed by logical unit number. The result is
+    /// empty if the module replicates whole disks.
     pub(super) fn all(rfs: &RfsConfig) -> Vec<Self> {
         let directories = rfs.directories.iter().filter(|_| rfs.disk.kind != ReplicatedKind::Block);
         directories.map(|config| Self::of(&config.dir, &config.to_check)).collect()
@@ -48,7 +50,9 @@ impl DiskPlace {
         Self { folder: dir.with_added_extension("havre"), dir, to_check: to_check.to_vec() }
     }
 
-    /// For a target outside any module. The next run finds by it the session that this one left.
+    /// Returns a name for an iSCSI target that belongs to no module. The name depends only on the
+    /// purpose and the directory. If a command leaves a session behind, the next run of that
+    /// command can therefore find the session.
     pub(crate) fn name(&self, purpose: &str) -> String {
         let digest = blake3::hash(self.dir.to_string_lossy().to_lowercase().as_bytes());
         format!("{purpose}-{}", &digest.to_hex()[..16])
@@ -70,18 +74,20 @@ impl DiskPlace {
         self.folder.join(format!("before-{number}"))
     }
 
-    /// Changes nothing. An error: no disk can be put here.
+    /// Returns what exists at the directory's path, and changes nothing. Fails if the path is
+    /// unsuitable for mounting a disk.
     pub(super) fn look(&self, host: &dyn DiskHost) -> Result<PlaceContent> {
         let dir = self.dir.display();
         let Some(parent) = self.dir.parent().filter(|parent| is_on_a_drive(parent)) else {
             bail!("{dir} is a whole drive or a share: replicate a folder of a local drive");
         };
-        ensure!(parent.is_dir(), "{} is missing: attach its drive, or make it", parent.display());
+        ensure!(parent.is_dir(), "{} is missing: attach its drive, or create it", parent.display());
         if let Some(target) = host.link_of(&self.dir) {
             let plain = |path: &Path| path.to_string_lossy().to_lowercase();
             ensure!(
                 plain(&target).trim_start_matches(r"\\?\") == plain(&self.data()),
-                "{dir} leads to {}: replicate a plain folder there, or remove the link with rmdir",
+                "{dir} is a link to {}: replicate a plain folder at that location instead, or \
+                 remove the link with rmdir",
                 target.display()
             );
             return Ok(PlaceContent::Junction);
@@ -97,50 +103,63 @@ impl DiskPlace {
         matches!(self.look(host), Ok(PlaceContent::Junction)) && self.image().exists()
     }
 
-    /// Makes the folder, and keeps daemon and adoption apart until the file is dropped.
+    /// Creates Havre's folder and locks it, so that the daemon and `havre volume adopt` cannot use
+    /// it at the same time. The lock is released when the returned file is dropped.
     pub(super) fn claim(&self) -> Result<File> {
         let folder = self.folder.display();
         let made =
             crate::win32::rights::protect(&self.folder).and_then(|()| security::seal(&self.folder));
-        made.with_context(|| format!("cannot keep {folder} for administrators"))?;
+        made.with_context(|| format!("cannot restrict {folder} to administrators"))?;
         let lock = store::open_private(&self.folder.join("lock")).context(folder.to_string())?;
-        let busy = "is in use: wait until `havre volume adopt` has ended";
+        let busy = "is in use: wait until `havre volume adopt` has finished";
         lock.try_lock().map_err(|_| anyhow!("{folder} {busy}"))?;
         Ok(lock)
     }
 
-    /// Makes the directory a junction. If it has files, says where they are now.
-    pub(super) fn take(&self, host: &dyn DiskHost, tell: &dyn Fn(String)) -> Result<()> {
+    /// Replaces the directory with a junction. If the directory has files, moves them to a folder
+    /// `before-N` and reports where they are.
+    pub(super) fn take(&self, host: &dyn DiskHost, report: &dyn Fn(String)) -> Result<()> {
         let dir = self.dir.display();
-        let in_use = |error| anyhow!("{dir} cannot be set aside: {error}; end what uses it");
+        let in_use =
+            |error| anyhow!("{dir} cannot be moved away: {error}; stop the programs that use it");
         match self.look(host)? {
             PlaceContent::Junction => return Ok(()),
             PlaceContent::Missing => {}
             PlaceContent::Empty => fs::remove_dir(&self.dir).map_err(in_use)?,
             PlaceContent::Files => {
                 let free = (1..u32::MAX).map(|number| self.before(number)).find(|at| !at.exists());
-                let aside = free.context("no name is free")?;
+                let aside = free.context(
+                    "no unused folder name is left for the directory's previous contents",
+                )?;
                 store::rename(&self.dir, &aside).map_err(in_use)?;
                 let aside = aside.display();
-                tell(format!("what {dir} held is kept in {aside}: delete it when all is well"));
+                report(format!(
+                    "the previous contents of {dir} are in {aside}: delete that folder \
+                    when all is well"
+                ));
             }
         }
         host.link(&self.dir, &self.data()).with_context(|| format!("cannot make {dir} a junction"))
     }
 
-    /// Looks below `root` for what `<tocheck>` names.
+    /// Checks that all paths from `<tocheck>` exist under `root`.
     pub(super) fn check(&self, root: &Path) -> Result<()> {
         for path in &self.to_check {
             root.join(path).symlink_metadata().map_err(|error| {
                 let path = self.dir.join(path);
-                anyhow!("{}, which <tocheck> demands: {error}; are these the data?", path.display())
+                anyhow!(
+                    "cannot find {}, which <tocheck> requires: {error}; is this the application's \
+                     data?",
+                    path.display()
+                )
             })?;
         }
         Ok(())
     }
 }
 
-/// Without short names and letters made by `subst`, which other accounts do not see.
+/// Resolves short (8.3) names and drive letters from `subst`. Other accounts do not see such drive
+/// letters.
 fn resolved(dir: &Path) -> Option<PathBuf> {
     let parent = fs::canonicalize(dir.parent()?).ok()?;
     let plain = Path::new(parent.to_str()?.strip_prefix(r"\\?\")?);

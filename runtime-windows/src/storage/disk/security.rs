@@ -1,5 +1,7 @@
-//! Owners and access lists of single files and folders. Nothing is passed down to what a folder
-//! holds: that would change the rights of directories that were set aside.
+//! Reads and sets the owner and the access control list of single files and folders.
+//!
+//! Changes are never propagated to a folder's contents. Havre's folder holds the application's
+//! former directories (`before-N`), and their permissions must not change.
 
 use std::{io, os::windows::io::AsRawHandle, path::Path, ptr::null_mut};
 
@@ -22,49 +24,54 @@ use crate::win32::{bytes_of, check, rights::SecurityDescriptor};
 
 const PARTS: u32 =
     OWNER_SECURITY_INFORMATION | GROUP_SECURITY_INFORMATION | DACL_SECURITY_INFORMATION;
-/// Everything for the system and administrators. Other accounts may list folders, as
-/// programs do that resolve a path, and read no file: an image holds everybody's files.
+/// Full access for SYSTEM and administrators. Other accounts may list folders, because programs
+/// need that right to resolve a path. Other accounts may not read files, because a disk image
+/// contains the files of all users.
 const SEALED: &str = "O:BAD:P(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)(A;CI;FRFX;;;AU)";
-/// The most that NTFS stores.
+/// The size of the largest security descriptor that NTFS stores.
 const DESCRIPTOR_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RightsOrigin {
-    /// For the top of a tree, which gets another parent: what it inherited becomes its own.
+    /// Inherited access control entries become explicit entries. This is used for the root of a
+    /// copied tree, because the copy has a different parent folder.
     Own,
     AsBefore,
 }
 
-/// Lets this process read all files and give them to any owner, as far as its account may. If it
-/// may not, the file at which that matters is named later.
+/// Enables the backup and restore privileges, if the account has them. With these privileges, this
+/// process can read all files and assign any owner. If a privilege is missing, the copy fails later
+/// with an error that names the affected file.
 pub(super) fn act_as_backup_program() {
     for privilege in [SE_BACKUP_NAME, SE_RESTORE_NAME] {
         let mut token = null_mut();
-        let mut wish = TOKEN_PRIVILEGES { PrivilegeCount: 1, ..Default::default() };
-        wish.Privileges[0].Attributes = SE_PRIVILEGE_ENABLED;
-        // SAFETY: the name ends in a zero; the token is used if it was opened, and closed once.
+        let mut privileges = TOKEN_PRIVILEGES { PrivilegeCount: 1, ..Default::default() };
+        privileges.Privileges[0].Attributes = SE_PRIVILEGE_ENABLED;
+        // SAFETY: the name is zero-terminated. The token is used only if it was opened, and is
+        // closed exactly once.
         unsafe {
-            if LookupPrivilegeValueW(null_mut(), privilege, &mut wish.Privileges[0].Luid) != 0
+            if LookupPrivilegeValueW(null_mut(), privilege, &mut privileges.Privileges[0].Luid) != 0
                 && OpenProcessToken(GetCurrentProcess(), TOKEN_ADJUST_PRIVILEGES, &mut token) != 0
             {
-                AdjustTokenPrivileges(token, 0, &wish, 0, null_mut(), null_mut());
+                AdjustTokenPrivileges(token, 0, &privileges, 0, null_mut(), null_mut());
                 CloseHandle(token);
             }
         }
     }
 }
 
-/// For a mount point, that is the root of what is mounted.
+/// Restricts a folder to the permissions in [`SEALED`]. For a mount point, this applies to the root
+/// of the mounted volume.
 pub(super) fn seal(folder: &Path) -> io::Result<()> {
     crate::win32::rights::assign(folder, &SecurityDescriptor::parse(SEALED)?)
 }
 
-/// The descriptor, in words for its alignment.
+/// Returns a file's security descriptor. It is stored as `u32` words for the sake of alignment.
 pub(super) fn read(path: &Path) -> io::Result<Vec<u32>> {
     let file = open_itself(path, READ_CONTROL)?;
     let mut words = vec![0; DESCRIPTOR_BYTES_MAX / size_of::<u32>()];
     let (room, rights) = (bytes_of(&*words), words.as_mut_ptr().cast());
-    // SAFETY: the buffer has that room.
+    // SAFETY: the buffer has the size that is passed.
     check(unsafe { GetKernelObjectSecurity(file.as_raw_handle(), PARTS, rights, room, &mut 0) })?;
     Ok(words)
 }
@@ -72,9 +79,10 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<u32>> {
 pub(super) fn copy(from: &Path, to: &Path, origin: RightsOrigin) -> io::Result<()> {
     let (mut words, to) = (read(from)?, open_itself(to, WRITE_DAC | WRITE_OWNER)?);
     let rights = words.as_mut_ptr().cast();
-    // Without this request Windows forgets that the list takes part in inheritance.
+    // Without this flag, Windows forgets that the access control list takes part in inheritance.
     let mut flags = SE_DACL_AUTO_INHERIT_REQ;
-    // SAFETY: Windows made the descriptor; list and entries lie inside it, and it is ours.
+    // SAFETY: Windows created the descriptor, and this function owns it. The list and its entries
+    // lie inside the descriptor.
     unsafe {
         if origin == RightsOrigin::Own {
             flags |= SE_DACL_PROTECTED;

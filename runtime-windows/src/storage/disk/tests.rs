@@ -1,4 +1,5 @@
-//! The sequences against a model of Windows, over real block volumes.
+//! Tests the attach, detach and adoption sequences against a model of Windows, over real block
+//! volumes.
 
 mod adoption;
 mod commands;
@@ -12,8 +13,8 @@ use tempfile::TempDir;
 use self::model::ModelHost;
 use super::{adoption::DiskAdoption, place::DiskPlace};
 
-/// The calls that change nothing.
-const QUESTIONS: [&str; 3] = ["is_logged_in", "disks", "partition"];
+/// The calls that only query state.
+const QUERIES: [&str; 3] = ["is_logged_in", "disks", "partition"];
 const SIZE: u64 = 160 << 20;
 const FILE: &str = r"tables\größe & 100%.db";
 
@@ -37,8 +38,8 @@ impl TestSite {
         Self::new().and_then(|site| site.adopt(&drop).map(|()| site))
     }
 
-    fn adopt(&self, tell: &dyn Fn(String)) -> Result<()> {
-        DiskAdoption { host: self.host.clone(), place: &self.place, tell }.run(Some(SIZE))
+    fn adopt(&self, report: &dyn Fn(String)) -> Result<()> {
+        DiskAdoption { host: self.host.clone(), place: &self.place, report }.run(Some(SIZE))
     }
 }
 

@@ -1,10 +1,11 @@
-//! A module's data path: the block volume, and Windows' part before and after its orders.
+//! A module's data path on Windows. It wraps the block volume, and adds the steps that Windows
+//! needs before and after each of the daemon's requests.
 //!
-//! | order | before the block volume gets it | after |
+//! | request | before the block volume handles it | afterwards |
 //! |---|---|---|
-//! | `Prepare` | look at initiator and directories | |
-//! | `Serve` | end a session of earlier times | junctions, attach, extend |
-//! | `Follow` | detach, junctions | |
+//! | `Prepare` | check the initiator and the directories | |
+//! | `Serve` | end any old iSCSI session | create junctions, attach, extend |
+//! | `Follow` | detach, create junctions | |
 //! | `Close` | detach | |
 //! | `Fence` | | detach by force, without waiting |
 
@@ -38,29 +39,31 @@ use super::{
 };
 use crate::storage::image::resident::ResidentMemory;
 
-/// Well above the minute for which the initiator holds requests to a target that is gone.
+/// The timeout for one job of the mount worker. When a target is gone, the initiator keeps requests
+/// pending for a minute, so the timeout is much longer than that.
 const JOB_LIMIT: Duration = Duration::from_secs(300);
-/// Periods of patience that a flush gets while disks are being written.
+/// A flush that keeps making progress may take at most this many grace periods.
 const FLUSH_PERIODS_MAX: u32 = 15;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MountState {
     Detached,
-    /// An earlier daemon served: its application may still have files open.
+    /// A previous daemon served the disks, and its application may still have files open.
     Inherited,
-    /// Wholly or in part.
+    /// The disks are attached, completely or in part.
     Attached,
-    /// There may be a session that nobody answers any more.
+    /// There may be an iSCSI session whose target no longer responds.
     Stale,
 }
 
-pub(crate) struct WindowsVolume {
+pub struct WindowsVolume {
     block: BlockVolume,
-    /// `None` for whole disks, which their user attaches.
+    /// `None` if the module replicates whole disks, which the application attaches itself.
     mounts: Option<MountedDirectories>,
     resident: RefCell<Option<ResidentMemory>>,
-    event: UnboundedSender<VolumeEvent>,
-    /// They end with the volume, whose news must not be taken for that of a successor.
+    events: UnboundedSender<VolumeEvent>,
+    /// The tasks that forward events. They stop when this volume is dropped, so that its events
+    /// cannot be mistaken for the events of a later volume.
     _relays: JoinSet<()>,
 }
 
@@ -74,17 +77,17 @@ impl WindowsVolume {
     pub(super) fn start(
         settings: BlockSettings,
         host: Arc<dyn DiskHost>,
-        tell: impl Fn(VolumeEvent) + Clone + 'static,
+        report: impl Fn(VolumeEvent) + Clone + 'static,
     ) -> Result<Self> {
         let (target, places) = (DiskAccess::target_of(&settings), DiskPlace::all(&settings.rfs));
         let disks = Arc::new(DiskAttachment::new(host, target, &settings.notes, places));
-        let (block, its_event) = BlockVolume::start(settings)?;
-        let (event, our_event) = unbounded_channel();
+        let (block, block_events) = BlockVolume::start(settings)?;
+        let (events, mount_events) = unbounded_channel();
         let mut relays = JoinSet::new();
-        for (mut source, tell) in [(its_event, tell.clone()), (our_event, tell)] {
+        for (mut source, report) in [(block_events, report.clone()), (mount_events, report)] {
             relays.spawn_local(async move {
                 while let Some(event) = source.recv().await {
-                    tell(event);
+                    report(event);
                 }
             });
         }
@@ -93,18 +96,18 @@ impl WindowsVolume {
         let mounts = if disks.places.is_empty() {
             None
         } else {
-            let worker = MountWorker::start(Arc::clone(&disks), event.clone())?;
+            let worker = MountWorker::start(Arc::clone(&disks), events.clone())?;
             Some(MountedDirectories { disks, worker, state: Cell::new(state) })
         };
-        Ok(Self { block, mounts, resident: RefCell::new(None), event, _relays: relays })
+        Ok(Self { block, mounts, resident: RefCell::new(None), events, _relays: relays })
     }
 
     fn stay_resident(&self) {
         let kept = self.resident.take().map_or_else(ResidentMemory::reserve, Ok);
         let kept = kept.inspect_err(|error| {
-            let risk = "disks may stand still when memory is short: add some";
+            let risk = "disks may hang when memory is short: add memory";
             let text = format!("Windows does not keep the daemon in memory: {error}; {risk}");
-            let _ = self.event.send(VolumeEvent::Warning(text));
+            let _ = self.events.send(VolumeEvent::Warning(text));
         });
         self.resident.replace(kept.ok());
     }
@@ -142,7 +145,7 @@ impl MountedDirectories {
                 return detached.map(|()| outcome);
             }
             VolumeRequest::Prepare => {
-                // A module that starts does not resume.
+                // A module that is starting never reuses the mounts of a previous daemon.
                 if self.state.get() == MountState::Inherited {
                     self.state.set(MountState::Stale);
                 }
@@ -163,11 +166,13 @@ impl MountedDirectories {
     async fn serve(&self, block: &BlockVolume, request: VolumeRequest) -> Result<Outcome> {
         self.disks.fenced.store(false, Ordering::SeqCst);
         if let MountState::Detached | MountState::Stale = self.state.get() {
-            // What NTFS remembers of these disks is older than what the other node wrote.
+            // Detach first. NTFS may still have old contents of these disks in its cache, and the
+            // other node may have written to the disks since.
             self.run(MountJob::Detach(DismountKind::Forced)).await?;
             self.disks.may_serve()?;
         }
-        // Before the directories are touched: without a disk, their files stay where they are.
+        // Start serving before the directories are replaced with junctions. If there is no disk,
+        // serving fails and the directories' files stay where they are.
         let outcome = block.command(request).await;
         if outcome == Outcome::Done {
             self.disks.may_serve()?;
@@ -185,7 +190,7 @@ impl MountedDirectories {
         let outcome = block.command(VolumeRequest::Fence).await;
         if self.state.get() != MountState::Detached {
             self.state.set(MountState::Stale);
-            // The `Close` that follows reports what is left.
+            // If anything stays attached, the `Close` request that follows reports the error.
             drop(self.worker.give(MountJob::Detach(DismountKind::Forced)));
         }
         outcome
@@ -203,8 +208,11 @@ impl MountedDirectories {
         Ok(())
     }
 
-    /// A flush waits for the secondary. If that is lost now, no `Standalone` can come before this order
-    /// has ended, so only a fence ends the wait.
+    /// Flushes and detaches the disks. Fences the volume if the flush makes no progress.
+    ///
+    /// A flush waits for the secondary. If the secondary is lost, a `Standalone` request would
+    /// normally end that wait. But no other request is handled until the current one has finished,
+    /// so only a fence can end the wait.
     async fn detach_orderly(&self, block: &BlockVolume) -> Result<()> {
         let mut detached = pin!(self.worker.give(MountJob::Detach(DismountKind::Orderly)));
         for _ in 0..FLUSH_PERIODS_MAX {
@@ -224,6 +232,6 @@ impl MountedDirectories {
 
     async fn run(&self, job: MountJob) -> Result<()> {
         let ended = timeout(JOB_LIMIT, self.worker.give(job)).await.ok();
-        ended.context("Windows' disk drivers do not answer: see the System event log")?
+        ended.context("Windows' disk drivers do not respond: see the System event log")?
     }
 }

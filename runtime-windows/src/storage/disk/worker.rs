@@ -1,4 +1,4 @@
-//! The thread that waits for Windows on behalf of one module, and watches its mounted disks.
+//! The thread that performs one module's blocking disk operations, and watches its mounted disks.
 
 use std::{
     io,
@@ -16,55 +16,58 @@ use tokio::sync::{mpsc::UnboundedSender, oneshot};
 use super::attachment::{DiskAttachment, DismountKind};
 
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
-/// A backup program or a check of the file system may lock a volume for a moment.
+/// A disk counts as lost if it is missing in this many successive checks. One miss is not enough,
+/// because a backup program or a file system check may lock a volume for a moment.
 const MISSES_MAX: u32 = if cfg!(test) { 2 } else { 10 };
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MountJob {
     Look,
-    /// Make the directories junctions.
+    /// Replace the directories with junctions.
     Take,
     Attach,
     Extend,
     Detach(DismountKind),
 }
 
-type MountOrder = (MountJob, oneshot::Sender<Result<()>>);
+type MountRequest = (MountJob, oneshot::Sender<Result<()>>);
 
-/// When it is dropped, its thread ends after the jobs that were given.
-pub(super) struct MountWorker(Sender<MountOrder>);
+/// The handle of the worker thread. When the handle is dropped, the thread finishes the queued jobs
+/// and exits.
+pub(super) struct MountWorker(Sender<MountRequest>);
 
 impl MountWorker {
     pub(super) fn start(
         disks: Arc<DiskAttachment>,
-        event: UnboundedSender<VolumeEvent>,
+        events: UnboundedSender<VolumeEvent>,
     ) -> io::Result<Self> {
         let (sender, commands) = channel();
-        let thread = MountThread { disks, event, misses: None };
+        let thread = MountThread { disks, events, misses: None };
         std::thread::Builder::new()
             .name("havre-mount".into())
             .spawn(move || thread.run(&commands))?;
         Ok(Self(sender))
     }
 
-    /// The job is done in its turn, whether or not anybody waits for it.
+    /// Queues a job. The job runs even if the returned future is dropped.
     pub(super) fn give(&self, job: MountJob) -> impl Future<Output = Result<()>> + use<> {
         let (answer, result) = oneshot::channel();
-        // If the thread has ended, the answer's end is dropped here, which the caller sees.
+        // If the thread has exited, `answer` is dropped here, and the returned future then fails.
         let _ = self.0.send((job, answer));
-        async { result.await.context("the data path has ended: restart the daemon")? }
+        async { result.await.context("the data path has stopped: restart the daemon")? }
     }
 }
 
 struct MountThread {
     disks: Arc<DiskAttachment>,
-    event: UnboundedSender<VolumeEvent>,
-    /// How often in a row a disk was not found; `None`: none should be mounted.
+    events: UnboundedSender<VolumeEvent>,
+    /// The number of successive checks that did not find a disk. `None` while no disk should be
+    /// mounted.
     misses: Option<u32>,
 }
 
 impl MountThread {
-    fn run(mut self, commands: &Receiver<MountOrder>) {
+    fn run(mut self, commands: &Receiver<MountRequest>) {
         loop {
             match commands.recv_timeout(self.misses.map_or(Duration::MAX, |_| WATCH_PERIOD)) {
                 Ok((job, answer)) => drop(answer.send(self.work(job))),
@@ -75,7 +78,7 @@ impl MountThread {
     }
 
     fn work(&mut self, job: MountJob) -> Result<()> {
-        let warn = |text| drop(self.event.send(VolumeEvent::Warning(text)));
+        let warn = |text| drop(self.events.send(VolumeEvent::Warning(text)));
         match job {
             MountJob::Look => self.disks.look(),
             MountJob::Take => {
@@ -85,7 +88,10 @@ impl MountThread {
             }
             MountJob::Attach => self.disks.attach().inspect(|()| self.misses = Some(0)),
             MountJob::Extend => self.disks.extend().inspect_err(|error| {
-                warn(format!("a file system may not fill its disk: {error:#}; see diskmgmt.msc"));
+                warn(format!(
+                    "cannot extend a file system to the full size of its disk: \
+                    {error:#}; see diskmgmt.msc"
+                ));
             }),
             MountJob::Detach(kind) => {
                 self.misses = None;
@@ -94,14 +100,15 @@ impl MountThread {
         }
     }
 
-    /// A primary whose disk was set offline or logged out serves nothing, and must give way.
+    /// Reports a failure if a disk stays missing. If a disk was set offline or its session was
+    /// logged out, the primary cannot serve and must hand over to the other node.
     fn watch(&mut self) {
         let gone = self.disks.places.iter().find(|place| !place.data().exists());
         self.misses = self.misses.map(|misses| if gone.is_some() { misses + 1 } else { 0 });
         if let (Some(place), Some(MISSES_MAX)) = (gone, self.misses) {
             let dir = place.dir.display();
             let error = format!("Windows has lost the disk of {dir}: is its drive full?");
-            let _ = self.event.send(VolumeEvent::Failed { error });
+            let _ = self.events.send(VolumeEvent::Failed { error });
         }
     }
 }

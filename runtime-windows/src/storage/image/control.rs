@@ -1,4 +1,5 @@
-//! Requests to files and devices, overlapped or not, that return when they have ended.
+//! Synchronous I/O and control requests to files and devices. They work on both overlapped and
+//! ordinary handles.
 
 use std::{
     fs::File,
@@ -22,30 +23,32 @@ use windows_sys::{
 use crate::win32::{bytes_of, check, is_code, owned};
 
 thread_local! {
-    /// The file's own signal would wake a thread for the request of another.
+    /// Each thread waits on its own event. If a thread waited on the file handle, it would also
+    /// wake up when another thread's request completes.
     static ENDED: Option<OwnedHandle> = event().ok();
 }
 
 fn event() -> io::Result<OwnedHandle> {
-    // SAFETY: no name and no rights are passed, and the new handle is ours.
+    // SAFETY: no name and no security attributes are passed, and nothing else owns the new handle.
     unsafe { owned(CreateEventW(null(), TRUE, 0, null())) }
 }
 
-/// What a driver may fill.
+/// A type that a driver may fill with its output.
 ///
 /// # Safety
-/// Any bytes are a value of the type.
+/// Every bit pattern must be a valid value of the type.
 pub(crate) unsafe trait DriverAnswer {}
-// SAFETY: it holds numbers only.
+// SAFETY: the type holds only numbers.
 unsafe impl DriverAnswer for [u8] {}
-// SAFETY: it holds numbers only.
+// SAFETY: the type holds only numbers.
 unsafe impl<const N: usize> DriverAnswer for [u64; N] {}
-// SAFETY: it holds numbers only.
+// SAFETY: the type holds only numbers.
 unsafe impl DriverAnswer for STORAGE_DEVICE_NUMBER {}
-// SAFETY: it holds numbers only.
+// SAFETY: the type holds only numbers.
 unsafe impl DriverAnswer for VOLUME_DISK_EXTENTS {}
 
-/// Waits for the request that `begin` makes, and returns how many bytes it moved.
+/// Starts a request with `begin`, waits until it has completed, and returns the number of bytes
+/// transferred.
 pub(super) fn completed(
     file: &File,
     offset: u64,
@@ -61,12 +64,13 @@ pub(super) fn completed(
         Err(error) if !is_code(&error, ERROR_IO_PENDING) => return Err(error),
         _ => {}
     }
-    // SAFETY: the request was begun on this file, and stays in place until it has ended.
+    // SAFETY: the request was started on this file, and is not moved until it has completed.
     check(unsafe { GetOverlappedResult(file.as_raw_handle(), request, &mut moved, TRUE) })?;
     Ok(moved as usize)
 }
 
-/// Sends a control code whose input holds no pointers. Returns the bytes of the answer.
+/// Sends a control code whose input contains no pointers. Returns the length of the output in
+/// bytes.
 pub(crate) fn control<I: ?Sized, O: DriverAnswer + ?Sized>(
     file: &File,
     code: u32,
@@ -76,21 +80,23 @@ pub(crate) fn control<I: ?Sized, O: DriverAnswer + ?Sized>(
     let (sent, room, mut returned) = (bytes_of(input), bytes_of(output), 0);
     let input = if sent == 0 { null() } else { ptr::from_ref(input).cast() };
     let output = if room == 0 { null_mut() } else { ptr::from_mut(output).cast() };
-    // SAFETY: both buffers have those lengths, and are borrowed until the request has ended.
+    // SAFETY: both buffers have the lengths that are passed, and stay borrowed until the request
+    // has completed.
     let moved = completed(file, 0, |file, request| unsafe {
         DeviceIoControl(file, code, input, sent, output, room, &mut returned, request)
     })?;
-    // Only one of the two is promised, according to whether the file is overlapped.
+    // Windows sets only one of the two counts reliably, depending on whether the handle is
+    // overlapped.
     Ok(moved.max(returned as usize))
 }
 
-/// For a code without an answer.
-pub(crate) fn tell<I: ?Sized>(file: &File, code: u32, input: &I) -> io::Result<()> {
+/// Sends a control code that has no output.
+pub(crate) fn send_control<I: ?Sized>(file: &File, code: u32, input: &I) -> io::Result<()> {
     control(file, code, input, &mut [0u64; 0]).map(drop)
 }
 
-/// For a code without input.
-pub(crate) fn ask<O: DriverAnswer + Default>(file: &File, code: u32) -> io::Result<O> {
+/// Sends a control code that has no input, and returns its output.
+pub(crate) fn query<O: DriverAnswer + Default>(file: &File, code: u32) -> io::Result<O> {
     let mut answer = O::default();
     control(file, code, &(), &mut answer).map(|_| answer)
 }

@@ -1,7 +1,8 @@
-//! Keeps this process in memory while it serves disks.
+//! Keeps this process resident in memory while it serves disks.
 //!
-//! A machine that is short of memory makes room by writing cached pages out, to us. So our own
-//! pages must stay. A hard minimum of the working set covers code, stacks and buffers alike.
+//! When memory is short, Windows frees some by writing cached pages to disk. For a virtual disk,
+//! those writes go to this process. The pages of this process must therefore never be paged out. A
+//! hard minimum for the process's working set protects its code, stacks and buffers.
 
 use std::{
     io,
@@ -18,15 +19,16 @@ use windows_sys::Win32::System::{
 
 use crate::win32::check;
 
-/// The program, the control loop and the console.
+/// The memory for the program, the control loop and the console.
 const DAEMON_BYTES: usize = 64 << 20;
-/// Requests, the window of frames and the regions under comparison, with room to spare.
+/// The memory for one volume, with a margin. It covers the volume's requests, the replication
+/// frames in flight and the regions that are being compared.
 const VOLUME_BYTES: usize = 96 << 20;
 const IDLE_BYTES: usize = 1 << 20;
 
 static VOLUMES: Mutex<usize> = Mutex::new(0);
 
-/// The room for one volume, until it is dropped.
+/// A reservation of resident memory for one volume. It lasts until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct ResidentMemory(());
 
@@ -43,7 +45,7 @@ impl Drop for ResidentMemory {
     fn drop(&mut self) {
         let mut volumes = VOLUMES.lock().unwrap_or_else(PoisonError::into_inner);
         *volumes -= 1;
-        // A minimum that stays too high harms no disk.
+        // Ignore a failure, because a minimum that stays too high does not endanger any disk.
         let _ = keep(*volumes);
     }
 }
@@ -54,6 +56,6 @@ fn keep(volumes: usize) -> io::Result<()> {
         _ => (DAEMON_BYTES + volumes * VOLUME_BYTES, QUOTA_LIMITS_HARDWS_MIN_ENABLE),
     };
     let (most, rules) = (least + DAEMON_BYTES, rule | QUOTA_LIMITS_HARDWS_MAX_DISABLE);
-    // SAFETY: it takes numbers, and the handle that always means this process.
+    // SAFETY: the function takes only numbers and the pseudo handle of this process.
     check(unsafe { SetProcessWorkingSetSizeEx(GetCurrentProcess(), least, most, rules) })
 }

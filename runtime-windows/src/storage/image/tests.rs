@@ -1,4 +1,4 @@
-//! Images on the file system of the temporary folder.
+//! Tests image files on the file system of the temporary folder.
 
 use std::fs;
 
@@ -39,16 +39,16 @@ fn eight_threads_write_and_read_their_own_blocks_beyond_four_gibibytes() -> io::
 }
 
 #[test]
-fn an_image_has_one_user_and_is_told_from_its_copy() -> io::Result<()> {
+fn an_image_opens_exclusively_and_has_another_identity_than_its_copy() -> io::Result<()> {
     let folder = tempfile::tempdir()?;
-    let [first, renamed, copy] = ["a", "b", "c"].map(|name| folder.path().join(name));
-    let file = made(&first, BLOCK)?;
-    assert_eq!(open(&first).err().map(|error| error.kind()), Some(io::ErrorKind::ResourceBusy));
-    assert_eq!(fs::metadata(&first)?.len(), BLOCK, "`havre volume list` still sees its size");
+    let [original, renamed, copy] = ["a", "b", "c"].map(|name| folder.path().join(name));
+    let file = made(&original, BLOCK)?;
+    assert_eq!(open(&original).err().map(|error| error.kind()), Some(io::ErrorKind::ResourceBusy));
+    assert_eq!(fs::metadata(&original)?.len(), BLOCK, "`havre volume list` still sees its size");
     let identity = file.identity()?;
     drop(file);
-    fs::copy(&first, &copy)?;
-    fs::rename(&first, &renamed)?;
+    fs::copy(&original, &copy)?;
+    fs::rename(&original, &renamed)?;
     assert_eq!(open(&renamed)?.identity()?, identity);
     assert_ne!(open(&copy)?.identity()?, identity);
     Ok(())

@@ -1,4 +1,5 @@
-//! The client's requests about checkers: resources, maintenance switches, classes, loop guard.
+//! The API client's requests that concern checkers: resources, maintenance switches, checker
+//! classes and the restart limit.
 
 use havre_core::{
     checks_record::{LoopStatus, MaintenanceSwitch},
@@ -10,8 +11,9 @@ use super::{AdminClient, ClientError, read};
 use crate::api::routes::checks::LoopCommand;
 
 impl AdminClient {
-    /// Sets a resource; `(by, history)` say who does so (`None`: the caller), and whether the
-    /// change is kept in the history.
+    /// Sets the state of a resource. `by` names the author of the change. If `by` is `None`, the
+    /// author is the caller. If `history` is true, the change is recorded in the resource's
+    /// history.
     pub async fn set_resource(
         &self,
         module: &str,
@@ -37,13 +39,15 @@ impl AdminClient {
         self.request(Method::POST, &path).await.map(drop)
     }
 
-    /// Switches the checkers of a class on or off.
+    /// Switches a class of checkers on or off. A class, such as `prim`, groups the checkers that
+    /// run in the same module states.
     pub async fn class(&self, module: &str, class: &str, on: bool) -> Result<(), ClientError> {
         let path = format!("/api/v1/modules/{module}/class?name={}&on={on}", escaped(class));
         self.request(Method::POST, &path).await.map(drop)
     }
 
-    /// Reads or changes the loop guard; `by` says who counts a detection (`None`: the caller).
+    /// Reads or changes the restart limit. `by` names the checker that reports a failure. If `by`
+    /// is `None`, the failure is attributed to the caller.
     pub async fn restart_limit(
         &self,
         module: &str,
@@ -56,7 +60,7 @@ impl AdminClient {
     }
 }
 
-/// A parameter for the query of a URL; nothing if it has no value.
+/// Formats a URL query parameter. Returns an empty string if `value` is `None`.
 pub(super) fn named(key: &str, value: Option<&str>) -> String {
     value.map_or(String::new(), |value| format!("{key}{}", escaped(value)))
 }

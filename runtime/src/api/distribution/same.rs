@@ -1,13 +1,15 @@
-//! Compares what must be equal on all nodes: the lines `same: WHAT = VALUE` of `confcheck`.
+//! Compares the values that must be equal on all nodes. A module's `confcheck` script prints them
+//! as lines of the form `same: WHAT = VALUE`.
 
 use std::collections::BTreeMap;
 
 use super::{NodeObjection, ObjectionCause};
 
-/// An objection for each value that differs from that of the first node that names it.
+/// Compares each value with the value from the first node that reported it. Returns an objection
+/// for each difference.
 ///
-/// A node that does not name it is passed over: a daemon of an earlier release returns no lines,
-/// and a node without data yet cannot tell their version.
+/// A node that does not report a value is skipped, for two reasons. Daemons of earlier releases
+/// return no lines, and a node without data cannot report the version of its data.
 pub(super) fn differences<'a>(
     nodes: impl IntoIterator<Item = (&'a str, &'a [String])>,
 ) -> Vec<NodeObjection> {
@@ -43,7 +45,7 @@ fn values(lines: &[String]) -> BTreeMap<&str, Vec<&str>> {
 mod tests {
     use super::*;
 
-    fn told(one: &str, two: &str) -> String {
+    fn objections_between(one: &str, two: &str) -> String {
         let lines = |text: &str| text.lines().map(|line| format!("confcheck: {line}")).collect();
         let (one, two): (Vec<_>, Vec<_>) = (lines(one), lines(two));
         NodeObjection::list(&differences([("node1", &one[..]), ("node2", &two[..])]))
@@ -51,16 +53,21 @@ mod tests {
 
     #[test]
     fn every_difference_is_named_with_both_values() {
-        let told =
-            told("same: version = 10\nsame: user = id=1", "same: user =\nsame: version = 11");
-        assert!(told.contains("node2: version is \"11\", but \"10\" on node1"), "{told}");
-        assert!(told.contains("node2: user is \"\", but \"id=1\" on node1"), "{told}");
+        let text = objections_between(
+            "same: version = 10\nsame: user = id=1",
+            "same: user =\nsame: version = 11",
+        );
+        assert!(
+            text.contains("node2: version is \"11\" on this node but \"10\" on node1"),
+            "{text}"
+        );
+        assert!(text.contains("node2: user is \"\" on this node but \"id=1\" on node1"), "{text}");
     }
 
     #[test]
-    fn other_lines_and_nodes_that_say_nothing_are_no_difference() {
-        assert_eq!(told("same: a = 1\nsize = 2", "size = 3\nsame: a=1"), "");
-        assert_eq!(told("same: a = 1\nsame: a = 2", "same: a = 1\nsame: a = 2"), "");
-        assert_eq!(told("same: a = 1", ""), "");
+    fn other_lines_and_missing_values_are_ignored() {
+        assert_eq!(objections_between("same: a = 1\nsize = 2", "size = 3\nsame: a=1"), "");
+        assert_eq!(objections_between("same: a = 1\nsame: a = 2", "same: a = 1\nsame: a = 2"), "");
+        assert_eq!(objections_between("same: a = 1", ""), "");
     }
 }

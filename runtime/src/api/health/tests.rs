@@ -1,4 +1,4 @@
-//! Tests of the health check: its answers, and that no client can keep others from being answered.
+//! Tests the replies of the health check, and that no client can block other clients.
 
 use std::{
     io::{Read, Write},
@@ -18,7 +18,7 @@ fn board_of(name: &str, state: State, phase: Phase) -> HealthBoard {
     board
 }
 
-/// A server on a free port.
+/// Starts a server on a free port.
 fn served(board: &HealthBoard) -> (ServiceThread, u16) {
     let port = std::net::TcpListener::bind(("::", 0))
         .or_else(|_| std::net::TcpListener::bind(("0.0.0.0", 0)))
@@ -28,19 +28,19 @@ fn served(board: &HealthBoard) -> (ServiceThread, u16) {
     let server = start(port, board.clone()).expect("starts");
     let begun = Instant::now();
     while Stream::connect(("127.0.0.1", port)).is_err() {
-        assert!(begun.elapsed() < Duration::from_secs(10), "nobody listens");
+        assert!(begun.elapsed() < Duration::from_secs(10), "the server is not listening");
         std::thread::sleep(Duration::from_millis(5));
     }
     (server, port)
 }
 
-/// Sends one request and reads everything until the server ends the connection.
+/// Sends one request and reads until the server closes the connection.
 fn exchange(host: &str, port: u16, request: &str) -> String {
     let mut stream = Stream::connect((host, port)).expect("connects");
     stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket");
     stream.write_all(request.as_bytes()).expect("writes");
     let mut answer = Vec::new();
-    // A server that refuses a request may reset the connection after its answer.
+    // A server that refuses a request may reset the connection after its reply.
     let _ = stream.read_to_end(&mut answer);
     String::from_utf8(answer).expect("text")
 }
@@ -70,7 +70,7 @@ fn only_a_ready_primary_or_farm_member_is_healthy() {
 }
 
 #[test]
-fn a_board_that_nobody_confirms_is_not_believed() {
+fn a_stale_board_is_not_trusted() {
     let board = board_of("db", State::Prim, Phase::Ready);
     let now = Instant::now();
     assert_eq!(board.health(now, "db"), ModuleHealth::Ready(State::Prim));
@@ -130,7 +130,7 @@ fn oversized_headers_are_refused() {
 }
 
 #[test]
-fn connections_that_say_nothing_do_not_keep_others_out() {
+fn idle_connections_do_not_block_other_clients() {
     let (_server, port) = served(&board_of("db", State::Prim, Phase::Ready));
     let silent: Vec<Stream> = (0..CONNECTIONS_MAX + 50)
         .map(|_| Stream::connect(("127.0.0.1", port)).expect("connects"))

@@ -1,7 +1,8 @@
-//! The named pipe for commands on Windows.
+//! The named pipe on which the daemon serves its API on Windows.
 //!
-//! No user can pose as the daemon or keep it from starting by taking the pipe's name: that is new
-//! at each start, and lies where only administrators may make pipes.
+//! The pipe gets a new random name at each start, in a namespace where only administrators may
+//! create pipes. An ordinary user therefore cannot take the name to impersonate the daemon or to
+//! prevent it from starting.
 
 use std::{fs, io, path::Path, time::Duration};
 
@@ -14,12 +15,13 @@ use tracing::warn;
 use crate::network::cluster::random;
 
 const PREFIX: &str = r"\\.\pipe\ProtectedPrefix\Administrators\havre-";
-/// `ERROR_PIPE_BUSY`: the daemon has taken a client and not yet made the instance for the next.
+/// `ERROR_PIPE_BUSY`: the daemon has accepted a client and has not yet created the pipe instance
+/// for the next client.
 const BUSY: i32 = 231;
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Makes an instance of the pipe of that name, with the list of who may open it.
+/// A function that creates an instance of the named pipe, with its access control list.
 pub type PipeMaker = fn(&ServerOptions, &str) -> io::Result<NamedPipeServer>;
 
 pub(crate) struct PipeListener {
@@ -40,7 +42,8 @@ pub(crate) fn listen(socket: &Path, make: PipeMaker) -> io::Result<PipeListener>
     Ok(PipeListener { name, make, waiting })
 }
 
-/// Waits while the pipe is busy: the caller limits the time.
+/// Connects to the pipe. Retries for as long as the pipe is busy, so the caller must apply a
+/// timeout.
 pub(crate) async fn connect(socket: &Path) -> io::Result<NamedPipeClient> {
     let number: u128 = fs::read_to_string(socket)?.parse().map_err(io::Error::other)?;
     loop {
@@ -58,12 +61,13 @@ impl axum::serve::Listener for PipeListener {
     async fn accept(&mut self) -> (NamedPipeServer, ()) {
         loop {
             let connected = self.waiting.connect().await;
-            // Before this one is given away: a pipe without an instance does not exist.
+            // Create the next instance before returning the connected one, because a pipe ceases to
+            // exist when it has no instance.
             let next = (self.make)(&options(), &self.name);
             let taken = next.map(|next| std::mem::replace(&mut self.waiting, next));
             match connected.and(taken) {
                 Ok(client) => return (client, ()),
-                Err(error) => warn!(%error, "the pipe for commands takes no client"),
+                Err(error) => warn!(%error, "cannot accept a client on the API pipe"),
             }
             sleep(FAILURE_PAUSE).await;
         }

@@ -1,6 +1,6 @@
-//! Accepts connections to the interface for other nodes. Anybody may connect, but only a member of
-//! the cluster passes the TLS handshake; [`must_go`] chooses whom to disconnect when too many
-//! connections have not passed it.
+//! Accepts API connections from other nodes. Any client can connect, but only a member of the
+//! cluster passes the TLS handshake. If too many connections are still unauthenticated, [`must_go`]
+//! chooses which one to close.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -35,18 +35,19 @@ use crate::{
     },
 };
 
-/// Requests of members at once; a further one waits. Each of up to 31 other nodes always has one
-/// open, with which it watches this node; they must leave room for commands.
+/// The maximum number of concurrent requests from members. Further requests wait. There can be 63
+/// other nodes, and each always keeps one request open to watch this node. The limit must leave
+/// enough slots for commands on top of those requests.
 const REQUESTS_MAX: usize = 96;
 
-/// How far a connection has come.
+/// The progress of a connection's authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ConnectionStage {
-    /// Nothing was received yet.
+    /// Nothing has been received yet.
     Silent,
     /// The TLS handshake is under way.
-    IntroducesItself,
-    /// It is a member of the cluster.
+    Handshaking,
+    /// The client is authenticated as a member of the cluster.
     Known,
 }
 
@@ -57,122 +58,131 @@ struct PendingConnection {
     task: AbortHandle,
 }
 
-/// What all connections share.
+/// The state that all connections share.
 struct ListenerState {
     security: StreamSecurity,
     router: Router,
-    room: Semaphore,
+    request_slots: Semaphore,
     refusals: Mutex<FailedConnections>,
-    /// Wakes [`MemberListener::attend`] after a refusal, so that it is reported.
-    event: Notify,
+    /// Wakes [`MemberListener::attend`] after a refusal, so that the refusal is logged.
+    refusal_counted: Notify,
 }
 
-/// Accepts connections, and closes some when there are too many.
+/// Accepts connections, and closes unauthenticated ones when there are too many.
 pub(super) struct MemberListener {
-    house: Arc<ListenerState>,
-    guests: Vec<PendingConnection>,
+    shared: Arc<ListenerState>,
+    pending: Vec<PendingConnection>,
     opened: time::Instant,
 }
 
 impl MemberListener {
     pub(super) fn new(security: StreamSecurity, router: Router) -> Self {
-        let (room, event) = (Semaphore::new(REQUESTS_MAX), Notify::new());
-        let house = ListenerState { security, router, room, refusals: Mutex::default(), event };
-        Self { house: Arc::new(house), guests: Vec::new(), opened: time::Instant::now() }
+        let (request_slots, refusal_counted) = (Semaphore::new(REQUESTS_MAX), Notify::new());
+        let shared = ListenerState {
+            security,
+            router,
+            request_slots,
+            refusals: Mutex::default(),
+            refusal_counted,
+        };
+        Self { shared: Arc::new(shared), pending: Vec::new(), opened: time::Instant::now() }
     }
 
-    /// Never returns.
+    /// Accepts and serves connections forever.
     pub(super) async fn attend(mut self, listener: &TcpListener) {
-        let complaint = "a command's connection was not accepted";
+        let warning = "cannot accept an API connection from another node";
         loop {
-            let due = self.house.refusals().deadline();
+            let due = self.shared.refusals().deadline();
             let due = due.map(|at| self.opened + at.since(Instant::ZERO));
             tokio::select! {
-                (stream, from) = port::accept(listener, complaint) => {
-                    self.welcome(stream, from);
-                    // Let the task of this connection run now: in a flood of connections it
-                    // would otherwise be closed before anything it sent was read.
+                (stream, from) = port::accept(listener, warning) => {
+                    self.admit(stream, from);
+                    // Let the new connection's task run now. Otherwise, during a flood, the
+                    // connection would be closed before any of its data had been read.
                     tokio::task::yield_now().await;
                 }
-                () = self.house.event.notified() => {}
+                () = self.shared.refusal_counted.notified() => {}
                 () = time::sleep_until(due.unwrap_or(self.opened)), if due.is_some() => {}
             }
             let now = Instant::ZERO + self.opened.elapsed();
-            if let Some(refused) = self.house.refusals().report(now) {
-                warn!("refused at the port for commands of other nodes: {refused}");
+            if let Some(refused) = self.shared.refusals().report(now) {
+                warn!("refused connections to the admin port: {refused}");
             }
         }
     }
 
-    fn welcome(&mut self, stream: TcpStream, from: SocketAddr) {
+    fn admit(&mut self, stream: TcpStream, from: SocketAddr) {
         let from = from.ip();
-        let is_at = |guest: &PendingConnection, stage| *guest.stage.borrow() == stage;
-        self.guests
-            .retain(|guest| !guest.task.is_finished() && !is_at(guest, ConnectionStage::Known));
-        let visitor = |guest: &PendingConnection| UnverifiedConnection {
-            from: guest.from,
-            introduces_itself: is_at(guest, ConnectionStage::IntroducesItself),
+        let is_at = |connection: &PendingConnection, stage| *connection.stage.borrow() == stage;
+        self.pending.retain(|connection| {
+            !connection.task.is_finished() && !is_at(connection, ConnectionStage::Known)
+        });
+        let as_unverified = |connection: &PendingConnection| UnverifiedConnection {
+            from: connection.from,
+            introduces_itself: is_at(connection, ConnectionStage::Handshaking),
         };
-        let present: Vec<UnverifiedConnection> = self.guests.iter().map(visitor).collect();
-        if let Some(index) = must_go(&present, from, self.house.security.homes()) {
-            let gone = self.guests.remove(index);
-            // It cannot have passed the handshake since it was chosen: its task runs on this
-            // thread.
-            gone.task.abort();
-            self.house.refuse(gone.from, "it had to make room for further ones");
+        let present: Vec<UnverifiedConnection> = self.pending.iter().map(as_unverified).collect();
+        if let Some(index) = must_go(&present, from, self.shared.security.member_addresses()) {
+            let evicted = self.pending.remove(index);
+            // The connection's task runs on this thread, so the handshake cannot have completed
+            // after `must_go` chose the connection.
+            evicted.task.abort();
+            self.shared
+                .refuse(evicted.from, "the connection was closed to make room for newer ones");
         }
-        let (tells_stage, stage) = watch::channel(ConnectionStage::Silent);
-        let talk = Arc::clone(&self.house).converse(stream, from, tells_stage);
-        self.guests.push(PendingConnection {
+        let (stage_sender, stage) = watch::channel(ConnectionStage::Silent);
+        let serving_client = Arc::clone(&self.shared).serve_client(stream, from, stage_sender);
+        self.pending.push(PendingConnection {
             from,
             stage,
-            task: tokio::spawn(talk).abort_handle(),
+            task: tokio::spawn(serving_client).abort_handle(),
         });
     }
 }
 
 impl ListenerState {
     fn refusals(&self) -> std::sync::MutexGuard<'_, FailedConnections> {
-        // Use a poisoned lock: it only protects counters.
+        // A poisoned lock is safe to use, because it protects only counters.
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn refuse(&self, from: IpAddr, why: impl std::fmt::Display) {
         self.refusals().count(from, why);
-        self.event.notify_one();
+        self.refusal_counted.notify_one();
     }
 
-    /// One connection carries one request.
-    async fn converse(
+    /// Authenticates the client and serves its single request.
+    async fn serve_client(
         self: Arc<Self>,
         stream: TcpStream,
         from: IpAddr,
         stage: watch::Sender<ConnectionStage>,
     ) {
-        let (node, stream) = match timeout(HANDSHAKE_TIMEOUT, self.meet(stream, &stage)).await {
+        let (node, stream) = match timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, &stage)).await
+        {
             Ok(Ok(met)) => met,
             Ok(Err(error)) => return self.refuse(from, error),
-            Err(_) => return self.refuse(from, "it did not say in time who it is"),
+            Err(_) => return self.refuse(from, "the TLS handshake timed out"),
         };
         stage.send_replace(ConnectionStage::Known);
-        let Ok(_place) = self.room.acquire().await else { return };
+        let Ok(_slot) = self.request_slots.acquire().await else { return };
         let caller = Caller(format!("root@{}", self.security.name_in_words(node)));
         let router = self.router.clone().layer(Extension(caller));
         let mut builder = http1::Builder::new();
         builder.keep_alive(false).timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
         let service = TowerToHyperService::new(router);
         let serving = builder.serve_connection(TokioIo::new(stream), service);
-        // An error of the other side ends its connection only.
+        // A client's error affects only that client's connection.
         let _ = timeout(ANSWER_TIMEOUT + SCRIPTS_LIMIT, serving).await;
     }
 
-    async fn meet(
+    async fn handshake(
         &self,
         stream: TcpStream,
         stage: &watch::Sender<ConnectionStage>,
     ) -> Result<(NodeId, TlsStream<TcpStream>), TlsError> {
         let begun = self.security.begin(stream).await?;
-        stage.send_replace(ConnectionStage::IntroducesItself);
+        stage.send_replace(ConnectionStage::Handshaking);
         self.security.finish(begun).await
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the interface between nodes, over TLS on the loopback network.
+//! Tests of the API between nodes, over TLS on the loopback network.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ const CLUSTER: &str = r#"<cluster><lans>
     </lan>
 </lans></cluster>"#;
 
-/// A new cluster of three: node1, node2, node3.
+/// Creates a cluster of three nodes: node1, node2 and node3.
 fn members() -> Vec<ClusterMembership> {
     let now_ms = crate::events::time::unix_ms(std::time::SystemTime::now());
     let made = cluster::create(Path::new("cluster.xml"), CLUSTER, "node1", now_ms).expect("made");
@@ -45,7 +45,7 @@ fn router() -> Router {
         .route("/api/v1/echo", post(|body: String| async move { (StatusCode::CONFLICT, body) }))
 }
 
-/// Runs `test` while `server` serves on the port that it is given.
+/// Starts the API of `server` on a free port, and runs `test` with that port.
 fn with_server(server: &ClusterMembership, test: impl AsyncFnOnce(u16)) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -70,7 +70,7 @@ async fn ask(
 }
 
 #[test]
-fn a_node_asks_another_one_and_gets_its_answer_as_it_is() {
+fn the_reply_of_another_node_is_returned_unchanged() {
     let members = members();
     with_server(&members[1], async |port| {
         let node1 = neighbours(&members[0], port);
@@ -82,9 +82,9 @@ fn a_node_asks_another_one_and_gets_its_answer_as_it_is() {
 }
 
 #[test]
-fn a_node_that_is_another_one_is_not_asked() {
+fn a_different_node_at_the_address_is_rejected() {
     let members = members();
-    // Node 3 sits at the address of node 2.
+    // Node 3 listens at the address of node 2.
     with_server(&members[2], async |port| {
         let error = ask(&neighbours(&members[0], port), "node2", (Method::GET, "/"), "").await;
         let error = error.expect_err("the wrong node");
@@ -103,16 +103,18 @@ fn a_member_of_another_cluster_is_refused() {
 }
 
 #[test]
-fn what_cannot_be_reached_is_named_with_every_address_that_was_tried() {
+fn an_unreachable_node_is_reported_with_every_address_tried() {
     let members = members();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let node1 = neighbours(&members[0], free_port());
-        let error = ask(&node1, "node2", (Method::GET, "/"), "").await.expect_err("nobody");
+        let error =
+            ask(&node1, "node2", (Method::GET, "/"), "").await.expect_err("no server is listening");
         let text = error.to_string();
         assert!(text.contains("127.0.0.2") && text.contains("127.0.0.4"), "{text}");
-        let error = ask(&node1, "node9", (Method::GET, "/"), "").await.expect_err("nobody");
+        let error =
+            ask(&node1, "node9", (Method::GET, "/"), "").await.expect_err("the node is unknown");
         assert!(matches!(error, RemoteError::UnknownNode { .. }), "{error}");
     });
 }
@@ -124,18 +126,19 @@ fn networks_for_commands_come_first() {
 }
 
 #[test]
-fn members_are_answered_while_others_fill_the_door_and_go_on_knocking() {
+fn members_are_served_during_a_flood_of_unauthenticated_connections() {
     let members = members();
     with_server(&members[1], async |port| {
-        let knock = async || TcpStream::connect(("127.0.0.1", port)).await.expect("connects");
+        let open_connection =
+            async || TcpStream::connect(("127.0.0.1", port)).await.expect("connects");
         let mut silent = Vec::new();
         for _ in 0..200 {
-            silent.push(knock().await);
+            silent.push(open_connection().await);
         }
         let node1 = neighbours(&members[0], port);
         for _ in 0..3 {
             for _ in 0..20 {
-                silent.push(knock().await);
+                silent.push(open_connection().await);
             }
             let word = ask(&node1, "node2", (Method::GET, "/api/v1/word"), "").await;
             assert_eq!(word.expect("answers"), (StatusCode::OK, "PRIM".to_owned()));

@@ -1,14 +1,15 @@
-//! The part of the interface about checkers: resources, maintenance switches, classes, loop guard.
+//! The API routes that concern checkers: resources, maintenance switches, checker classes and the
+//! restart limit.
 //!
-//! | request | answer |
+//! | request | reply |
 //! |---|---|
 //! | `POST /api/v1/modules/NAME/resource?name=&state=&by=&history=` | 202 |
 //! | `POST /api/v1/modules/NAME/switch?name=&on=` | 202 |
 //! | `POST /api/v1/modules/NAME/class?name=&on=` | 202 |
 //! | `POST /api/v1/modules/NAME/loop?verb=&by=` | [`LoopStatus`] |
 //!
-//! Setting a resource to the state that it already has is not written to the command log: a checker
-//! does that in every round.
+//! A request that leaves a resource's state unchanged is not written to the command log, because
+//! checkers send such a request in every round.
 
 use std::sync::Arc;
 
@@ -29,18 +30,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{Api, Caller, RefusedRequest, give, module_named, note_command};
 
-/// Longest name of a detector or a class, in bytes.
+/// The maximum length of the name of a checker or class, in bytes.
 const WORD_BYTES_MAX: usize = 64;
 
 /// The commands `incloop`, `resetloop` and `checkloop`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LoopCommand {
-    /// Count one detection.
+    /// Counts one detected failure towards the restart limit.
     IncLoop,
-    /// Forget every detection.
+    /// Resets the count of detected failures.
     ResetLoop,
-    /// Only look.
+    /// Reads the count without changing it.
     CheckLoop,
 }
 
@@ -54,15 +55,16 @@ impl LoopCommand {
     }
 }
 
-/// Checks the name of a detector or a class, which is shown in logs and becomes part of URLs.
+/// Validates the name of a checker or class. Such names appear in logs and in URLs.
 ///
 /// # Errors
-/// It is empty or too long, or has other characters than letters, digits and `_-.:@`.
+/// The name is empty, is too long, or contains characters other than letters, digits and `_-.:@`.
 pub fn plain_word(word: &str) -> Result<String, Refusal> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-.:@".contains(c);
     if word.is_empty() || word.len() > WORD_BYTES_MAX || !word.chars().all(plain) {
-        let text =
-            format!("{word:?} is no name: write 1 to {WORD_BYTES_MAX} letters, digits and _-.:@");
+        let text = format!(
+            "{word:?} is not a valid name: use 1 to {WORD_BYTES_MAX} letters, digits and _-.:@"
+        );
         return Err(Refusal::new(RefusalCode::InvalidRequest, text));
     }
     Ok(word.to_owned())
@@ -76,7 +78,7 @@ pub(super) fn routes() -> Router<Arc<Api>> {
         .route("/api/v1/modules/{name}/loop", post(restart_limit))
 }
 
-/// [`plain_word`] for a name that came with a request.
+/// Validates a name from a request with [`plain_word`], and maps a failure to status 400.
 pub(super) fn checked(word: &str) -> Result<String, RefusedRequest> {
     plain_word(word).map_err(|refusal| RefusedRequest { status: StatusCode::BAD_REQUEST, refusal })
 }
@@ -90,7 +92,7 @@ pub struct ResourceQuery {
     history: bool,
 }
 
-/// Changes are kept in the history unless a request says otherwise.
+/// Returns the default of `history`: changes are recorded in the resource's history.
 const fn kept() -> bool {
     true
 }
@@ -103,7 +105,7 @@ async fn set_resource(
 ) -> Result<StatusCode, RefusedRequest> {
     let ResourceQuery { name: resource, state, by, history } = query;
     let by = by.as_deref().map(checked).transpose()?;
-    let as_before = state_of(&api, &name, &resource).await? == Some(state);
+    let is_unchanged = state_of(&api, &name, &resource).await? == Some(state);
     let by_option = by.as_ref().map_or(String::new(), |by| format!(" -i {by}"));
     let done = async {
         let module = module_named(&api, &name).await?;
@@ -112,14 +114,14 @@ async fn set_resource(
         give(&api, Command::SetResource { module, resource, state, by, history }).await
     };
     let done = done.await;
-    if done.is_err() || !as_before {
+    if done.is_err() || !is_unchanged {
         let text = format!("set -m {name} -r {resource} -v {state}{by_option}");
         note_command(&api, &caller, &text, done.as_ref().err());
     }
     done
 }
 
-/// The state of a resource; `None` if there is no such module or resource.
+/// Returns the state of a resource, or `None` if the module or the resource does not exist.
 async fn state_of(
     api: &Api,
     module: &str,
@@ -207,7 +209,7 @@ async fn restart_limit(
             Answer::Loop(status) => Ok(Json(status)),
             Answer::Refused(refusal) => Err(refusal.into()),
             _ => {
-                let text = "the node did not tell the state of its loop guard".to_owned();
+                let text = "the node did not reply with the state of its restart limit".to_owned();
                 Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, text))
             }
         }

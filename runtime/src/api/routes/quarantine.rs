@@ -1,10 +1,11 @@
-//! The part of the API about quarantined files.
+//! The API routes for quarantined files: local files that a resync saved instead of overwriting or
+//! deleting them.
 //!
-//! | request | answer |
+//! | request | reply |
 //! |---|---|
 //! | `GET /api/v1/modules/NAME/quarantine` | [`QuarantineReport`] |
 //! | `POST /api/v1/modules/NAME/quarantine/acknowledge` | the number of acknowledged files |
-//! | `POST /api/v1/modules/NAME/quarantine/confirm?discard=` | `null`, or 409 if nothing is asked |
+//! | `POST /api/v1/modules/NAME/quarantine/confirm?discard=` | `null`, or 409 if no resync waits |
 
 use std::{io, sync::Arc};
 
@@ -34,7 +35,8 @@ async fn status_of(api: &Api, name: &str) -> Result<ModuleStatus, RefusedRequest
     found.ok_or_else(|| RefusedRequest::new(StatusCode::NOT_FOUND, format!("{name} was removed")))
 }
 
-/// Works on the records on a blocking thread, so that a slow disk does not hold up the agent.
+/// Calls `work` with the quarantine records. The call runs on a blocking thread, so that a slow
+/// disk does not stall the agent (the node's event loop).
 async fn with_records<T: Send + 'static>(
     api: &Api,
     module: &ModuleStatus,
@@ -63,7 +65,8 @@ async fn acknowledge(
     let module = status_of(&api, &name).await?;
     let mut seen = module.quarantined_folders.clone();
     let done = with_records(&api, &module, move |records| {
-        // A module that has not started since the daemon did has no folders in its status.
+        // The module's status lists no quarantine folders until the module's first start under this
+        // daemon. In that case, read the folders from the records.
         if seen.is_empty() {
             seen = records.unacknowledged();
         }
@@ -97,14 +100,14 @@ async fn confirm(
         let is_wanted = is_new || records.open_question().is_some();
         is_wanted.then(|| records.give_consent(consent)).transpose()
     });
-    let nothing_asked = || {
+    let no_resync_waits = || {
         let text = format!(
-            "no resync of {name} waits for a confirmation on this node: give the command on the \
-             secondary, or add -H with its name"
+            "no resync of {name} waits for a confirmation on this node: run the command on the \
+             secondary, or add -H with the secondary's name"
         );
         RefusedRequest::new(StatusCode::CONFLICT, text)
     };
-    let done = given.await.and_then(|given| given.ok_or_else(nothing_asked));
+    let done = given.await.and_then(|given| given.ok_or_else(no_resync_waits));
     let command =
         format!("quarantine confirm -m {name}{}", if discard { " --discard" } else { "" });
     note_command(&api, &caller, &command, done.as_ref().err());

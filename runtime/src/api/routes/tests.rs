@@ -1,4 +1,4 @@
-//! Tests of interface and client, with a toy node behind them.
+//! Tests of the API and its client against a stub node.
 
 use std::{collections::BTreeMap, path::Path, rc::Rc, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
     node::agent,
 };
 
-/// A node with one module, `db`, that answers each command at once.
+/// A stub node that replies to each command immediately. It has one module, `db`.
 struct Toy;
 
 impl Machine for Toy {
@@ -63,7 +63,8 @@ impl Machine for Toy {
     }
 }
 
-/// Each module has one resource, `custom.disk`, which is up, and shares its load.
+/// Returns a status in which each module is a farm. Each module's only resource is `custom.disk`,
+/// in the state up.
 fn status_of(modules: &[&str]) -> NodeStatus {
     let mut status = crate::api::samples::node_status(modules);
     for module in &mut status.modules {
@@ -101,7 +102,7 @@ fn with_api(test: impl AsyncFnOnce(AdminClient, &Path)) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     LocalSet::new().block_on(&runtime, async {
-        let (inbox, letters) = agent::inbox();
+        let (inbox, inbox_receiver) = agent::inbox();
         let (reload, mut reloads) = mpsc::unbounded_channel::<Reload>();
         let state_dir = dir.path().to_owned();
         let clock = || Instant::from_millis(5);
@@ -115,7 +116,7 @@ fn with_api(test: impl AsyncFnOnce(AdminClient, &Path)) {
         let serving = tokio::spawn(async move { axum::serve(listener, routes(api)).await });
         let os = Rc::new(crate::node::agent::testing::IdleOs);
         let net = crate::node::agent::testing::NoNet;
-        let agent = agent::run(Toy, net, os, crate::node::agent::testing::config(), letters);
+        let agent = agent::run(Toy, net, os, crate::node::agent::testing::config(), inbox_receiver);
         let agent = tokio::task::spawn_local(agent);
         let reloading = tokio::task::spawn_local(async move {
             while let Some(reply) = reloads.recv().await {
@@ -133,14 +134,15 @@ fn with_api(test: impl AsyncFnOnce(AdminClient, &Path)) {
 fn the_client_reads_the_state_of_the_node() {
     with_api(async |client, _| {
         let snapshot = client.status().await.expect("answers");
-        assert_eq!(snapshot.node, status_of(&["db"]));
+        let json = |status| serde_json::to_value(status).expect("a status is plain data");
+        assert_eq!(json(&snapshot.node), json(&status_of(&["db"])));
         assert_eq!(snapshot.now, Instant::from_millis(5));
         assert_eq!(snapshot.filters, BTreeMap::from([("db".to_owned(), vec![filter()])]));
     });
 }
 
 #[test]
-fn orders_are_accepted_or_refused_with_the_nodes_reason() {
+fn commands_are_accepted_or_refused_with_the_nodes_reason() {
     with_api(async |client, _| {
         client.give("db", ModuleCommand::Stop, None).await.expect("accepted");
         let prim = ModuleCommand::Prim { full_resync: true, force: true };
@@ -151,14 +153,14 @@ fn orders_are_accepted_or_refused_with_the_nodes_reason() {
         assert!(unknown.to_string().contains("configured: db"), "{unknown}");
         let unknown =
             client.request(Method::POST, "/api/v1/modules/db/dance").await.expect_err("unknown");
-        assert!(unknown.to_string().contains("not an order"), "{unknown}");
+        assert!(unknown.to_string().contains("not an order"), "{unknown}"); // Stored name.
         let refused = client.reload().await.expect_err("refused");
         assert_eq!(refused.to_string(), "such a change needs a stop; stop first: db");
     });
 }
 
 #[test]
-fn logs_are_read_through_the_interface() {
+fn logs_are_read_through_the_api() {
     with_api(async |client, state_dir| {
         let mut writer = log::LogWriter::open(state_dir).expect("opens");
         for number in 0..5 {
@@ -176,7 +178,7 @@ fn logs_are_read_through_the_interface() {
 fn a_log_on_a_slow_disk_holds_up_no_other_request() {
     with_api(async |client, state_dir| {
         let log = state_dir.join("log/db.jsonl");
-        // A pipe is read when somebody writes into it: until then, it is a disk that hangs.
+        // Reading a FIFO blocks until another thread writes to it, which imitates a hung disk.
         let made = std::process::Command::new("mkfifo").arg(&log).status();
         assert!(made.expect("runs").success());
         let (answered, has_answered) = std::sync::mpsc::channel();
@@ -188,21 +190,25 @@ fn a_log_on_a_slow_disk_holds_up_no_other_request() {
         let status = async {
             tokio::time::sleep(Duration::from_millis(200)).await;
             client.status().await.expect("answers");
-            // The receiver has gone if this comes too late.
+            // If the status arrives too late, the receiver has already been dropped.
             let _ = answered.send(());
         };
         let (reply, ()) = tokio::join!(client.log(Some("db"), 9, true), status);
         assert_eq!(reply.expect("answers").entries, []);
-        assert!(disk.join().expect("no panic"), "the state came only after the log");
+        assert!(
+            disk.join().expect("no panic"),
+            "the status request was blocked by the log request"
+        );
     });
 }
 
 #[test]
-fn a_missing_daemon_is_said_to_be_missing() {
+fn a_missing_daemon_is_reported_as_not_running() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let error = runtime.block_on(AdminClient::of(dir.path()).status()).expect_err("nobody listens");
+    let error =
+        runtime.block_on(AdminClient::of(dir.path()).status()).expect_err("no daemon is listening");
     assert!(matches!(error, ClientError::NotRunning(_)), "{error}");
 }
 
@@ -217,37 +223,37 @@ fn the_socket_is_for_its_owner_only() {
 }
 
 #[test]
-fn orders_are_noted_with_who_gave_them_and_what_became_of_them() {
+fn commands_are_logged_with_their_caller_and_outcome() {
     with_api(async |client, _| {
         client.give("db", ModuleCommand::Stop, None).await.expect("accepted");
         let prim = ModuleCommand::Prim { full_resync: true, force: false };
         client.give("db", prim, None).await.expect_err("refused");
-        let texts = noted(&client, 2).await;
+        let texts = logged_commands(&client, 2).await;
         assert_eq!(texts[0], "stop -m db | root | accepted");
         assert!(texts[1].starts_with("prim -m db --fullsync | root | Prim"), "{texts:?}");
     });
 }
 
 #[test]
-fn an_order_in_the_name_of_a_detector_is_one_and_is_noted_with_it() {
+fn a_checkers_command_is_attributed_to_that_checker() {
     with_api(async |client, _| {
         client.give("db", ModuleCommand::Restart, Some("handler")).await.expect("accepted");
         let refused =
             client.give("db", ModuleCommand::Stop, Some("handler")).await.expect_err("refused");
-        let expected = "ModuleBy { module: ModuleId(1), order: Stop, detector: \"handler\" }";
+        let expected = "ModuleBy { module: ModuleId(1), command: Stop, detector: \"handler\" }";
         assert!(refused.to_string().starts_with(expected), "{refused}");
         let refused = client
             .give("db", ModuleCommand::Restart, Some("two\nlines"))
             .await
             .expect_err("refused");
-        assert!(refused.to_string().contains("is no name"), "{refused}");
-        let texts = noted(&client, 2).await;
+        assert!(refused.to_string().contains("is not a valid name"), "{refused}");
+        let texts = logged_commands(&client, 2).await;
         assert_eq!(texts[0], "restart -m db -i handler | root | accepted");
     });
 }
 
 #[test]
-fn a_resource_is_set_and_noted_when_that_changes_it() {
+fn setting_a_resource_is_logged_only_if_its_state_changes() {
     with_api(async |client, _| {
         let set = async |state, how| client.set_resource("db", &disk(), state, how).await;
         set(ResourceState::Up, (None, true)).await.expect("accepted");
@@ -262,14 +268,14 @@ fn a_resource_is_set_and_noted_when_that_changes_it() {
         assert!(refused.expect_err("refused").to_string().contains("d\u{e9}p\u{f4}t"));
         let unknown = client.set_resource("web", &disk(), ResourceState::Up, (None, true)).await;
         assert!(unknown.expect_err("no such module").to_string().contains("configured: db"));
-        let texts = noted(&client, 4).await;
+        let texts = logged_commands(&client, 4).await;
         let expected = "set -m db -r custom.disk -v down -i checker | root | accepted";
-        assert_eq!(texts[0], expected, "what was up already is not noted");
+        assert_eq!(texts[0], expected, "setting a resource to its current state is not logged");
     });
 }
 
 #[test]
-fn switches_and_classes_are_turned_and_noted() {
+fn switch_and_class_commands_are_forwarded_and_logged() {
     with_api(async |client, _| {
         client.switch("db", MaintenanceSwitch::Errd, false).await.expect("accepted");
         let refused =
@@ -279,7 +285,7 @@ fn switches_and_classes_are_turned_and_noted() {
         let refused = client.class("db", "mine", true).await.expect_err("refused");
         let expected = "Class { module: ModuleId(1), class: \"mine\", on: true }";
         assert!(refused.to_string().starts_with(expected), "{refused}");
-        let texts = noted(&client, 3).await;
+        let texts = logged_commands(&client, 3).await;
         assert_eq!(texts[0], "errd off -m db | root | accepted");
         assert!(texts[1].starts_with("boot on -m db | root | Switch"), "{texts:?}");
         assert!(texts[2].starts_with("errd enable mine -m db | root | Class"), "{texts:?}");
@@ -287,7 +293,7 @@ fn switches_and_classes_are_turned_and_noted() {
 }
 
 #[test]
-fn the_loop_guard_tells_its_state_and_a_look_at_it_is_not_noted() {
+fn the_restart_limit_reports_its_state_and_reading_it_is_not_logged() {
     with_api(async |client, _| {
         let looked =
             client.restart_limit("db", LoopCommand::CheckLoop, None).await.expect("answers");
@@ -298,17 +304,17 @@ fn the_loop_guard_tells_its_state_and_a_look_at_it_is_not_noted() {
         let word = LoopCommand::ResetLoop;
         let refused = client.restart_limit("db", word, None).await.expect_err("refused");
         assert!(refused.to_string().contains("verb: Reset"), "{refused}");
-        let texts = noted(&client, 2).await;
+        let texts = logged_commands(&client, 2).await;
         assert_eq!(texts[0], "incloop -m db -i handler | root | accepted");
         assert!(texts[1].starts_with("resetloop -m db -i root | root | Loop"), "{texts:?}");
     });
 }
 
-/// The entries of the command log, once there are `count`.
-async fn noted(client: &AdminClient, count: usize) -> Vec<String> {
+/// Waits until the command log has `count` entries, and returns their texts.
+async fn logged_commands(client: &AdminClient, count: usize) -> Vec<String> {
     let texts = eventually(async || {
-        let noted = client.commands(9).await.expect("answers").entries;
-        let texts: Vec<String> = noted.into_iter().map(|entry| entry.text).collect();
+        let entries = client.commands(9).await.expect("answers").entries;
+        let texts: Vec<String> = entries.into_iter().map(|entry| entry.text).collect();
         (texts.len() >= count).then_some(texts)
     });
     let texts = texts.await;
@@ -332,7 +338,7 @@ fn a_printed_text_reaches_the_modules_log_line_by_line() {
     });
 }
 
-/// Tries again for up to 5 s: logs are written by a thread of their own.
+/// Retries `look` for up to 5 s, because logs are written by a separate thread.
 async fn eventually<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
     for _ in 0..500 {
         if let Some(found) = look().await {

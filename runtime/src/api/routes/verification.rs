@@ -1,6 +1,6 @@
-//! The part of the API about the comparison of a mirror's two copies.
+//! The API routes for verification, which compares the two copies of a mirror's data.
 //!
-//! | request | answer |
+//! | request | reply |
 //! |---|---|
 //! | `GET /api/v1/modules/NAME/verification` | [`VerificationReport`] |
 //! | `POST /api/v1/modules/NAME/verification?order=` | `null`, or 409 with the reason |

@@ -1,5 +1,7 @@
-//! Replaces names and addresses, each by the same word everywhere: the reader can still follow what
-//! happened between two nodes, but not tell whose they are.
+//! Anonymises a support snapshot by replacing names and addresses with placeholders.
+//!
+//! Each name or address gets the same placeholder everywhere, so a reader can follow what happened
+//! between two nodes but cannot identify the site.
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path, sync::LazyLock};
 
@@ -15,21 +17,22 @@ static V6: LazyLock<Regex> =
 static MAIL: LazyLock<Regex> = LazyLock::new(|| expression(r"\b[\w.+-]+@[\w-]+(?:\.[\w-]+)+\b"));
 
 fn expression(text: &str) -> Regex {
-    // Addresses and names of machines are of ASCII.
+    // Unicode support is not needed, because addresses and host names are ASCII.
     Regex::new(&format!("(?-u){text}")).expect("the expression is constant")
 }
 
-/// Replaces what identifies a site.
+/// Replaces the names and addresses that identify a site.
 #[derive(Debug, Default)]
 pub struct Replacer {
-    /// Names that are replaced, longest first, each with what stands for it.
+    /// The names to replace, longest first, each with its placeholder.
     names: Vec<(Regex, String)>,
     known: BTreeMap<(&'static str, String), String>,
     counts: BTreeMap<&'static str, usize>,
 }
 
 impl Replacer {
-    /// Replaces the names of this node's cluster and of this machine, and every address.
+    /// Creates a replacer for the node names of this cluster, this machine's host name, and all
+    /// addresses.
     pub fn of(state_dir: &Path) -> Self {
         let mut names: Vec<(String, String)> = Vec::new();
         if let Ok(membership) = ClusterMembership::load(state_dir) {
@@ -37,22 +40,22 @@ impl Replacer {
             names.extend(nodes.zip(1..).map(|(name, at)| (name.clone(), format!("anon-node{at}"))));
         }
         let host = NodeDescription::own().host;
-        // Windows tells it in capitals, and people write it without.
+        // Windows reports the host name in upper case, but people usually write it in lower case.
         names.extend([host.to_lowercase(), host].map(|host| (host, "anon-host".to_owned())));
         Self::with_names(names)
     }
 
-    /// Replaces these names, and every address.
+    /// Creates a replacer for the given names and for all addresses.
     pub fn with_names(mut names: Vec<(String, String)>) -> Self {
         names.retain(|(name, _)| !name.is_empty());
         names.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
-        let whole = |(name, other): (String, String)| {
-            (expression(&format!(r"\b{}\b", regex::escape(&name))), other)
+        let whole = |(name, placeholder): (String, String)| {
+            (expression(&format!(r"\b{}\b", regex::escape(&name))), placeholder)
         };
         Self { names: names.into_iter().map(whole).collect(), ..Self::default() }
     }
 
-    /// Replaces in names and contents of files. What is no text is left out.
+    /// Anonymises the names and contents of `files`. Files that are not UTF-8 text are dropped.
     pub fn replace(mut self, files: BTreeMap<String, Vec<u8>>) -> BTreeMap<String, Vec<u8>> {
         let texts = files.into_iter().filter_map(|(name, content)| {
             let content = String::from_utf8(content).ok()?;
@@ -61,11 +64,11 @@ impl Replacer {
         texts.collect()
     }
 
-    /// Replaces in one text.
+    /// Anonymises one text.
     pub fn in_text(&mut self, text: &str) -> String {
         let mut text = text.to_owned();
-        for (name, other) in &self.names {
-            text = name.replace_all(&text, other.as_str()).into_owned();
+        for (name, placeholder) in &self.names {
+            text = name.replace_all(&text, placeholder.as_str()).into_owned();
         }
         text = self.each(&MAIL, "mail", &text, |_| true);
         text = self.each(&MAC, "mac", &text, |_| true);
@@ -81,25 +84,25 @@ impl Replacer {
         pattern: &Regex,
         kind: &'static str,
         text: &str,
-        meant: impl Fn(&str) -> bool,
+        should_replace: impl Fn(&str) -> bool,
     ) -> String {
         let replaced = pattern.replace_all(text, |found: &regex::Captures<'_>| {
             let word = &found[0];
-            if meant(word) { self.other(kind, word) } else { word.to_owned() }
+            if should_replace(word) { self.placeholder(kind, word) } else { word.to_owned() }
         });
         replaced.into_owned()
     }
 
-    /// What stands for a word: the same each time.
-    fn other(&mut self, kind: &'static str, word: &str) -> String {
+    /// Returns the placeholder for `word`, which is the same on every call.
+    fn placeholder(&mut self, kind: &'static str, word: &str) -> String {
         let key = (kind, word.to_ascii_lowercase());
-        if let Some(other) = self.known.get(&key) {
-            return other.clone();
+        if let Some(placeholder) = self.known.get(&key) {
+            return placeholder.clone();
         }
         let count = self.counts.entry(kind).or_default();
         *count += 1;
-        let other = format!("anon-{kind}{count}");
-        self.known.insert(key, other.clone());
-        other
+        let placeholder = format!("anon-{kind}{count}");
+        self.known.insert(key, placeholder.clone());
+        placeholder
     }
 }

@@ -1,9 +1,10 @@
-//! What must not leave a node: private keys, passwords, and every value that a module gives its
-//! scripts, whatever its name is.
+//! Removes secrets from a support snapshot: private keys, passwords, and every value that a module
+//! passes to its scripts.
 //!
-//! A rule by names would find only some of the secrets, so every `<var>` loses its value, and so do
-//! the macros that it uses. A setting whose name suggests a secret is masked in every file, and its
-//! value wherever else it occurs: scripts print what they use.
+//! A name does not always reveal that a value is secret. The value of every `<var>` is therefore
+//! masked, and so are the macros that those values use. In addition, a setting whose name suggests
+//! a secret is masked in every file. If such a setting is a `<var>` or `<macro>`, its value is also
+//! masked wherever else it occurs, because scripts may print it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,14 +13,15 @@ use std::{
 
 use regex::bytes::{Captures, Regex};
 
-/// What stands for a secret.
+/// The text that replaces a secret.
 const MASK: &[u8] = b"***";
-/// Shortest value that is looked for in other files: a shorter one occurs by chance.
+/// A secret value is searched for in other files only if it has at least this length. Shorter
+/// values would match by chance.
 const VALUE_BYTES_MIN: usize = 6;
-/// Rounds in which macros of macros are followed.
+/// Macros can use other macros. Such references are followed up to this depth.
 const ROUNDS: usize = 8;
-/// Files that hold nothing but secrets, by their names' ends.
-const NOTHING_ELSE: [&str; 12] = [
+/// The name suffixes of files that contain nothing but secrets.
+const SECRET_FILE_SUFFIXES: [&str; 12] = [
     ".p12",
     ".pfx",
     ".jks",
@@ -41,21 +43,21 @@ fn expression(text: &str) -> Regex {
     Regex::new(&format!("(?-u){text}")).expect("the expression is constant")
 }
 
-/// An element `<var>` or `<macro>` with its attributes.
+/// Matches a `<var>` or `<macro>` element with its attributes.
 static ELEMENT: LazyLock<Regex> =
     LazyLock::new(|| expression(r#"(?s)<(?:var|macro)\b(?:[^>"']|"[^"]*"|'[^']*')*>?"#));
 static NAME: LazyLock<Regex> =
     LazyLock::new(|| expression(r#"\bname\s*=\s*(?:"\s*([^"]*?)\s*"|'\s*([^']*?)\s*')"#));
 static VALUE: LazyLock<Regex> =
     LazyLock::new(|| expression(r#"(?s)(\bvalue\s*=\s*)(?:"([^"]*)"|'([^']*)')"#));
-/// `%NAME%` in a value.
+/// Matches `%NAME%` in a value.
 static MACRO: LazyLock<Regex> = LazyLock::new(|| expression(r"%([^%\s]+)%"));
 static IS_SECRET: LazyLock<Regex> = LazyLock::new(|| expression(&format!("(?i)^{SECRET_NAME}$")));
-/// The same names in shell and INI files, JSON and YAML.
+/// Matches a setting whose name suggests a secret. It covers shell, INI, JSON and YAML syntax.
 static PLAIN: LazyLock<Regex> = LazyLock::new(|| {
     expression(&format!(r#"((?i:\b{SECRET_NAME}\\?["']?\s*[=:]\s*\\?["']?))[^\s"'<>;,\\]+"#))
 });
-/// `postgres://user:PASSWORD@host`.
+/// Matches the password in a URL such as `postgres://user:PASSWORD@host`.
 static IN_ADDRESS: LazyLock<Regex> = LazyLock::new(|| expression(r"(://[^\s/:@]*:)[^\s/@]+@"));
 static PRIVATE_KEY: LazyLock<Regex> = LazyLock::new(|| {
     expression(
@@ -67,7 +69,7 @@ fn group<'a>(found: &Captures<'a>, groups: [usize; 2]) -> &'a [u8] {
     groups.iter().find_map(|at| found.get(*at)).map_or(b"", |found| found.as_bytes())
 }
 
-/// Names and values of the `<var>`s (true) and `<macro>`s of a text.
+/// Returns `(is_var, name, value)` for each `<var>` and `<macro>` in `text`.
 fn elements(text: &[u8]) -> Vec<(bool, Vec<u8>, Vec<u8>)> {
     let read = |element: regex::bytes::Match<'_>| {
         let element = element.as_bytes();
@@ -78,7 +80,7 @@ fn elements(text: &[u8]) -> Vec<(bool, Vec<u8>, Vec<u8>)> {
     ELEMENT.find_iter(text).map(read).collect()
 }
 
-/// The macros of a text whose values must not be seen.
+/// Returns the names of the macros whose values must be masked.
 fn secret_macros(elements: &[(bool, Vec<u8>, Vec<u8>)]) -> BTreeSet<Vec<u8>> {
     let mut secret = BTreeSet::new();
     for _ in 0..ROUNDS {
@@ -95,10 +97,11 @@ fn secret_macros(elements: &[(bool, Vec<u8>, Vec<u8>)]) -> BTreeSet<Vec<u8>> {
     secret
 }
 
-/// Whether a file can only be a secret, or is no text, in which none can be found.
+/// Returns whether a file must be omitted. This applies to files that contain only secrets, and to
+/// binary files, which cannot be searched for secrets.
 pub(super) fn is_left_out(name: &str, content: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
-    NOTHING_ELSE.iter().any(|end| name.ends_with(end)) || content.contains(&0)
+    SECRET_FILE_SUFFIXES.iter().any(|end| name.ends_with(end)) || content.contains(&0)
 }
 
 /// Masks every secret in the files.

@@ -1,4 +1,4 @@
-//! Tests of snapshots on a folder that looks like a node's.
+//! Tests of support snapshots, on a folder that imitates a node's state directory.
 
 use super::*;
 
@@ -43,7 +43,7 @@ fn text<'a>(files: &'a BTreeMap<String, Vec<u8>>, name: &str) -> &'a str {
 }
 
 #[test]
-fn secrets_stay_at_home_and_passwords_are_masked() {
+fn secret_files_are_omitted_and_passwords_are_masked() {
     let dir = node();
     let wanted = SnapshotOptions { journal: true, ..SnapshotOptions::default() };
     let files = collect(dir.path(), &wanted, vec![("state.json".to_owned(), b"{}".to_vec())]);

@@ -1,4 +1,5 @@
-//! The PDUs of a task: data in both directions, R2T and status (RFC 7143, 11.4, 11.7 and 11.8).
+//! Sends and receives the PDUs of a SCSI task: data in both directions, Ready To Transfer (R2T) and
+//! status (RFC 7143, 11.4, 11.7 and 11.8).
 
 use super::{ScsiTask, TaskStage};
 use crate::{
@@ -13,7 +14,8 @@ use crate::{
 };
 
 impl ScsiTask {
-    /// Data that nothing waits for are dropped: they were on their way when a task was aborted.
+    /// Handles a Data-Out PDU. Unexpected data is dropped, because it may have been in transit when
+    /// its task was aborted.
     pub(in crate::iscsi) fn take_data(&mut self, header: &PduHeader, data: &[u8]) {
         let TaskStage::Receiving { transfer_tag, data_sn, end } = self.stage else { return };
         if header.get(field::TRANSFER_TAG) != transfer_tag {
@@ -24,7 +26,7 @@ impl ScsiTask {
         let data_sn = data_sn.filter(|due| is_in_place && header.get(field::DATA_SN) == *due);
         let stage = match data_sn.map(|_| self.store(data)) {
             Some(next) if reached == end => next,
-            // The status waits for the end of the sequence (RFC 7143, 7.8 and 7.9).
+            // The error status is sent only at the end of the sequence (RFC 7143, 7.8 and 7.9).
             _ if header.has(flag::FINAL) => Err(ScsiSense::DataOrder),
             _ => {
                 let data_sn = data_sn.map(|taken| taken.wrapping_add(1));
@@ -34,7 +36,8 @@ impl ScsiTask {
         self.enter(stage);
     }
 
-    /// Sends what is due and fits. Returns the result once the status is among it.
+    /// Queues the task's pending PDUs, as far as they fit in the output. Returns the task's result
+    /// once its status has been queued.
     pub(in crate::iscsi) fn speak(
         &mut self,
         terms: SessionTerms,
@@ -68,7 +71,8 @@ impl ScsiTask {
         self.enter(Ok(TaskStage::Receiving { transfer_tag, data_sn: Some(0), end }));
     }
 
-    /// Says whether the last data have gone, which carry the status.
+    /// Queues Data-In PDUs. Returns whether the last PDU, which carries the status, has been
+    /// queued.
     fn send_data(&mut self, terms: SessionTerms, output: &mut NumberedOutput) -> bool {
         loop {
             let (start, left) = (self.moved % TRANSFER_BYTES_MAX, self.piece_left());
@@ -120,7 +124,8 @@ impl ScsiTask {
         header.with(field::OFFSET, self.moved as u32)
     }
 
-    /// By how much the initiator expected too little or too much, and the flag for it.
+    /// Returns the overflow or underflow flag and the residual count, which is the difference
+    /// between the expected and the actual transfer length.
     fn residual(&self, moved: usize) -> (u8, u32) {
         let expected = self.command.get(field::EXPECTED_LENGTH);
         match (self.plan.data_bytes.saturating_sub(expected.into()), expected - moved as u32) {

@@ -1,4 +1,4 @@
-//! What SCSI commands answer, and what they make the disk do.
+//! Tests of the replies to SCSI commands, and of the disk requests that the commands cause.
 
 use proptest::prelude::*;
 
@@ -19,7 +19,7 @@ fn unmap(rig: &mut Rig, id: IscsiConnectionId, entries: &[(u64, u32)]) -> Option
 }
 
 #[test]
-fn disks_tell_their_names_sizes_and_write_cache() {
+fn disks_report_their_names_sizes_and_write_cache() {
     let (mut rig, id) = Rig::with_session();
     let mut ask = |lun, cdb: &[u8]| {
         let (answer, data) = rig.ask(id, command(cdb, flag::READ, 192).with(field::LUN, lun), &[]);
@@ -45,12 +45,12 @@ fn disks_tell_their_names_sizes_and_write_cache() {
 
 #[test]
 fn serial_numbers_stay_as_they_are() {
-    // BLAKE3 of nothing begins with af1349b9f5f9.
+    // The BLAKE3 hash of empty input begins with af1349b9f5f9.
     assert_eq!(serial_of("", 2), "30AF1349B9F5F902");
 }
 
 #[test]
-fn barriers_and_freeing_reach_the_disk_as_such() {
+fn barriers_and_unmaps_reach_the_disk_as_the_matching_operations() {
     use BlockOperation::{Flush, WriteThrough, Zero};
     let (mut rig, id) = Rig::with_session();
     rig.ask(id, command(&[0x2a, 8, 0, 0, 0, 5, 0, 0, 1], flag::WRITE, 4096), BLOCK);
@@ -71,7 +71,7 @@ fn a_pattern_is_repeated_and_can_be_verified() {
 }
 
 #[test]
-fn a_wrong_command_is_told_its_fault_and_touches_nothing() {
+fn an_invalid_command_gets_the_right_sense_and_changes_nothing() {
     let (mut rig, id) = Rig::with_session();
     for (header, sense) in [
         (command(&[0x15, 0x10, 0, 0, 24], flag::WRITE, 24), ScsiSense::NotOffered),
@@ -89,7 +89,7 @@ fn a_wrong_command_is_told_its_fault_and_touches_nothing() {
 }
 
 #[test]
-fn each_fault_of_the_disk_has_its_sense() {
+fn each_disk_fault_has_its_own_sense_code() {
     let (mut rig, id) = Rig::with_session();
     for (header, fault, code) in [
         (write(0, 1), BlockFault::NoRoom, [7, 0x27, 7]),
@@ -112,7 +112,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn what_is_written_is_read_however_it_is_cut(
+    fn written_data_is_read_back_however_it_is_segmented(
         [segment, burst, stride] in [length(), length(), length()],
         immediate in prop_oneof![Just(0), length()],
         (first, count) in (0..100usize, 1..200usize),
@@ -138,17 +138,17 @@ proptest! {
         prop_assert!(rig.disks.blocks.keys().map(|key| key.1 as usize).eq(first..first + count));
 
         rig.send(id, read(first, count), &[]);
-        let (mut heard, mut burst_start) = (Vec::new(), 0);
+        let (mut received, mut burst_start) = (Vec::new(), 0);
         for (index, (answer, data)) in (0..).zip(rig.settle(id)) {
             prop_assert_eq!(answer.get(field::DATA_SN), index);
-            prop_assert_eq!(answer.get(field::OFFSET) as usize, heard.len());
-            heard.extend_from_slice(&data);
-            prop_assert!(data.len() <= segment && heard.len() - burst_start <= burst);
-            prop_assert_eq!(answer.has(flag::STATUS), heard.len() == bytes.len());
+            prop_assert_eq!(answer.get(field::OFFSET) as usize, received.len());
+            received.extend_from_slice(&data);
+            prop_assert!(data.len() <= segment && received.len() - burst_start <= burst);
+            prop_assert_eq!(answer.has(flag::STATUS), received.len() == bytes.len());
             if answer.has(flag::FINAL) {
-                burst_start = heard.len();
+                burst_start = received.len();
             }
         }
-        prop_assert!(heard == bytes);
+        prop_assert!(received == bytes);
     }
 }

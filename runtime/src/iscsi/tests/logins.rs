@@ -1,4 +1,4 @@
-//! Who is let in, and on what terms.
+//! Tests of authentication and parameter negotiation during a login.
 
 use super::*;
 use crate::iscsi::{
@@ -15,7 +15,7 @@ fn refusal(rig: &mut Rig, id: IscsiConnectionId, header: PduHeader, text: &str) 
 
 #[test]
 fn a_response_is_the_digest_of_identifier_secret_and_challenge_in_either_notation() {
-    // RFC 1321, A.5 has the digest of the alphabet.
+    // The expected value is the MD5 digest of the alphabet, from RFC 1321, A.5.
     let value = u128::from_be_bytes(*b"klmnopqrstuvwxyz");
     let response = Some(ChapChallenge { identifier: b'a', value }.response("bcdefghij"));
     assert_eq!(response, binary_value("0xC3FCD3D76192e4007dfb496cca67e13b"));
@@ -36,7 +36,7 @@ fn every_offer_is_answered_once() {
         ImmediateData=Yes MaxBurstLength=262144 FirstBurstLength=65536 MaxConnections=1 \
         DataPDUInOrder=Yes DataSequenceInOrder=Yes DefaultTime2Wait=0 DefaultTime2Retain=0 \
         MaxOutstandingR2T=1 X-other=NotUnderstood MaxRecvDataSegmentLength=262144 ";
-    assert_eq!(rig.talk(id, login(0x44), &offer[..30]).1, "", "the text goes on");
+    assert_eq!(rig.talk(id, login(0x44), &offer[..30]).1, "", "the text continues in the next PDU");
     let (answer, text) = rig.talk(id, login(0x87), &offer[30..]);
     assert_eq!((answer.flags(), &*text), (0x87, agreed));
     assert_eq!(answer.get(field::EXP_CMD_SN), FIRST_CMD_SN);
@@ -44,7 +44,7 @@ fn every_offer_is_answered_once() {
 }
 
 #[test]
-fn a_bad_first_request_is_told_its_fault() {
+fn an_invalid_first_request_gets_the_right_status() {
     let mut rig = Rig::new();
     let good = format!("{NAMES} AuthMethod=CHAP ");
     for (header, text, status) in [
@@ -77,7 +77,10 @@ fn only_the_response_to_its_own_challenge_lets_an_initiator_in() {
         let (id, proof) = rig.challenged(1, NAMES);
         assert_eq!(refusal(&mut rig, id, login(0x83), &proof.replace(right, wrong)), 0x201);
     }
-    assert!(rig.target.is_open(session), "its name alone does not end a session");
+    assert!(
+        rig.target.is_open(session),
+        "a failed login with the same name does not end a session"
+    );
 }
 
 #[test]
@@ -91,7 +94,7 @@ fn discovery_names_the_target_and_reaches_no_disk() {
 }
 
 #[test]
-fn a_full_target_takes_an_initiator_back_but_no_other() {
+fn a_full_target_replaces_a_session_but_refuses_a_new_one() {
     let (mut rig, first) = Rig::with_session();
     (2..=SESSIONS_MAX).for_each(|isid| _ = rig.session(isid as u32, ""));
     let (id, proof) = rig.challenged(99, NAMES);
@@ -104,25 +107,26 @@ fn a_full_target_takes_an_initiator_back_but_no_other() {
 }
 
 #[test]
-fn strangers_give_way_and_gain_no_time_by_dripping() {
+fn unauthenticated_clients_are_evicted_and_cannot_extend_their_timeout() {
     let (mut rig, session) = Rig::with_session();
-    let outsiders: Vec<_> = (1..CONNECTIONS_MAX).map(|_| rig.open()).collect();
+    let unauthenticated: Vec<_> = (1..CONNECTIONS_MAX).map(|_| rig.open()).collect();
     assert_eq!(rig.target.crowded_until(), Some(rig.now + GRACE));
     rig.wait(WAIT_LIMIT / 2);
     rig.session(2, "");
-    assert!(!rig.target.is_open(outsiders[0]));
-    rig.feed(outsiders[1], &[0x43]);
+    assert!(!rig.target.is_open(unauthenticated[0]));
+    rig.feed(unauthenticated[1], &[0x43]);
     rig.wait(WAIT_LIMIT / 2);
-    assert!(rig.target.is_open(session) && !outsiders.iter().any(|id| rig.target.is_open(*id)));
+    assert!(
+        rig.target.is_open(session) && !unauthenticated.iter().any(|id| rig.target.is_open(*id))
+    );
     assert_eq!(rig.target.deadline(), None);
 }
 
 #[test]
 fn each_trouble_is_logged_once_a_minute() {
     let mut log = TroubleLog::new("t");
-    let troubles =
-        [IscsiTrouble::OutOfBandWriter, IscsiTrouble::OutOfBandWriter, IscsiTrouble::CutOff];
+    let troubles = [IscsiTrouble::NotLoggedIn, IscsiTrouble::NotLoggedIn, IscsiTrouble::CutOff];
     assert_eq!(troubles.map(|trouble| log.is_new(trouble)), [true, false, true]);
     log.now += Duration::from_secs(60);
-    assert!(log.is_new(IscsiTrouble::OutOfBandWriter));
+    assert!(log.is_new(IscsiTrouble::NotLoggedIn));
 }

@@ -1,4 +1,4 @@
-//! Order, windows, aborts and time limits.
+//! Tests of ordering, command windows, aborts and timeouts in a session.
 
 use super::*;
 use crate::volume::block::REQUESTS_MAX;
@@ -16,7 +16,7 @@ fn window(answer: &PduHeader) -> usize {
 }
 
 #[test]
-fn a_write_that_was_given_up_ends_before_the_next_begins() {
+fn an_aborted_write_ends_before_the_next_write_begins() {
     let ways: [fn(&mut Rig, IscsiConnectionId) -> IscsiConnectionId; 4] = [
         |rig, _| rig.session(1, ""),
         |rig, id| (rig.target.close(id), rig.session(2, "")).1,
@@ -40,7 +40,8 @@ fn a_write_that_was_given_up_ends_before_the_next_begins() {
 fn late_data_of_an_aborted_write_do_not_get_into_the_next() {
     let (mut rig, id) = Rig::with_session();
     let (old, _) = rig.ask(id, write(0, 1), &[]);
-    // The reset of another disk, of none, an unknown function, the abort, and the same again.
+    // The five requests are: reset another disk, reset a nonexistent disk, call an unknown
+    // function, abort the write, and abort the write again.
     let asked = [(5, 1), (5, 2), (8, 0), (1, 0), (1, 0)];
     assert_eq!(
         asked.map(|(function, lun)| manage(&mut rig, id, function, lun, 0)),
@@ -76,7 +77,7 @@ fn a_session_waits_for_the_buffers_of_another_however_slow_the_disk() {
 }
 
 #[test]
-fn a_command_that_holds_up_the_data_of_all_buffers_is_sent_back() {
+fn a_command_that_would_deadlock_the_buffers_gets_task_set_full() {
     let (mut rig, one) = Rig::with_session();
     let two = rig.session(2, "");
     (1..REQUESTS_MAX).for_each(|block| _ = rig.ask(one, write(block, 1), &[]));
@@ -88,10 +89,11 @@ fn a_command_that_holds_up_the_data_of_all_buffers_is_sent_back() {
 #[test]
 fn an_initiator_that_stops_halfway_loses_its_session_and_writes_nothing() {
     let (mut rig, idle) = Rig::with_session();
-    let stopped @ [half, mute, deaf] = [2, 3, 4].map(|isid| rig.session(isid, ""));
-    rig.feed(half, &bytes_of(write(0, 1).with(field::CMD_SN, FIRST_CMD_SN), BLOCK)[..2000]);
-    rig.ask(mute, write(0, 2), BLOCK);
-    rig.send(deaf, PduHeader::new(opcode::NOP_OUT, flag::FINAL), &[]);
+    let stopped @ [partial_pdu, missing_data, not_reading] =
+        [2, 3, 4].map(|isid| rig.session(isid, ""));
+    rig.feed(partial_pdu, &bytes_of(write(0, 1).with(field::CMD_SN, FIRST_CMD_SN), BLOCK)[..2000]);
+    rig.ask(missing_data, write(0, 2), BLOCK);
+    rig.send(not_reading, PduHeader::new(opcode::NOP_OUT, flag::FINAL), &[]);
     rig.wait(WAIT_LIMIT / 2);
     assert_eq!(stopped.map(|id| rig.target.is_open(id)), [true; 3]);
     rig.wait(WAIT_LIMIT / 2);
@@ -101,7 +103,7 @@ fn an_initiator_that_stops_halfway_loses_its_session_and_writes_nothing() {
 }
 
 #[test]
-fn data_out_of_order_fail_their_command_when_the_last_have_come() {
+fn out_of_order_data_fails_its_command_at_the_final_pdu() {
     let (mut rig, id) = Rig::with_session();
     for (data_sn, offset, len) in [(1, 0, 4096), (0, 4, 4092), (0, 0, 4100), (0, 0, 512)] {
         let mut header = data_for(&rig.ask(id, write(0, 1), &[]).0);

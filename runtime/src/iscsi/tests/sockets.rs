@@ -1,4 +1,4 @@
-//! Portal and initiator over loopback.
+//! Tests of the portal and the initiator over loopback sockets.
 
 use std::{
     io::{ErrorKind, Read as _},
@@ -11,11 +11,12 @@ use rustix::event::{Timespec, poll};
 use super::*;
 use crate::iscsi::target::CONNECTIONS_MAX;
 
-/// Places of the first disk at which it is full, and never answers.
+/// Special offsets on the first disk. A request at `FULL` fails for lack of space, and a request at
+/// `SILENT` never completes.
 const FULL: u64 = 32 << 20;
 const SILENT: u64 = 33 << 20;
 
-/// Serves while the test runs.
+/// Runs a target while `test` runs on another thread.
 fn served(test: fn(DiskAccess)) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let access = DiskAccess { portal: listener.local_addr().unwrap(), ..access() };
@@ -43,7 +44,7 @@ fn served(test: fn(DiskAccess)) {
 }
 
 #[test]
-fn two_disks_are_used_behind_a_crowd_of_strangers() {
+fn two_disks_work_despite_many_unauthenticated_clients() {
     served(|access| {
         let _crowd = [(); 50].map(|()| TcpStream::connect(access.portal).unwrap());
         let [mut small, mut big] =
@@ -62,7 +63,7 @@ fn two_disks_are_used_behind_a_crowd_of_strangers() {
 }
 
 #[test]
-fn failures_have_their_kinds() {
+fn each_failure_has_the_right_error_kind() {
     served(|access| {
         let refusal = |access, disk| IscsiInitiator::connect(access, disk).unwrap_err().kind();
         let stale = DiskAccess { secret: "fedcba9876543210".into(), ..access.clone() };
@@ -84,7 +85,7 @@ fn a_session_that_reads_late_gets_everything_and_holds_up_no_other() {
         let mut late = TcpStream::connect(access.portal).unwrap();
         late.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         IscsiInitiator::over(&late, &access, 0).unwrap();
-        // 16 MiB, more than the sockets hold.
+        // Read 16 MiB, which is more than the socket buffers hold.
         late.write_all(&read(0, 4096).with(field::CMD_SN, 1).0).unwrap();
         let mut other = IscsiInitiator::connect(&access, 1).unwrap();
         (0..64).for_each(|_| other.flush().unwrap());

@@ -1,8 +1,10 @@
-//! The cluster's own certificate authority.
+//! The cluster's own CA (certificate authority).
 //!
-//! Certificates are valid from 1975 until twenty years after they were made: a machine whose clock
-//! battery is empty must still replicate, and short-lived ones would stop clusters that nobody
-//! looks after. Another set of members is a new cluster, made by another `havre cluster init`.
+//! Certificates are valid from 1975 until twenty years after they were issued. The early start lets
+//! a machine with a dead clock battery keep replicating. The late end keeps unattended clusters
+//! from stopping when a certificate expires.
+//!
+//! The set of members is fixed. To change it, create a new cluster with `havre cluster init`.
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 use havre_core::ids::ClusterId;
@@ -14,18 +16,18 @@ use thiserror::Error;
 
 use crate::network::redacted::Redacted;
 
-/// Years for which certificates are valid.
+/// The number of years for which certificates are valid.
 const VALID_YEARS: i32 = 20;
 
-/// The earliest year that is believed: a clock that shows an earlier one is not set.
+/// The earliest plausible year. A clock that shows an earlier year has not been set.
 const YEAR_MIN: i32 = 2026;
 
 #[derive(Debug, Error)]
-#[error("cannot make a certificate: {0}")]
+#[error("cannot create a certificate: {0}")]
 pub struct CertificateError(#[from] rcgen::Error);
 
-/// Signs the certificates of a cluster's members. Exists only while the cluster is made: its
-/// private key is never stored.
+/// The CA that signs the certificates of a cluster's members. It exists only while the certificates
+/// are issued, because its private key is never stored.
 #[derive(Debug)]
 pub struct ClusterCa {
     certificate: String,
@@ -37,17 +39,17 @@ pub struct ClusterCa {
 /// A member's certificate and its private key.
 #[derive(Debug)]
 pub struct NodeCertificate {
-    /// The certificate, PEM.
+    /// The certificate, in PEM format.
     pub pem: String,
-    /// The private key, PEM.
+    /// The private key, in PEM format.
     pub key_pem: Redacted<String>,
 }
 
 impl ClusterCa {
-    /// Makes the authority of a new cluster in the given year.
+    /// Creates a CA for a cluster. `year` is the current year.
     ///
     /// # Errors
-    /// The operating system gives no randomness.
+    /// The operating system's random number generator fails.
     pub fn create(cluster: ClusterId, year: i32) -> Result<Self, CertificateError> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
@@ -59,15 +61,15 @@ impl ClusterCa {
         Ok(Self { certificate, params, key: Redacted::new(key), year })
     }
 
-    /// Its own certificate, PEM.
+    /// Returns the CA's own certificate, in PEM format.
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// Makes the certificate of the member of that name.
+    /// Issues a certificate for the member `name`.
     ///
     /// # Errors
-    /// The operating system gives no randomness.
+    /// The operating system's random number generator fails.
     pub fn issue(&self, name: &str) -> Result<NodeCertificate, CertificateError> {
         let key = KeyPair::generate()?;
         let issuer = Issuer::from_params(&self.params, self.key.expose());
@@ -89,16 +91,17 @@ fn named(name: &str) -> DistinguishedName {
     distinguished
 }
 
-/// The name of an authority, different for each. Certificates are shown to anybody who connects, so
-/// it must not reveal the cluster's number, which datagrams carry.
+/// Returns a unique name for a CA. The name is a hash, so that it does not reveal the cluster id.
+/// Datagrams carry that id, and any client that connects can see the certificates.
 fn authority_name(cluster: ClusterId, public_key: &[u8]) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&cluster.0.to_be_bytes()).update(public_key);
     format!("Havre {}", HEXLOWER_PERMISSIVE.encode(&hasher.finalize().as_bytes()[..8]))
 }
 
-/// The name of a node as certificates carry it: itself if it is a plain host name, otherwise its
-/// bytes in hexadecimal, so that different names never become equal.
+/// Returns the host name that a node's certificate contains. A node name that is a plain host name
+/// is used unchanged. Any other name is encoded in hexadecimal, so that different node names never
+/// map to the same host name.
 pub fn host_name(node: &str) -> String {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let is_plain = !node.is_empty()
@@ -119,7 +122,7 @@ pub fn host_name(node: &str) -> String {
     if labels.is_empty() { "x--".to_owned() + "0" } else { labels.join(".") }
 }
 
-/// The year of a time in milliseconds since 1970; at least `YEAR_MIN`, whatever the clock shows.
+/// Returns the year of a time in milliseconds since 1970, but never less than `YEAR_MIN`.
 pub fn year_of(now_ms: u64) -> i32 {
     crate::events::time::utc(now_ms / 1_000).year().clamp(YEAR_MIN, 9_000)
 }

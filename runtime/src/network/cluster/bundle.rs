@@ -1,4 +1,5 @@
-//! The file that makes a machine a member: everything it needs, in one JSON text.
+//! The bundle: a JSON file with the configuration, keys and certificates that a machine needs to
+//! join a cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,7 @@ use thiserror::Error;
 use super::change::EarlierKeys;
 use crate::network::{redacted::Redacted, seal::ClusterKey};
 
-/// Stands in the witness's bundle where others have the node's name.
+/// The member name in the witness's bundle.
 pub const WITNESS_NAME: &str = "witness";
 
 const FORMAT: u32 = 1;
@@ -19,38 +20,40 @@ const FORMAT: u32 = 1;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bundle {
     pub cluster: ClusterId,
-    /// Name of the node, or [`WITNESS_NAME`].
+    /// The name of the node, or [`WITNESS_NAME`].
     pub name: String,
     /// The text of `cluster.xml`.
     pub cluster_xml: String,
-    /// The cluster's key; for the witness, the key of traffic with the witness.
+    /// The cluster's key. The witness's bundle instead contains the derived key for witness
+    /// traffic.
     pub key: ClusterKey,
-    /// Certificate of the cluster's authority, PEM.
+    /// The certificate of the cluster's CA, in PEM format.
     pub authority: String,
-    /// Certificate of the member, PEM.
+    /// The member's certificate, in PEM format.
     pub certificate: String,
-    /// Its private key, PEM.
+    /// The member's private key, in PEM format.
     pub private_key: Redacted<String>,
-    /// The lowest number that a run of this member may have.
+    /// The lowest run number that this member's daemon may use.
     pub run_floor: u64,
-    /// Old keys and certificates, while a change of keys is under way. Only in the installed file,
-    /// never in a bundle that is copied to another machine.
+    /// The old keys and certificates, while a key change is in progress. Only the installed file
+    /// contains them. A bundle that is copied to another machine never does.
     pub earlier: Option<Box<EarlierKeys>>,
 }
 
 #[derive(Debug, Error)]
 pub enum BundleError {
     #[error(
-        "{}: not a bundle of `havre cluster init`, or damaged on the way ({why}); copy it again",
+        "{}: not a bundle from `havre cluster init`, or damaged in transit ({why}); copy it again",
         .path.display()
     )]
     Damaged {
         path: PathBuf,
-        /// The error of the JSON parser, or the name of the wrong field.
+        /// The JSON parser's error, or the name of the invalid field.
         why: String,
     },
     #[error(
-        "{}: bundle format {found}, this release reads {FORMAT}; upgrade havre here",
+        "{}: the bundle has format {found}, but this release reads format {FORMAT}; upgrade havre \
+         here",
         .path.display()
     )]
     Format {
@@ -60,7 +63,8 @@ pub enum BundleError {
     },
 }
 
-/// The JSON form. It holds secrets in clear and therefore does not derive `Debug`.
+/// The JSON form of a bundle. It does not derive `Debug`, because it contains secrets in clear
+/// text.
 #[derive(Serialize, Deserialize)]
 struct BundleText {
     havre_bundle: u32,
@@ -85,7 +89,7 @@ struct EarlierText {
 }
 
 impl Bundle {
-    /// The text of the file, with the secrets.
+    /// Serialises the bundle, including its secrets.
     pub fn text(&self) -> Redacted<String> {
         let text = BundleText {
             havre_bundle: FORMAT,
@@ -107,10 +111,10 @@ impl Bundle {
         Redacted::new(serde_json::to_string_pretty(&text).expect("plain values") + "\n")
     }
 
-    /// Reads the text of a file; `path` is its name in messages.
+    /// Parses the text of a bundle file. `path` is used only in error messages.
     ///
     /// # Errors
-    /// It is not a bundle.
+    /// The text is not a valid bundle.
     pub fn parse(path: &Path, text: &str) -> Result<Self, BundleError> {
         let damaged = |why: String| BundleError::Damaged { path: path.to_owned(), why };
         let text: BundleText = serde_json::from_str(text).map_err(|e| damaged(e.to_string()))?;
@@ -142,7 +146,7 @@ impl Bundle {
         })
     }
 
-    /// Name of the file that is copied to the member's machine.
+    /// Returns the name of the file that is copied to the member's machine.
     pub fn file_name(&self) -> String {
         let safe = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         let name: String = self.name.chars().map(|c| if safe(c) { c } else { '_' }).collect();

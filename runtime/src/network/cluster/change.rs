@@ -1,6 +1,8 @@
-//! A change of keys. A member that installs new keys of its cluster keeps the old ones, and uses
-//! them with members that do not have the new ones yet. The change lasts until an administrator
-//! finishes it on each machine; a running daemon learns of that from the membership's file.
+//! Changes the keys of a cluster without interrupting it.
+//!
+//! A member that installs new keys keeps the old keys, and uses them with members that do not have
+//! the new keys yet. The key change lasts until an administrator finishes it on each machine. A
+//! running daemon detects the end by polling the membership file.
 
 use std::{
     path::{Path, PathBuf},
@@ -20,23 +22,24 @@ use crate::{
     system::store::write_private,
 };
 
-/// Pause between two reads of the file.
-pub(super) const LOOK_PERIOD: Duration = Duration::from_secs(1);
+/// The interval at which the membership file is polled.
+pub(super) const POLL_PERIOD: Duration = Duration::from_secs(1);
 
-/// What a member used before its keys were changed.
+/// The keys and certificates that a member used before the key change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EarlierKeys {
-    /// The cluster's key; for the witness, the key of traffic with the witness.
+    /// The cluster's key. The witness instead has the derived key for witness traffic.
     pub key: ClusterKey,
-    /// Certificate of the cluster's authority, PEM.
+    /// The certificate of the cluster's CA, in PEM format.
     pub authority: String,
-    /// Certificate of the member, PEM.
+    /// The member's certificate, in PEM format.
     pub certificate: String,
-    /// Its private key, PEM.
+    /// The member's private key, in PEM format.
     pub private_key: Redacted<String>,
 }
 
-/// Tells all users of the keys in one process whether the change is still under way.
+/// Tracks whether a key change is still in progress. Within a process, all code that uses the keys
+/// shares one instance.
 #[derive(Debug)]
 pub struct KeyChange {
     file: PathBuf,
@@ -45,40 +48,42 @@ pub struct KeyChange {
 }
 
 impl KeyChange {
-    /// The change that the membership in `file` records.
-    pub(super) fn told_in(file: &Path) -> Arc<Self> {
+    /// Tracks the key change that is recorded in the membership `file`.
+    pub(super) fn recorded_in(file: &Path) -> Arc<Self> {
         let finished = Arc::default();
         Arc::new(Self { file: file.to_owned(), finished, watched: Once::new() })
     }
 
-    /// Whether the old keys are still valid.
+    /// Returns whether the old keys are still valid.
     pub fn under_way(&self) -> bool {
         self.watched.call_once(|| watch(self.file.clone(), Arc::downgrade(&self.finished)));
         !self.finished.load(Ordering::Relaxed)
     }
 }
 
-/// Looks into the file until the change is finished or nobody asks any more. It has a thread of its
-/// own because the agent asks, and a slow disk must not hold up heartbeats.
+/// Polls the membership file until the key change is finished or the [`KeyChange`] is dropped.
+/// Polling has its own thread, because the caller is the node's event loop and a slow disk must not
+/// delay the heartbeats.
 fn watch(file: PathBuf, finished: Weak<AtomicBool>) {
     let look = move || {
         while let Some(finished) = finished.upgrade() {
-            // If the file cannot be read, the change counts as still under way.
+            // If the file cannot be read, assume that the key change is still in progress.
             if read_bundle(&file).is_ok_and(|bundle| bundle.earlier.is_none()) {
                 return finished.store(true, Ordering::Relaxed);
             }
             drop(finished);
-            thread::sleep(LOOK_PERIOD);
+            thread::sleep(POLL_PERIOD);
         }
     };
     if let Err(error) = thread::Builder::new().name("keys".to_owned()).spawn(look) {
-        warn!(%error, "old keys are accepted until this process is started again");
+        warn!(%error, "cannot start the thread that waits for the end of the key change: the old \
+            keys stay valid until this process restarts");
     }
 }
 
 impl Bundle {
-    /// This bundle as it replaces `installed`: with the old keys, so that members that do not have
-    /// the new ones yet are understood.
+    /// Prepares this bundle to replace `installed`. The old keys are carried over, so that this
+    /// member can still communicate with members that do not have the new keys yet.
     pub(super) fn after(mut self, installed: &Self) -> Self {
         let same_keys = (&self.key, &self.authority) == (&installed.key, &installed.authority);
         if same_keys {
@@ -92,8 +97,8 @@ impl Bundle {
     }
 }
 
-/// Removes the old keys and certificates from the membership in `file`; returns whether there were
-/// any.
+/// Removes the old keys and certificates from the membership in `file`. Returns whether the file
+/// contained any.
 ///
 /// # Errors
 /// The file cannot be read or written.

@@ -1,4 +1,4 @@
-//! Tests of making and joining clusters.
+//! Tests of creating and joining clusters.
 
 use havre_core::{
     ids::ModuleId,
@@ -124,17 +124,17 @@ fn node_names_become_distinct_host_names() {
 }
 
 #[test]
-fn renewed_certificates_belong_to_the_same_cluster_and_end_later() {
+fn renewed_certificates_belong_to_the_same_cluster_and_expire_later() {
     let old = new_cluster();
     let dir = tempfile::tempdir().expect("a temporary directory");
     old.own.install(dir.path(), false).expect("installs");
     let later = NOW_MS + 15 * 366 * 86_400_000;
     let new = renew(&old.own, later).expect("randomness");
     assert_eq!(new.own.cluster(), old.own.cluster());
-    assert_eq!(new.own.bundle().key, old.own.bundle().key, "heartbeats go on");
+    assert_eq!(new.own.bundle().key, old.own.bundle().key, "heartbeats continue");
     assert_ne!(new.own.bundle().authority, old.own.bundle().authority);
     assert_eq!(new.others.len(), old.others.len());
-    assert_eq!(new.others[1].key, old.others[1].key, "the witness understands too");
+    assert_eq!(new.others[1].key, old.others[1].key, "the witness's key is unchanged too");
     let rest =
         |it: &ClusterMembership| it.stream_security().expect("valid").own_rest(0).expect("ends");
     assert!(rest(&new.own) - rest(&old.own) > 14 * 365 * 86_400);
@@ -143,7 +143,8 @@ fn renewed_certificates_belong_to_the_same_cluster_and_end_later() {
     assert_eq!(member.name(), "node2");
 }
 
-/// Two nodes and the witness as they are installed: `own` first.
+/// The installed state directories of two nodes and the witness. Member 0 is the node that created
+/// the cluster.
 struct Site {
     dir: tempfile::TempDir,
 }
@@ -172,29 +173,30 @@ impl Site {
     }
 }
 
-fn word() -> Message {
+fn sample_message() -> Message {
     let (module, verdict) = (ModuleId(1), ClaimDecision::Granted);
     Message::ClaimReply { module, nonce: 1, verdict }
 }
 
-/// Lets each pair exchange datagrams for six rounds, in which the witness only answers. Returns the
-/// pairs (sender, receiver) whose datagrams are still refused at the end.
-fn deaf(members: &mut [Sealer]) -> Vec<(usize, usize)> {
+/// Lets each pair of members exchange datagrams for six rounds. The witness sends only replies.
+/// Returns the (sender, receiver) pairs whose datagrams are still rejected at the end.
+fn rejected_pairs(members: &mut [Sealer]) -> Vec<(usize, usize)> {
     let nodes: Vec<NodeId> = members.iter().map(|member| member.identity().node).collect();
     let pairs = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
-    let mut heard = [[0; 3]; 3];
+    let mut last_accepted = [[0; 3]; 3];
     for round in 1..=6 {
         for (from, to) in pairs {
-            if nodes[from] != NodeId::WITNESS || heard[to][from] == round {
-                let datagram = members[from].seal(nodes[to], &word()).expect("small");
+            if nodes[from] != NodeId::WITNESS || last_accepted[to][from] == round {
+                let datagram = members[from].seal(nodes[to], &sample_message()).expect("small");
                 if members[to].open(&datagram).is_ok() {
-                    heard[from][to] = round;
+                    last_accepted[from][to] = round;
                 }
             }
         }
     }
-    // Every third question to a witness may be sealed with a key that it has not got yet.
-    pairs.into_iter().filter(|(from, to)| heard[*from][*to] < 5).collect()
+    // Allow one lost round, because every third request to the witness may be sealed with a key
+    // that the witness does not have yet.
+    pairs.into_iter().filter(|(from, to)| last_accepted[*from][*to] < 5).collect()
 }
 
 #[test]
@@ -207,23 +209,25 @@ fn members_understand_each_other_at_every_step_of_a_change_of_keys() {
     for (member, new) in [(0, new.own.clone()), (2, bundle(1)), (1, bundle(0))] {
         site.join(member, &new);
         site.join(member, &new);
-        assert_eq!(deaf(&mut site.sealers()), []);
+        assert_eq!(rejected_pairs(&mut site.sealers()), []);
     }
     let mut running = site.sealers();
     for member in 0..3 {
         assert_eq!(ClusterMembership::finish_change(&site.state(member)).ok(), Some(true));
-        std::thread::sleep(change::LOOK_PERIOD * 2);
-        deaf(&mut running);
-        assert_eq!(deaf(&mut running), []);
-        assert_eq!(deaf(&mut site.sealers()), []);
+        std::thread::sleep(change::POLL_PERIOD * 2);
+        rejected_pairs(&mut running);
+        assert_eq!(rejected_pairs(&mut running), []);
+        assert_eq!(rejected_pairs(&mut site.sealers()), []);
     }
     assert_eq!(ClusterMembership::finish_change(&site.state(0)).ok(), Some(false));
-    // A machine that got no new keys is shut out, by those that run and by those that start.
+    // A machine without the new keys is rejected, both by running members and by newly started
+    // ones.
     let lost = ClusterMembership::of(old.others[0].clone()).expect("good");
     for mut member in running.into_iter().chain(site.sealers()) {
         let to = member.identity().node;
         if to != lost.node() {
-            let datagram = Sealer::new(lost.identity(), 9).seal(to, &word()).expect("small");
+            let datagram =
+                Sealer::new(lost.identity(), 9).seal(to, &sample_message()).expect("small");
             assert_eq!(member.open(&datagram), Err(Rejected::Seal));
         }
     }
@@ -231,14 +235,14 @@ fn members_understand_each_other_at_every_step_of_a_change_of_keys() {
 
 #[cfg(unix)]
 #[test]
-fn a_slow_disk_holds_up_nobody_who_asks_whether_keys_change() {
+fn checking_for_a_key_change_does_not_wait_for_a_slow_disk() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("membership.json");
-    // A pipe is read when somebody writes into it: until then, it is a disk that hangs.
+    // Reading a FIFO blocks until another thread writes to it, which imitates a hung disk.
     let made = std::process::Command::new("mkfifo").arg(&file).status();
     assert!(made.expect("runs").success());
-    let change = change::KeyChange::told_in(&file);
-    std::thread::sleep(change::LOOK_PERIOD);
+    let change = change::KeyChange::recorded_in(&file);
+    std::thread::sleep(change::POLL_PERIOD);
     let (answered, has_answered) = std::sync::mpsc::channel();
     let disk = std::thread::spawn(move || {
         let answered = has_answered.recv_timeout(std::time::Duration::from_secs(5)).is_ok();
@@ -246,13 +250,13 @@ fn a_slow_disk_holds_up_nobody_who_asks_whether_keys_change() {
         answered
     });
     assert!(change.under_way());
-    // The receiver has gone if this comes too late.
+    // If the result arrives too late, the receiver has already been dropped.
     let _ = answered.send(());
-    assert!(disk.join().expect("no panic"), "the answer waited for the disk");
+    assert!(disk.join().expect("no panic"), "`under_way` waited for the disk");
 }
 
 #[test]
-fn certificates_do_not_tell_the_clusters_number() {
+fn certificates_do_not_reveal_the_cluster_id() {
     let made = new_cluster().own;
     let number = format!("{:016x}", made.cluster().0);
     for pem in [&made.bundle().authority, &made.bundle().certificate] {

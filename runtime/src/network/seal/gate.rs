@@ -1,7 +1,9 @@
-//! Admits the datagrams of one run of each member, and tells other runs why they are refused.
+//! Accepts datagrams from only one run of each member, and tells any other run why it is rejected.
 //!
-//! Nodes and the witness receive through a gate. [`MemberRuns`] decides which run is believed; this
-//! file applies its verdicts, sends and obeys [notices](super::notice), and words the reports.
+//! A *run* is the lifetime of one daemon process. Two runs can claim to be the same member if a
+//! machine was cloned or restored from a snapshot. Nodes and the witness therefore pass every
+//! datagram through a gate. [`MemberRuns`] decides which run is trusted. This file applies that
+//! decision, sends and handles [notices](super::notice), and formats the reports for the operator.
 
 use std::{
     collections::BTreeMap,
@@ -24,25 +26,26 @@ use super::{
 };
 use crate::node::net::{Datagram, Net, Peers};
 
-/// Least time between two notices of one kind to one member.
+/// The minimum interval between two notices of the same kind to the same member.
 const NOTICE_PAUSE: Duration = Duration::from_millis(20);
-/// How long a duplicate is shown after its last datagram.
-const PRESENT: Duration = Duration::from_secs(12);
-/// Time after which a duplicate that is still there is logged again.
+/// A duplicate machine is shown as a problem for this long after its last datagram.
+const SHOWN_FOR: Duration = Duration::from_secs(12);
+/// While a duplicate machine is present, it is logged again at this interval.
 const REPORT_PERIOD: Duration = Duration::from_secs(600);
-/// Duplicates that are shown at one time.
+/// The maximum number of duplicate machines that are shown at the same time.
 const CONFLICTS_MAX: usize = 16;
-/// Highest run number that the witness can make a node take. It leaves room for all later runs.
+/// The witness can ask a node to raise its run number, but only up to this value. The limit leaves
+/// enough numbers for all later runs.
 const WITNESS_RUN_MAX: u64 = 1 << 62;
 
-/// What `cluster.xml` says about the members.
+/// Looks up the names and addresses of members in `cluster.xml`.
 pub(crate) trait MemberDirectory {
     fn is_configured(&self, node: NodeId, address: IpAddr) -> bool;
     fn name_of(&self, node: NodeId) -> String;
 }
 
-/// What is needed to seal a notice and send it.
-pub(crate) struct NoticeSender<'a, N> {
+/// The sealer and network with which a notice is sent.
+pub(crate) struct NoticeChannel<'a, N> {
     pub(crate) sealer: &'a Sealer,
     pub(crate) net: &'a N,
 }
@@ -55,7 +58,7 @@ pub(crate) struct MemberRun {
 
 impl MemberDirectory for Peers {
     fn is_configured(&self, node: NodeId, address: IpAddr) -> bool {
-        // The witness only answers where it was asked, and may do so from any of its addresses.
+        // The witness only replies to requests, and may reply from any of its addresses.
         node == NodeId::WITNESS || Self::is_configured(self, node, address)
     }
 
@@ -64,19 +67,21 @@ impl MemberDirectory for Peers {
     }
 }
 
-/// What an authentic datagram means for its receiver.
+/// The result of passing an authentic datagram through the gate.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum GateOutcome {
-    /// A message of the believed run of a member.
+    /// A message from the trusted run of a member.
     Message { from: NodeId, message: Message, is_new_run: bool },
-    /// A member refuses this run because it believes another machine.
+    /// A member rejects this run, because it trusts another machine with the same identity.
     Duplicate { says: NodeId, addresses: RivalAddresses, is_outranked: bool },
-    /// Another process with this member's keys asks who has `address`.
+    /// Another process has this member's keys, and has sent a probe to find out which machine has
+    /// `address`.
     Probed { run: u64, incarnation: u64, address: IpAddr },
-    /// A member has heard counters of this run that lie in its future: the memory of this machine
-    /// was restored from a snapshot. The sealer has taken a new run.
+    /// Another member has received datagrams of this run with counters that this process has not
+    /// reached yet. This machine's memory was therefore restored from a snapshot. The sealer has
+    /// switched to a new run.
     RolledBack { says: NodeId },
-    /// The gate has done all that there is to do.
+    /// The gate has handled the datagram, and the caller has nothing to do.
     Handled,
 }
 
@@ -87,18 +92,18 @@ struct Conflict {
     reported_at: Instant,
 }
 
-/// What one receiver knows of the runs of all other members.
+/// One receiver's knowledge of the runs of all other members.
 #[derive(Debug, Default)]
 pub(crate) struct RunGate {
     members: BTreeMap<NodeId, MemberRuns>,
     notified: Vec<(NodeId, Discriminant<RunNotice>, Instant)>,
-    /// By member and by the address of its duplicate.
+    /// The current conflicts, keyed by the member and the address of its duplicate.
     conflicts: BTreeMap<(NodeId, IpAddr), Conflict>,
     reports: Vec<String>,
 }
 
 impl RunGate {
-    /// Takes a datagram. Survives any bytes.
+    /// Processes a received datagram. Never panics, whatever the input.
     pub(crate) fn receive(
         &mut self,
         now: Instant,
@@ -136,7 +141,7 @@ impl RunGate {
         };
         self.answer(
             now,
-            NoticeSender { sealer, net },
+            NoticeChannel { sealer, net },
             datagram,
             MemberRun { member: from, run },
             notice,
@@ -144,7 +149,8 @@ impl RunGate {
         outcome
     }
 
-    /// Passes a datagram to the sealer if its run is believed, and otherwise returns the verdict.
+    /// Passes a datagram to the sealer if its run is trusted. Otherwise returns the admission
+    /// decision as the error.
     fn judge(
         &mut self,
         now: Instant,
@@ -157,7 +163,9 @@ impl RunGate {
         let session = sealer.heard.get(&from).filter(|session| session.run == sighting.run);
         let is_new_run = session.is_none();
         if let Some(session) = session.filter(|session| !session.window.is_new(sighting.counter)) {
-            // The network repeats datagrams, but only a restored sender seals two under one number.
+            // The counter has been seen before. If the authentication tag is the same too, the
+            // network delivered the datagram twice. Otherwise the sender was restored from a
+            // snapshot.
             if session.recent.contains(&datagram.tag) {
                 return Ok(Err(Rejected::Replayed));
             }
@@ -171,18 +179,18 @@ impl RunGate {
         }
     }
 
-    /// Sends a notice about the run of a member to the address from which `datagram` came.
+    /// Sends a notice about a member's run to the source address of `datagram`.
     pub(crate) fn answer(
         &mut self,
         now: Instant,
-        NoticeSender { sealer, net }: NoticeSender<'_, impl Net>,
+        NoticeChannel { sealer, net }: NoticeChannel<'_, impl Net>,
         datagram: &Datagram,
         MemberRun { member, run }: MemberRun,
         notice: RunNotice,
     ) {
         let kind = discriminant(&notice);
         self.notified.retain(|(_, _, at)| now < *at + NOTICE_PAUSE);
-        if self.notified.iter().any(|(to, told, _)| (*to, *told) == (member, kind)) {
+        if self.notified.iter().any(|(to, sent_kind, _)| (*to, *sent_kind) == (member, kind)) {
             return;
         }
         self.notified.push((member, kind, now));
@@ -213,7 +221,12 @@ impl RunGate {
             RunNotice::Renumber { above } if from != NodeId::WITNESS || above < WITNESS_RUN_MAX => {
                 sealer.renumber(above);
                 let peer = directory.name_of(from);
-                info!(peer, run = sealer.run, "a member knows a later run: this one is renumbered");
+                info!(
+                    peer,
+                    run = sealer.run,
+                    "a peer has seen a higher run number from this node than the current one: \
+                     raising this node's run number"
+                );
             }
             RunNotice::Repeated { highest } if highest > sealer.counter => {
                 let is_own_future = highest - sealer.counter < COUNTERS_PER_RUN_MAX;
@@ -238,15 +251,16 @@ impl RunGate {
         let name = directory.name_of(member);
         let text = format!(
             "two machines claim to be {name}: {holder} and {duplicate}. The one at {duplicate} is \
-             ignored. If it is a clone or a restored copy, switch it off or disconnect it; if it \
-             is to replace {name}, switch the other one off and give it {name}'s address"
+             ignored. If the ignored machine is a clone or a restored copy, switch it off or \
+             disconnect it. If it should replace {name}, switch off the machine at {holder} \
+             and give {name}'s address to the replacement"
         );
         self.note_conflict(now, (member, duplicate), text);
     }
 
-    /// Shows a text as a problem for a while, and logs it unless that was done recently.
+    /// Shows `text` as a problem for a while, and logs it unless it was logged recently.
     pub(crate) fn note_conflict(&mut self, now: Instant, key: (NodeId, IpAddr), text: String) {
-        self.conflicts.retain(|_, conflict| now < conflict.seen_at + PRESENT);
+        self.conflicts.retain(|_, conflict| now < conflict.seen_at + SHOWN_FOR);
         let reported_at = self.conflicts.remove(&key).map(|conflict| conflict.reported_at);
         if self.conflicts.len() == CONFLICTS_MAX {
             return;
@@ -258,18 +272,20 @@ impl RunGate {
         self.conflicts.insert(key, Conflict { text, seen_at: now, reported_at });
     }
 
-    /// Returns the texts that are to be logged.
+    /// Removes and returns the messages that are waiting to be logged.
     pub(crate) fn take_reports(&mut self) -> Vec<String> {
         std::mem::take(&mut self.reports)
     }
 
-    /// The duplicates of the last seconds, for `havre state`.
+    /// Returns a message for each duplicate machine seen in the last few seconds, for `havre
+    /// state`.
     pub(crate) fn problems(&self, now: Instant) -> impl Iterator<Item = String> {
-        let present = self.conflicts.values().filter(move |one| now < one.seen_at + PRESENT);
+        let present = self.conflicts.values().filter(move |one| now < one.seen_at + SHOWN_FOR);
         present.map(|conflict| conflict.text.clone())
     }
 
-    /// Tells the data paths, through `peers`, which machines they must not talk to.
+    /// Publishes the addresses of rejected machines in `peers`, so that the data paths do not
+    /// communicate with them.
     pub(crate) fn publish_refusals(&self, now: Instant, peers: &Peers) {
         for (node, runs) in &self.members {
             peers.refuse(*node, runs.refused_addresses(now));

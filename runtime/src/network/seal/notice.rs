@@ -1,15 +1,17 @@
-//! Notices: datagrams about runs, which pass between members that do not accept each other's
-//! messages.
+//! Notices: datagrams about a *run* (the lifetime of one daemon process). Members exchange notices
+//! when they do not accept each other's messages, for example to tell a cloned machine why it is
+//! rejected.
 //!
 //! ```text
 //!  0  'H'   1  1   2  1   3  kind (not 0)   4  cluster id (8)  12  sender (2)  14  receiver (2)
 //! 16  run that the notice is about (8)        24  value (8)
 //! 32  holder's address (16)                   48  duplicate's address (16)          64  MAC (32)
 //! ```
-//! A notice holds nothing that the headers of datagrams do not show, so it is authenticated (keyed
-//! BLAKE3) but not encrypted. It needs no nonce, which matters because its sender may have been
-//! restored from a snapshot. It names the run that it is about, so a recording is void for every
-//! other run. Releases that know no notices refuse them as foreign, because byte 3 is not zero.
+//! A notice is authenticated (keyed BLAKE3) but not encrypted, because it contains nothing that
+//! datagram headers do not already show. A notice needs no nonce. This matters because a sender
+//! that was restored from a snapshot could repeat a nonce. A notice names the run that it is about,
+//! so replaying it to any other run has no effect. Older releases do not know notices. They reject
+//! a notice as another program's datagram, because byte 3 is not zero.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -21,25 +23,28 @@ const START: [u8; 3] = [b'H', 1, 1];
 const BODY_BYTES: usize = 64;
 const NOTICE_BYTES: usize = BODY_BYTES + blake3::OUT_LEN;
 
-/// The addresses of two machines that claim to be one member.
+/// The addresses of two machines that claim to be the same member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RivalAddresses {
-    /// The machine that counts as the member.
+    /// The machine that is accepted as the member.
     pub(crate) holder: IpAddr,
     pub(crate) duplicate: IpAddr,
 }
 
-/// What a notice says about a run.
+/// The content of a notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunNotice {
-    /// The receiver's run is too old: it must take a number above this one.
+    /// The receiver's run number is too low. The receiver must switch to a number greater than
+    /// `above`.
     Renumber { above: u64 },
-    /// The receiver's run has repeated a counter, and has already used this one.
+    /// The receiver's run has reused a counter. `highest` is the highest counter seen from that
+    /// run.
     Repeated { highest: u64 },
-    /// The receiver's run is refused because another machine is the member.
+    /// The receiver's run is rejected, because another machine is accepted as that member.
     Duplicate { addresses: RivalAddresses, is_outranked: bool },
-    /// The sender lacks its configured `address`, and asks whether the machine there is the same
-    /// member. The incarnation lets the sender recognise a probe that comes back to it.
+    /// The sender does not have its configured `address`, and asks whether the machine at that
+    /// address is the same member. `incarnation` lets the sender recognise its own probe if the
+    /// probe comes back.
     Probe { incarnation: u64, address: IpAddr },
     /// The sender's run is a duplicate, and has stopped acting as the member.
     Withdrawn { addresses: RivalAddresses },
@@ -53,14 +58,15 @@ pub(crate) struct ReceivedNotice {
     pub(crate) notice: RunNotice,
 }
 
-/// The cluster that a datagram names, if it has the form of a notice. This is not authenticated.
+/// Returns the cluster id in a datagram, or `None` if the datagram does not have the form of a
+/// notice. The id is not authenticated.
 pub(crate) fn cluster_of(datagram: &[u8]) -> Option<ClusterId> {
     let is_notice = datagram.len() == NOTICE_BYTES && datagram[..3] == START && datagram[3] != 0;
     is_notice.then(|| ClusterId(u64::from_be_bytes(field(datagram, 4))))
 }
 
 impl Sealer {
-    /// The datagrams that carry a notice about `run`: one for each key that is valid at present.
+    /// Encodes a notice about `run`. Returns one datagram for each key that is currently valid.
     pub(crate) fn seal_notice(&self, to: NodeId, run: u64, notice: RunNotice) -> Vec<Vec<u8>> {
         let MemberIdentity { cluster, node: from, .. } = self.identity;
         let nowhere = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
@@ -87,7 +93,7 @@ impl Sealer {
         self.notice_keys(to).map(|key| [&body[..], mac(key, &body).as_bytes()].concat()).collect()
     }
 
-    /// Reads a notice. Survives any bytes.
+    /// Authenticates and decodes a notice. Never panics, whatever the input.
     pub(super) fn open_notice(&self, datagram: &[u8]) -> Result<ReceivedNotice, Rejected> {
         if cluster_of(datagram).ok_or(Rejected::Foreign)? != self.identity.cluster {
             return Err(Rejected::OtherCluster);
@@ -97,7 +103,7 @@ impl Sealer {
             return Err(Rejected::Misaddressed);
         }
         let (body, tag) = datagram.split_at(BODY_BYTES);
-        // The comparison of a `Hash` takes constant time.
+        // Comparing a `Hash` takes constant time.
         if !self.notice_keys(from).any(|key| mac(key, body) == *tag) {
             return Err(Rejected::Seal);
         }

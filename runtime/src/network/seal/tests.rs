@@ -46,7 +46,7 @@ fn a_repeated_datagram_is_refused_even_out_of_order() {
 }
 
 #[test]
-fn after_a_restart_the_new_run_is_heard_and_the_old_one_refused() {
+fn after_a_restart_the_new_run_is_accepted_and_the_old_one_refused() {
     let (mut old, mut new, mut b) = (node(0, 10), node(0, 11), node(1, 1));
     assert!(b.open(&sealed(&mut old, 1)).is_ok());
     let late = sealed(&mut old, 2);
@@ -70,7 +70,7 @@ fn another_cluster_a_wrong_key_and_a_wrong_receiver_are_told_apart() {
 }
 
 #[test]
-fn the_witness_speaks_with_nodes_but_cannot_speak_for_them() {
+fn the_witness_exchanges_datagrams_with_nodes_but_cannot_impersonate_them() {
     let reply = WitnessReply {
         nonce: 1,
         verdict: WitnessAnswer::RefusedHeld { holder: NodeId(1), remaining_ms: 5 },
@@ -113,7 +113,7 @@ fn every_altered_byte_is_noticed() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_survived(mut bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_are_rejected(mut bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut b = node(1, 1);
         prop_assert!(b.open(&bytes).is_err());
         let header = DatagramHeader::new(CLUSTER, NodeId(0), NodeId(1), 1, 1).encode();
@@ -128,7 +128,7 @@ fn speaks(oldest: u8, newest: u8, number: u16) -> Sealer {
     Sealer::speaking(VersionRange { oldest, newest }, identity, 1)
 }
 
-/// The version of the content of the datagram that `from` sends to `to`, and whether it is taken.
+/// Sends a datagram. Returns its protocol version and whether `to` accepted it.
 fn sends(from: &mut Sealer, to: &mut Sealer) -> (u8, Result<(), Rejected>) {
     let datagram = from.seal(to.identity.node, &message(1)).expect("small");
     (datagram[1], to.open(&datagram).map(drop))
@@ -136,17 +136,18 @@ fn sends(from: &mut Sealer, to: &mut Sealer) -> (u8, Result<(), Rejected>) {
 
 #[test]
 fn neighbouring_releases_find_the_newest_version_that_both_speak() {
-    // The newer one, whose own oldest version the older one speaks, begins with that.
+    // The newer release starts with its oldest version, which the older release also supports.
     let (mut newer, mut older) = (speaks(1, 2, 0), speaks(1, 1, 1));
     assert_eq!(sends(&mut newer, &mut older), (1, Ok(())));
     assert_eq!(sends(&mut older, &mut newer), (1, Ok(())));
     assert_eq!(sends(&mut newer, &mut older), (1, Ok(())));
-    // Both have been upgraded: what they have in common is newer than what each begins with.
+    // Both are upgraded. Each starts with version 1, and then both move to version 2.
     let (mut a, mut b) = (speaks(1, 2, 0), speaks(1, 2, 1));
     assert_eq!(sends(&mut a, &mut b), (1, Ok(())));
     assert_eq!(sends(&mut b, &mut a), (2, Ok(())));
     assert_eq!(sends(&mut a, &mut b), (2, Ok(())));
-    // The newer one does not speak the older one's oldest, but hears what it speaks too.
+    // The newest release rejects version 1. Its own datagram shows the other release that both
+    // support version 2.
     let (mut newest, mut middle) = (speaks(2, 3, 0), speaks(1, 2, 1));
     assert!(matches!(sends(&mut middle, &mut newest), (1, Err(Rejected::Version(_)))));
     assert_eq!(sends(&mut newest, &mut middle), (2, Ok(())));

@@ -1,6 +1,8 @@
-//! Which counters of a sender were heard already (RFC 4303, section 3.4.3).
+//! The anti-replay window (RFC 4303, section 3.4.3). Each datagram carries a counter, and the
+//! window records which counters were already received from a sender.
 
-/// Counters below the highest that are still told apart.
+/// The size of the window. A counter is rejected if it is at least this far below the highest
+/// counter received.
 pub(crate) const WINDOW_COUNTERS: u64 = 1024;
 
 const WORDS: usize = (WINDOW_COUNTERS / 64) as usize;
@@ -9,12 +11,14 @@ const WORDS: usize = (WINDOW_COUNTERS / 64) as usize;
 #[derive(Debug, Clone)]
 pub(super) struct ReplayWindow {
     highest: u64,
-    /// Bit `counter % WINDOW_COUNTERS`, meaningful for the last `WINDOW_COUNTERS` counters.
+    /// A bitmap of received counters, indexed by `counter % WINDOW_COUNTERS`. It is valid for the
+    /// last `WINDOW_COUNTERS` counters.
     heard: [u64; WORDS],
 }
 
 impl ReplayWindow {
-    /// Makes a window in which `counter` was just heard, and any earlier one may still come.
+    /// Creates a window in which only `counter` has been received. Earlier counters may still
+    /// arrive.
     pub(super) fn starting_at(counter: u64) -> Self {
         let mut window = Self { highest: counter, heard: [0; WORDS] };
         window.set(counter);
@@ -25,12 +29,13 @@ impl ReplayWindow {
         self.highest
     }
 
-    /// Whether [`note`](Self::note) would accept a counter.
+    /// Returns whether [`note`](Self::note) would accept `counter`.
     pub(super) fn is_new(&self, counter: u64) -> bool {
         counter > self.highest || self.highest - counter < WINDOW_COUNTERS && !self.is_set(counter)
     }
 
-    /// Notes a counter; false if it was heard before or is too old to tell.
+    /// Records a counter. Returns `false` if the counter was already received or is older than the
+    /// window.
     pub(super) fn note(&mut self, counter: u64) -> bool {
         if counter > self.highest {
             let first = (self.highest + 1).max(counter.saturating_sub(WINDOW_COUNTERS - 1));
@@ -93,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_counter_is_survived() {
+    fn the_largest_counter_does_not_overflow() {
         let mut window = ReplayWindow::starting_at(1);
         assert!(window.note(u64::MAX));
         assert!(!window.note(u64::MAX));

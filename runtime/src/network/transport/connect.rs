@@ -1,24 +1,26 @@
-//! Connects to a host that has several addresses, some of which may be silent (RFC 8305).
+//! Connects to a host that has several addresses, some of which may not respond (RFC 8305, "Happy
+//! Eyeballs").
 //!
-//! A name often has an IPv6 and an IPv4 address although its machine uses only one of them. Trying
-//! them one after the other would spend the whole time limit on the silent one.
+//! A name often resolves to an IPv6 and an IPv4 address although the machine uses only one of them.
+//! Trying the addresses one after the other could spend the whole timeout on the unused address.
 
 use std::{io, net::SocketAddr, time::Duration};
 
 use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 
-/// Head start of each address over the next one. Source: RFC 8305, section 5.
+/// The head start that each attempt gets before the next attempt begins. Source: RFC 8305, section
+/// 5.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Returns a connection to the first of a host's addresses that answers.
+/// Connects to whichever of a host's addresses responds first.
 ///
 /// # Errors
-/// There is no address, or every attempt failed; the error is that of the last one.
+/// There is no address, or every attempt failed. In the second case, the last error is returned.
 pub async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     first_success(alternating(addresses).into_iter().map(TcpStream::connect)).await
 }
 
-/// Orders addresses so that the families take turns, beginning with the first address.
+/// Reorders addresses so that IPv6 and IPv4 alternate. The first address stays first.
 fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let mut seen = [0usize; 2];
     let turn = |address: SocketAddr| {
@@ -31,7 +33,8 @@ fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     numbered.into_iter().map(|(_, address)| address).collect()
 }
 
-/// Starts each attempt when the one before has failed or has had its head start.
+/// Returns the result of the first attempt that succeeds. Each attempt starts when the previous
+/// attempt has failed or has used up its head start.
 async fn first_success<T: Send + 'static>(
     attempts: impl Iterator<Item = impl Future<Output = io::Result<T>> + Send + 'static>,
 ) -> io::Result<T> {
@@ -60,7 +63,8 @@ async fn first_success<T: Send + 'static>(
 mod tests {
     use super::*;
 
-    /// Each attempt takes so many seconds, and then succeeds or fails.
+    /// Runs attempts, each given as its duration in seconds and whether it succeeds. Returns the
+    /// index of the winner and the elapsed time.
     fn race(attempts: &[(u64, bool)]) -> (Option<usize>, Duration) {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
@@ -76,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_address_delays_the_next_one_only_by_its_head_start() {
+    fn an_unresponsive_address_delays_the_next_one_only_by_its_head_start() {
         assert_eq!(race(&[(100, false), (0, true)]), (Some(1), ATTEMPT_DELAY));
         assert_eq!(race(&[(1, true), (0, false)]), (Some(0), Duration::from_secs(1)));
         assert_eq!(race(&[(0, false), (0, false)]), (None, Duration::ZERO));

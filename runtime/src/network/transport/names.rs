@@ -1,8 +1,9 @@
 //! Resolves host names without making the daemon wait for a name server.
 //!
-//! Each lookup runs on a thread of its own, which a silent name server may hold for half a minute.
-//! The last addresses of a name stay in use until there is another answer, even after a restart of
-//! the daemon: the name server may run on this very cluster.
+//! Each lookup runs on its own thread, because an unresponsive name server can block it for half a
+//! minute. The last known addresses of a name stay in use until a lookup returns different ones.
+//! They are also kept across restarts of the daemon, because the name server may itself run on this
+//! cluster.
 
 use std::{
     collections::BTreeMap,
@@ -15,18 +16,18 @@ use std::{
 
 use tracing::{debug, info, warn};
 
-/// Shortest and longest pause between two lookups of one name. The pause doubles with each lookup
-/// that finds nothing new.
+/// The shortest and longest interval between two lookups of the same name. The interval doubles
+/// after each lookup that finds nothing new.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 
-/// What is known of a name.
+/// The current lookup result for one name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostAddresses {
-    /// Empty if no lookup has ever succeeded.
+    /// The last known addresses. The list is empty if no lookup has ever succeeded.
     pub addresses: Vec<IpAddr>,
-    /// Why the last lookup failed.
+    /// The error of the last lookup, if it failed.
     pub error: Option<String>,
-    /// Whether a lookup has ended since the start, with or without success.
+    /// Whether any lookup has finished since the daemon started, successfully or not.
     pub asked: bool,
 }
 
@@ -35,12 +36,12 @@ struct HostEntry {
     known: HostAddresses,
     under_way: bool,
     ended: Option<Instant>,
-    /// Lookups in a row that found nothing new.
+    /// The number of consecutive lookups that found nothing new.
     same: u32,
 }
 
 impl HostEntry {
-    fn rests(&self) -> bool {
+    fn was_looked_up_recently(&self) -> bool {
         let pause = PAUSES[0].saturating_mul(1 << self.same.min(8)).min(PAUSES[1]);
         self.ended.is_some_and(|at| at.elapsed() < pause)
     }
@@ -50,27 +51,27 @@ impl HostEntry {
 struct HostTable {
     entries: Mutex<BTreeMap<String, HostEntry>>,
     answered: Condvar,
-    /// The file that keeps the addresses for the next start of the daemon.
+    /// The file that stores the addresses, so that they survive a restart of the daemon.
     memory: Option<PathBuf>,
     saving: Mutex<Saving>,
 }
 
-/// Whether a thread is writing the file of addresses.
+/// Whether a thread is writing the address file.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Saving {
     #[default]
     Idle,
     UnderWay,
-    /// The addresses have changed again since that thread read them.
+    /// The addresses have changed again since the writing thread read them.
     Outdated,
 }
 
-/// The names of a cluster. Clones share what they know.
+/// A cache of the addresses of a cluster's host names. Clones share the cache.
 #[derive(Debug, Clone, Default)]
 pub struct HostNames(Arc<HostTable>);
 
 impl HostNames {
-    /// Begins with the addresses in the file `memory`, and keeps that file up to date.
+    /// Creates a cache that is loaded from the file `memory` and keeps that file up to date.
     pub fn remembered(memory: &Path) -> Self {
         let entries = Mutex::new(recall(memory));
         let memory = Some(memory.to_owned());
@@ -78,7 +79,7 @@ impl HostNames {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<String, HostEntry>> {
-        // Use a poisoned lock: no panic leaves the table half changed.
+        // A poisoned lock is safe to use, because no panic can leave the table partly updated.
         self.0.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -86,11 +87,11 @@ impl HostNames {
         self.entries().get(name).map(|entry| entry.known.clone()).unwrap_or_default()
     }
 
-    /// Starts a lookup of a name, unless one is under way or has just ended.
+    /// Starts a lookup of `name`, unless a lookup is in progress or finished recently.
     pub fn ask(&self, name: &str) {
         let mut entries = self.entries();
         let entry = entries.entry(name.to_owned()).or_default();
-        if entry.under_way || entry.rests() {
+        if entry.under_way || entry.was_looked_up_recently() {
             return;
         }
         entry.under_way = true;
@@ -102,18 +103,18 @@ impl HostNames {
         }
     }
 
-    /// Starts lookups of these names and waits until all have ended, for at most `limit`.
+    /// Starts lookups of `names`, and waits up to `limit` for all of them to finish.
     pub fn wait(&self, names: &[&str], limit: Duration) {
         names.iter().for_each(|name| self.ask(name));
         let waits = |entries: &mut BTreeMap<String, HostEntry>| {
             names.iter().any(|name| entries.get(*name).is_none_or(|entry| entry.under_way))
         };
-        // Ignore a poisoned lock: no panic leaves the table half changed.
+        // A poisoned lock can be ignored, because no panic can leave the table partly updated.
         drop(self.0.answered.wait_timeout_while(self.entries(), limit, waits));
     }
 
-    /// Takes the result of a lookup. The control loop reads the table, so nothing that may block,
-    /// such as a trace or a write to the disk, happens while the table is locked.
+    /// Stores the result of a lookup. The node's event loop reads the table, so nothing that may
+    /// block, such as tracing or a disk write, is done while the table is locked.
     fn answered(&self, name: &str, answer: io::Result<Vec<IpAddr>>) {
         let mut entries = self.entries();
         let entry = entries.entry(name.to_owned()).or_default();
@@ -132,12 +133,12 @@ impl HostNames {
                 self.save();
             }
             Ok(_) => {}
-            Err(error) => debug!(name, %error, "a name has no address"),
+            Err(error) => debug!(name, %error, "cannot resolve a name"),
         }
     }
 
-    /// Writes the file of addresses, or leaves that to the thread that is already writing it. A
-    /// hanging disk therefore holds one thread at most.
+    /// Writes the address file. If another thread is already writing the file, this call only asks
+    /// that thread to write it once more. A hung disk therefore blocks at most one thread.
     fn save(&self) {
         let Some(memory) = &self.0.memory else { return };
         let saving = || self.0.saving.lock().unwrap_or_else(PoisonError::into_inner);
@@ -155,24 +156,24 @@ impl HostNames {
             let text = lines(&self.entries());
             let new = memory.with_extension("new");
             if let Err(error) = fs::write(&new, text).and_then(|()| fs::rename(&new, memory)) {
-                warn!(file = %memory.display(), %error, "addresses of names are not remembered");
+                warn!(file = %memory.display(), %error, "cannot save the resolved addresses");
             }
         }
     }
 }
 
-/// Asks the system; blocks for as long as its name servers take.
+/// Resolves `name` with the system's resolver. Blocks until the name servers reply.
 ///
 /// # Errors
 /// The name has no address that other machines can use.
 pub fn addresses_of(name: &str) -> io::Result<Vec<IpAddr>> {
     let mut found: Vec<IpAddr> = Vec::new();
     for addr in (name, 0).to_socket_addrs()?.map(|found| found.ip().to_canonical()) {
-        let of_one_link = match addr {
+        let is_link_scoped = match addr {
             IpAddr::V4(addr) => addr.is_link_local() || addr.is_broadcast(),
             IpAddr::V6(addr) => addr.is_unicast_link_local(),
         };
-        let unusable = of_one_link || addr.is_unspecified() || addr.is_multicast();
+        let unusable = is_link_scoped || addr.is_unspecified() || addr.is_multicast();
         if !unusable && !found.contains(&addr) {
             found.push(addr);
         }
@@ -180,7 +181,7 @@ pub fn addresses_of(name: &str) -> io::Result<Vec<IpAddr>> {
     if found.is_empty() { Err(io::Error::other("no address")) } else { Ok(found) }
 }
 
-/// One name per line, its addresses after it.
+/// Formats the address file. Each line has a name followed by its addresses.
 fn lines(entries: &BTreeMap<String, HostEntry>) -> String {
     let known = entries.iter().filter(|(_, entry)| !entry.known.addresses.is_empty());
     let line = |(name, entry): (&String, &HostEntry)| {
@@ -190,8 +191,8 @@ fn lines(entries: &BTreeMap<String, HostEntry>) -> String {
     known.map(line).collect()
 }
 
-/// The remembered addresses; none if the file is missing or damaged, since names are looked up
-/// anyway.
+/// Loads the saved addresses. A missing file or a damaged line is ignored, because the names are
+/// looked up anyway.
 fn recall(memory: &Path) -> BTreeMap<String, HostEntry> {
     let text = fs::read_to_string(memory).unwrap_or_default();
     let entry = |line: &str| {
@@ -210,10 +211,10 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(60);
 
     #[test]
-    fn a_name_is_found_and_one_that_does_not_exist_says_so() {
+    fn a_name_resolves_and_an_unknown_name_reports_an_error() {
         let names = HostNames::default();
         assert_eq!(names.known("localhost"), HostAddresses::default());
-        // RFC 2606 reserves the second one.
+        // The `.invalid` domain never resolves (RFC 2606).
         names.wait(&["localhost", "no-such-host.invalid"], LIMIT);
         let found = names.known("localhost").addresses;
         assert!(!found.is_empty() && found.iter().all(IpAddr::is_loopback), "{found:?}");
@@ -221,10 +222,11 @@ mod tests {
         assert!(unknown.asked && unknown.error.is_some() && unknown.addresses.is_empty());
     }
 
-    /// A write to a named pipe that nobody reads hangs like a write to a frozen disk.
+    /// Uses a named pipe without a reader, because writing to it hangs like writing to a frozen
+    /// disk.
     #[cfg(target_os = "linux")]
     #[test]
-    fn names_are_known_while_the_disk_that_remembers_them_hangs() {
+    fn addresses_can_be_read_while_saving_them_hangs() {
         use rustix::fs::{CWD, Mode, mkfifoat};
         let directory = tempfile::tempdir().expect("a temporary directory");
         let pipe = directory.path().join("names.new");
@@ -245,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_name_led_to_stays_in_use_while_name_servers_are_silent_and_after_a_restart() {
+    fn known_addresses_survive_failed_lookups_and_a_restart() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let memory = directory.path().join("names");
         let two = vec![IpAddr::from([10, 0, 0, 1]), "fd00::1".parse().expect("an address")];

@@ -1,5 +1,5 @@
-//! TLS 1.3 between the data paths of two nodes: both show a certificate of the cluster's own
-//! authority, and each checks that the other is the node it means to talk to.
+//! Mutual TLS 1.3 for the streams between two nodes. Both nodes present a certificate issued by the
+//! cluster's own CA (certificate authority), and each checks that the other is the expected node.
 
 mod change;
 
@@ -29,16 +29,17 @@ use crate::network::{
     redacted::Redacted,
 };
 
-/// Why two nodes do not trust each other.
+/// The reason why a secure connection between two nodes failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TlsError {
-    /// Past its end, or before its beginning.
+    /// A certificate has expired or is not valid yet.
     #[error(
         "the certificate of {whose} is not valid now (valid until {until}): set the clock, or \
-         make new certificates with `havre cluster renew`"
+         issue new certificates with `havre cluster renew`"
     )]
     Expired {
-        /// The peer, or this node if the peer refused its certificate.
+        /// The owner of the certificate. This is normally the peer. If the peer rejected this
+        /// node's certificate, it is this node.
         whose: String,
         until: String,
     },
@@ -47,16 +48,16 @@ pub enum TlsError {
          that belongs to this cluster"
     )]
     NotThisCluster {
-        /// The peer's name, or words for an unknown machine that connects.
+        /// The peer's name, or a description of the client if it is unknown.
         whose: String,
     },
-    /// The other side does not know this node's authority.
+    /// The peer does not trust the CA that issued this node's certificate.
     #[error(
         "{whose} does not accept this node's certificate: run `havre cluster join` on both nodes \
          with bundles that were made together"
     )]
     NotAccepted {
-        /// The peer's name, or words for an unknown machine that connects.
+        /// The peer's name, or a description of the client if it is unknown.
         whose: String,
     },
     #[error(
@@ -64,29 +65,29 @@ pub enum TlsError {
          cluster.xml"
     )]
     WrongNode {
-        /// Its name in `cluster.xml`.
+        /// The name of the expected node in `cluster.xml`.
         expected: String,
     },
-    #[error("a member answers that is not in cluster.xml: install the same cluster.xml everywhere")]
+    #[error("the peer is not listed in cluster.xml: install the same cluster.xml everywhere")]
     UnknownNode,
     #[error("the certificate or key installed here is damaged ({0}): repeat `havre cluster join`")]
     Damaged(String),
-    /// The connection broke, or the other side does not speak TLS.
+    /// The connection broke, or the peer does not use TLS.
     #[error("secure connection failed: {0}")]
     Connection(String),
 }
 
-/// The certificates and checks with which one node protects its streams to the others.
+/// The TLS configuration with which one node protects its streams to the other nodes.
 #[derive(Debug, Clone)]
 pub struct StreamSecurity {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
     nodes: Vec<String>,
     present: Arc<Credentials>,
-    homes: Vec<IpAddr>,
+    member_addresses: Vec<IpAddr>,
 }
 
-/// A member's certificate and key, with the authority that issued them.
+/// A member's certificate and private key, and the CA that issued the certificate.
 #[derive(Debug)]
 struct Credentials {
     authority: CertificateDer<'static>,
@@ -96,7 +97,7 @@ struct Credentials {
 }
 
 impl Credentials {
-    /// Reads PEM texts; `own` names the member in errors.
+    /// Parses the PEM texts. `own` is the member's name, for error messages.
     fn read(
         authority: &str,
         certificate: &str,
@@ -105,17 +106,17 @@ impl Credentials {
     ) -> Result<Self, TlsError> {
         let damaged = |what: &str| TlsError::Damaged(format!("{what} of {own}"));
         let authority = CertificateDer::from_pem_slice(authority.as_bytes())
-            .map_err(|_| damaged("authority"))?;
+            .map_err(|_| damaged("CA certificate"))?;
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes())
             .map_err(|_| damaged("certificate"))?;
         let key = PrivateKeyDer::from_pem_slice(private_key.expose().as_bytes())
             .map_err(|_| damaged("private key"))?;
         let mut roots = RootCertStore::empty();
-        roots.add(authority.clone()).map_err(|_| damaged("authority"))?;
+        roots.add(authority.clone()).map_err(|_| damaged("CA certificate"))?;
         Ok(Self { authority, roots: Arc::new(roots), certificate, key })
     }
 
-    fn judge_of_servers(
+    fn server_verifier(
         &self,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
@@ -123,7 +124,7 @@ impl Credentials {
         WebPkiServerVerifier::builder_with_provider(roots, provider).build().map_err(damaged)
     }
 
-    fn judge_of_clients(
+    fn client_verifier(
         &self,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
@@ -148,11 +149,11 @@ fn damaged(error: impl std::fmt::Display) -> TlsError {
 }
 
 impl StreamSecurity {
-    /// Makes it from PEM texts. `nodes` are the names of the cluster, in the order of their ids;
-    /// `own` is this node's.
+    /// Builds the configuration from PEM texts. `nodes` lists the names of the cluster's nodes,
+    /// indexed by node id. `own` is the name of this node.
     ///
     /// # Errors
-    /// The texts are damaged.
+    /// A certificate or the key is damaged.
     pub fn new(
         authority: &str,
         certificate: &str,
@@ -163,23 +164,23 @@ impl StreamSecurity {
         let present = Credentials::read(authority, certificate, private_key, own)?;
         let provider = Arc::new(provider());
         let mut client = tls13(ClientConfig::builder_with_provider(Arc::clone(&provider)))?
-            .with_webpki_verifier(present.judge_of_servers(&provider)?)
+            .with_webpki_verifier(present.server_verifier(&provider)?)
             .with_client_auth_cert(vec![present.certificate.clone()], present.key.clone_key())
             .map_err(damaged)?;
         let server = tls13(ServerConfig::builder_with_provider(Arc::clone(&provider)))?
-            .with_client_cert_verifier(present.judge_of_clients(&provider)?)
+            .with_client_cert_verifier(present.client_verifier(&provider)?)
             .with_single_cert(vec![present.certificate.clone()], present.key.clone_key())
             .map_err(damaged)?;
         client.alpn_protocols = vec![change::knows(&present.authority)];
         let (client, server, present) = (Arc::new(client), Arc::new(server), Arc::new(present));
-        Ok(Self { client, server, nodes, present, homes: Vec::new() })
+        Ok(Self { client, server, nodes, present, member_addresses: Vec::new() })
     }
 
-    /// The same member while certificates are changed: it uses the `earlier` ones with members that
-    /// do not have new ones yet.
+    /// Returns the configuration for use during a key change. It uses the `earlier` certificates
+    /// with members that do not have new certificates yet.
     ///
     /// # Errors
-    /// The earlier texts are damaged.
+    /// An earlier certificate or the earlier key is damaged.
     pub fn changed(self, earlier: &EarlierKeys, change: Arc<KeyChange>) -> Result<Self, TlsError> {
         let EarlierKeys { authority, certificate, private_key, .. } = earlier;
         let before = Credentials::read(authority, certificate, private_key, "this node")?;
@@ -190,13 +191,13 @@ impl StreamSecurity {
             change: Arc::clone(&change),
         });
         let servers = PresentOrEarlier {
-            present: present.judge_of_servers(&provider)?,
-            earlier: before.judge_of_servers(&provider)?,
+            present: present.server_verifier(&provider)?,
+            earlier: before.server_verifier(&provider)?,
             change: Arc::clone(&change),
         };
         let verifiers = PresentOrEarlier {
-            present: present.judge_of_clients(&provider)?,
-            earlier: before.judge_of_clients(&provider)?,
+            present: present.client_verifier(&provider)?,
+            earlier: before.client_verifier(&provider)?,
             change,
         };
         let hints = [present.roots.subjects(), before.roots.subjects()].concat();
@@ -208,60 +209,67 @@ impl StreamSecurity {
         let mut server = tls13(ServerConfig::builder_with_provider(provider))?
             .with_client_cert_verifier(Arc::new(ClientVerifier { verifiers, hints }))
             .with_cert_resolver(shown);
-        // No sessions are resumed: that would skip the check of a certificate that may be invalid
-        // by now.
+        // Disable session resumption. A resumed session skips the certificate check, although the
+        // certificate may have become invalid in the meantime.
         client.resumption = rustls::client::Resumption::disabled();
         server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         Ok(Self { client: Arc::new(client), server: Arc::new(server), ..self })
     }
 
-    /// Sets the configured addresses of the members, from which their connections are expected.
+    /// Sets the members' configured addresses. Members are expected to connect from these
+    /// addresses.
     #[must_use]
-    pub fn at(self, homes: Vec<IpAddr>) -> Self {
-        Self { homes: homes.iter().map(IpAddr::to_canonical).collect(), ..self }
+    pub fn at(self, member_addresses: Vec<IpAddr>) -> Self {
+        Self {
+            member_addresses: member_addresses.iter().map(IpAddr::to_canonical).collect(),
+            ..self
+        }
     }
 
-    /// The configured addresses of the members, as far as `cluster.xml` has addresses and not
-    /// names.
-    pub fn homes(&self) -> &[IpAddr] {
-        &self.homes
+    /// Returns the members' IP addresses from `cluster.xml`. Members that are configured by host
+    /// name are not included.
+    pub fn member_addresses(&self) -> &[IpAddr] {
+        &self.member_addresses
     }
 
-    /// For connecting: presents this node's certificate.
+    /// Returns the client configuration, which presents this node's certificate.
     pub fn client(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.client)
     }
 
-    /// For accepting connections: presents this node's certificate and demands the peer's.
+    /// Returns the server configuration, which presents this node's certificate and requires the
+    /// client's certificate.
     ///
-    /// Whoever uses this directly must check the peer's name: see [`server_name`].
+    /// A caller that uses this configuration directly must check the peer's name. See
+    /// [`server_name`].
     pub fn server(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.server)
     }
 
-    /// The name that the certificate of a node must carry.
+    /// Returns the name that the certificate of `node` must contain.
     pub fn name_of(&self, node: NodeId) -> Option<ServerName<'static>> {
         server_name(self.nodes.get(usize::from(node.0))?)
     }
 
-    /// The name of a node, for people.
+    /// Returns the name of `node` for use in messages.
     pub fn name_in_words(&self, node: NodeId) -> &str {
         self.nodes.get(usize::from(node.0)).map_or("?", String::as_str)
     }
 
-    /// The date on which this node's own certificate ends.
+    /// Returns the date on which this node's certificate expires.
     pub fn own_end(&self) -> String {
         end_of(&self.present.certificate)
     }
 
-    /// Seconds from `now_s` (seconds since 1970) to the end of this node's own certificate.
+    /// Returns the number of seconds until this node's certificate expires. `now_s` is the current
+    /// time in seconds since 1970.
     pub fn own_rest(&self, now_s: i64) -> Option<i64> {
         let (_, certificate) = X509Certificate::from_der(&self.present.certificate).ok()?;
         Some(certificate.validity().not_after.timestamp() - now_s)
     }
 
-    /// Connects to `peer` over an open stream.
+    /// Performs the client handshake with `peer` on an open stream.
     ///
     /// # Errors
     /// The other side is not `peer`, or the connection broke.
@@ -279,10 +287,10 @@ impl StreamSecurity {
         connected.map_err(|error| explain(&error, expected))
     }
 
-    /// Accepts a member over an open stream; says which one it is.
+    /// Performs the server handshake on an open stream, and returns which member the client is.
     ///
     /// # Errors
-    /// The other side is not a member, or the connection broke.
+    /// The client is not a member, or the connection broke.
     pub async fn accept<S>(&self, stream: S) -> Result<(NodeId, server::TlsStream<S>), TlsError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -291,10 +299,10 @@ impl StreamSecurity {
         self.finish(begun).await
     }
 
-    /// Waits for the first message of the other side's handshake.
+    /// Waits for the client's first handshake message.
     ///
     /// # Errors
-    /// The other side does not speak TLS, or the connection broke.
+    /// The client does not use TLS, or the connection broke.
     pub async fn begin<S>(&self, stream: S) -> Result<StartHandshake<S>, TlsError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -303,10 +311,10 @@ impl StreamSecurity {
         begun.map_err(|error| explain(&error, "the connecting machine"))
     }
 
-    /// Completes a handshake; says which member the other side is.
+    /// Completes a server handshake, and returns which member the client is.
     ///
     /// # Errors
-    /// The other side is not a member, or the connection broke.
+    /// The client is not a member, or the connection broke.
     pub async fn finish<S>(
         &self,
         begun: StartHandshake<S>,
@@ -330,12 +338,12 @@ impl StreamSecurity {
     }
 }
 
-/// The name that certificates carry for the node of that name.
+/// Returns the name that certificates contain for the node named `node`.
 pub fn server_name(node: &str) -> Option<ServerName<'static>> {
     ServerName::try_from(host_name(node)).ok()
 }
 
-/// What a failed handshake means, in words that lead to the remedy. `whose` is the other side.
+/// Converts a handshake failure into an error that suggests a remedy. `whose` names the peer.
 pub fn explain(error: &std::io::Error, whose: &str) -> TlsError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<RustlsError>());
     match inner {
@@ -344,7 +352,7 @@ pub fn explain(error: &std::io::Error, whose: &str) -> TlsError {
     }
 }
 
-/// What an error of rustls means. `whose` is the other side.
+/// Converts a rustls error into an error that suggests a remedy. `whose` names the peer.
 pub fn explain_tls(error: &RustlsError, whose: &str) -> TlsError {
     use rustls::AlertDescription as Alert;
     let whose = whose.to_owned();
@@ -364,7 +372,7 @@ pub fn explain_tls(error: &RustlsError, whose: &str) -> TlsError {
         RustlsError::NoCertificatesPresented => TlsError::NotThisCluster { whose },
         RustlsError::AlertReceived(Alert::CertificateExpired) => {
             let until = "see `havre cluster state` here".to_owned();
-            TlsError::Expired { whose: format!("this node, says {whose},"), until }
+            TlsError::Expired { whose: format!("this node, according to {whose},"), until }
         }
         RustlsError::AlertReceived(
             Alert::UnknownCA
@@ -395,7 +403,8 @@ fn end_of(certificate: &CertificateDer<'_>) -> String {
     )
 }
 
-/// The ciphers on offer: AES with 128-bit keys first, because the others cost a quarter more time.
+/// Returns the crypto provider. AES-128 is preferred, because the other ciphers take a quarter more
+/// time.
 fn provider() -> CryptoProvider {
     let mut provider = rustls::crypto::ring::default_provider();
     let first = CipherSuite::TLS13_AES_128_GCM_SHA256;

@@ -1,9 +1,11 @@
-//! Datagrams over the system's UDP sockets: one or two sockets per network, bound to the node's
-//! addresses on it, and one for the witness.
+//! Sends and receives datagrams over UDP. Each network has one or two sockets (one for each IP
+//! family), which are bound to the node's addresses on that network. A further socket is used for
+//! the witness.
 //!
-//! A network whose address does not exist yet (card down at boot, a name that nobody knows yet) is
-//! tried again every second; the node works with the others meanwhile. Names in `cluster.xml` are
-//! looked up again as long as their member is silent ([`lans`]).
+//! A network's local address may not exist yet, for example because the interface is down at boot
+//! or the name does not resolve yet. Such a network is retried every second, and the node uses its
+//! other networks meanwhile. While a member sends no heartbeats, its name in `cluster.xml` is
+//! resolved again periodically ([`lans`]).
 
 mod choice;
 mod lans;
@@ -36,21 +38,23 @@ use crate::{
     node::net::{DATAGRAM_BYTES_MAX, Datagram, Net, OwnAddresses, Peers},
 };
 
-/// Time between two attempts to open a network's socket.
+/// The interval between attempts to open a network's socket.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
-/// Time between two checks of the addresses to which names resolve.
-const LOOK_PERIOD: Duration = Duration::from_secs(5);
-/// Longest time for which the start waits for names.
+/// The interval between checks of whether the host names resolve to new addresses.
+const POLL_PERIOD: Duration = Duration::from_secs(5);
+/// The longest wait for name resolution at startup.
 const NAMES_LIMIT: Duration = Duration::from_secs(1);
-/// The same if an earlier daemon has left addresses for all names: a silent name server must not
-/// delay the first heartbeats after a restart.
+/// The longest wait for name resolution at startup if an earlier daemon saved addresses for all
+/// names. It is short, so that an unresponsive name server does not delay the first heartbeats
+/// after a restart.
 const REMEMBERED_LIMIT: Duration = Duration::from_millis(50);
-/// How long a problem must last before it is reported: at boot, many end by themselves.
+/// How long a problem must last before it is reported. Many problems at boot resolve themselves.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
-/// Errors of one socket skipped per call, so that a failing one cannot hold the loop.
+/// One attempt to receive skips at most this many socket errors, so that a failing socket cannot
+/// stall the event loop.
 const SOCKET_ERRORS_MAX: usize = 16;
 
-/// Why a node cannot use its networks.
+/// The reason why a node cannot use one of its networks.
 #[derive(Debug, Error)]
 pub enum UdpError {
     #[error(
@@ -75,40 +79,41 @@ pub enum UdpError {
     },
 }
 
-/// One local address of one network.
+/// The socket for one local address of one network.
 struct NetworkSocket {
     id: LinkId,
-    /// Where it is to listen; `None`: there is no such address at present.
+    /// The address to bind to, or `None` if there currently is no such address.
     local: Cell<Option<SocketAddr>>,
     socket: RefCell<Option<Socket>>,
-    /// Buffer for the datagram that is being received: allocating one each time would cost more
-    /// than reading the datagram.
+    /// The receive buffer. It is reused because allocating one would cost more than reading the
+    /// datagram.
     room: RefCell<Vec<u8>>,
 }
 
-/// One socket, held twice.
+/// Two handles to the same socket.
 struct Socket {
-    /// Where it was to listen.
+    /// The address to which the socket was asked to bind.
     local: SocketAddr,
-    /// Wakes the node when something arrives.
+    /// The tokio handle, which wakes the node when a datagram arrives.
     waking: UdpSocket,
-    /// Sends, and takes what has arrived, by plain system calls. Tokio's own methods do nothing
-    /// until its event loop has seen that the socket is ready, and a node that was starved of
-    /// processor time cannot wait for that.
+    /// The handle that sends and receives with plain system calls. Tokio's methods do nothing until
+    /// tokio's event loop has seen that the socket is ready. After a node was starved of CPU time,
+    /// it must read its waiting datagrams without that delay.
     direct: std::net::UdpSocket,
 }
 
-/// Called once for each problem that an administrator must repair.
+/// A function that is called once for each problem that an administrator must fix.
 type ProblemCallback = Box<dyn Fn(&str)>;
 
-/// The networks of a node.
+/// The UDP sockets of all networks of a node.
 pub struct UdpNet {
     links: Vec<NetworkSocket>,
     lans: Option<LocalNetworks>,
     look_at: Cell<Instant>,
-    /// The network asked first next time, so that a busy one cannot starve the others.
+    /// The index of the socket to poll first. It rotates, so that a busy network cannot starve the
+    /// other networks.
     first: Cell<usize>,
-    /// The present problems: since when, and whether each was reported.
+    /// The current problems, each with its start time and whether it has been reported.
     problems: RefCell<BTreeMap<String, (Instant, bool)>>,
     tell: Option<ProblemCallback>,
     own: RefCell<OwnAddresses>,
@@ -121,10 +126,10 @@ impl fmt::Debug for UdpNet {
 }
 
 impl UdpNet {
-    /// Opens the networks on which `node` is. Must be called inside a tokio runtime.
+    /// Opens the networks to which `node` belongs. Must be called inside a tokio runtime.
     ///
-    /// A network that cannot be opened is reported and tried again: a port in use or a missing
-    /// address must not keep the node from starting.
+    /// If a network cannot be opened, it is reported and retried, because a port in use or a
+    /// missing address must not prevent the node from starting.
     pub fn open(config: &ClusterConfig, node: NodeId, names: &HostNames) -> Self {
         let lans = LocalNetworks::new(config, node, names.clone());
         let is_remembered = |name: &&str| !names.known(name).addresses.is_empty();
@@ -145,48 +150,48 @@ impl UdpNet {
         Self { links, lans, look_at, first, problems, tell: None, own }
     }
 
-    /// Sets what is called with each problem that lasts longer than a moment.
+    /// Sets the function that is called for each problem that persists.
     #[must_use]
     pub fn telling(mut self, tell: impl Fn(&str) + 'static) -> Self {
         self.tell = Some(Box::new(tell));
         self
     }
 
-    /// The addresses of the other members; the table stays up to date.
+    /// Returns the shared table of the other members' addresses, which is kept up to date.
     pub fn peers(&self) -> Peers {
         self.lans.as_ref().map(|lans| lans.peers().clone()).unwrap_or_default()
     }
 
-    /// As [`listen`](Self::listen), on every address of this machine.
+    /// Like [`listen`](Self::listen), on all addresses of this machine.
     ///
     /// # Errors
-    /// The system refuses the socket.
+    /// The operating system refuses to open the socket.
     pub fn listen_everywhere(port: u16) -> Result<Self, UdpError> {
         Self::listen(SocketAddr::new(everywhere(), port))
     }
 
-    /// Opens one socket on which any sender is heard, as the witness does. An address that no
-    /// network card has yet is waited for, and so is a port that another program has.
+    /// Opens a single socket that receives from any sender. The witness uses this. If no network
+    /// interface has the address yet, or if the port is in use, binding is retried later.
     ///
     /// # Errors
-    /// The system refuses the socket.
+    /// The operating system refuses to open the socket.
     pub fn listen(local: SocketAddr) -> Result<Self, UdpError> {
         let net = Self::with(vec![NetworkSocket::new(LinkId::WITNESS, Some(local))], None);
         match net.look() {
             Some(error @ UdpError::InUse(_)) => warn!("{error}"),
             Some(error) => return Err(error),
             None if net.all_open() => {}
-            None => warn!(address = %local, "no network card has this address yet"),
+            None => warn!(address = %local, "no network interface has this address yet"),
         }
         Ok(net)
     }
 
-    /// The address of the first network's socket.
+    /// Returns the address of the first network's socket.
     pub fn local_address(&self) -> Option<SocketAddr> {
         self.links.first()?.socket.borrow().as_ref()?.direct.local_addr().ok()
     }
 
-    /// Checks names and tries to open closed sockets again, when the time for it has come.
+    /// Checks the names and retries the closed sockets, if the next check is due.
     fn look_again(&self) {
         let now = Instant::now();
         if now < self.look_at.get() {
@@ -196,12 +201,12 @@ impl UdpNet {
         if named || !self.all_open() {
             self.look();
         }
-        let period = if self.all_open() { LOOK_PERIOD } else { RETRY_PERIOD };
+        let period = if self.all_open() { POLL_PERIOD } else { RETRY_PERIOD };
         self.look_at.set(now + period);
     }
 
-    /// Checks names and opens sockets once. Returns why a socket cannot be opened, unless its
-    /// address is merely missing.
+    /// Checks the names and tries once to open each closed socket. Returns the error of a socket
+    /// that cannot be opened. A missing local address does not count as an error.
     fn look(&self) -> Option<UdpError> {
         let mut problems = Vec::new();
         if let Some(lans) = &self.lans {
@@ -213,7 +218,8 @@ impl UdpNet {
                 link.local.set(local);
             }
         }
-        // Close first: another network may need an address that one of them gives up.
+        // Close outdated sockets first, because another network may need the address of such a
+        // socket.
         self.links.iter().for_each(NetworkSocket::close_if_elsewhere);
         let mut failed = None;
         for link in &self.links {
@@ -233,20 +239,21 @@ impl UdpNet {
     fn missing(&self, link: LinkId, local: SocketAddr) -> Option<String> {
         let network = self.lans.as_ref()?.name_of(link);
         Some(format!(
-            "network {network}: no network card of this node has the address {}: set it (`ip \
-             address` shows those that are set), or correct cluster.xml",
+            "network {network}: no network interface of this node has the address {}: add that \
+             address to an interface (`ip address` shows the current addresses), or correct \
+             cluster.xml",
             local.ip()
         ))
     }
 
-    /// Replaces the list of present problems, and reports each that lasts, once.
+    /// Replaces the list of current problems. Each problem that persists is reported once.
     fn note(&self, now: Instant, present: Vec<String>) {
         let mut known = self.problems.borrow_mut();
         known.retain(|text, _| present.contains(text));
         for text in present {
-            let (since, told) = known.entry(text.clone()).or_insert((now, false));
-            if !*told && now >= *since + WAIT_LIMIT {
-                *told = true;
+            let (since, is_reported) = known.entry(text.clone()).or_insert((now, false));
+            if !*is_reported && now >= *since + WAIT_LIMIT {
+                *is_reported = true;
                 if let Some(tell) = &self.tell {
                     tell(&text);
                 }
@@ -275,7 +282,7 @@ impl UdpNet {
 impl Net for UdpNet {
     fn send(&self, link: LinkId, to: SocketAddr, bytes: &[u8]) {
         for link in self.links.iter().filter(|known| known.id == link) {
-            // Each family has a socket of its own.
+            // Each IP family has its own socket.
             if let Some(socket) = link.socket.borrow().as_ref()
                 && link.local.get().is_some_and(|local| local.is_ipv4() == to.is_ipv4())
                 && let Err(error) = socket.direct.send_to(bytes, to)
@@ -315,7 +322,7 @@ impl NetworkSocket {
         Self { id, local: Cell::new(local), socket: RefCell::default(), room: RefCell::default() }
     }
 
-    /// Where it listens.
+    /// Returns the address to which the socket is bound, or `None` if it is closed.
     fn open_at(&self) -> Option<SocketAddr> {
         self.socket.borrow().as_ref().map(|socket| socket.local)
     }
@@ -326,7 +333,8 @@ impl NetworkSocket {
         }
     }
 
-    /// Opens what is not open; the address, if no network card has it.
+    /// Opens the socket if it is closed. Returns the local address if the socket stays closed
+    /// because no network interface has that address.
     fn reopen(&self) -> Result<Option<SocketAddr>, UdpError> {
         let Some(local) = self.local.get().filter(|_| self.open_at().is_none()) else {
             return Ok(None);
@@ -349,7 +357,7 @@ impl NetworkSocket {
                     let bytes = buffer.filled().to_vec();
                     return Poll::Ready(Datagram { link: self.id, from, bytes });
                 }
-                // An error report about an earlier datagram: the next call reads on.
+                // The error concerns an earlier datagram, so try to read again.
                 Poll::Ready(Err(error)) => debug!(link = %self.id, %error, "receive failed"),
                 Poll::Pending => return Poll::Pending,
             }
@@ -366,7 +374,7 @@ impl NetworkSocket {
     }
 }
 
-/// Opens a socket; `None` if no network card has the address at present.
+/// Opens a socket. Returns `None` if no network interface currently has the address.
 fn bind(local: SocketAddr) -> Result<Option<Socket>, UdpError> {
     let opened = plain(local).and_then(|direct| {
         direct.set_nonblocking(true)?;
@@ -381,7 +389,7 @@ fn bind(local: SocketAddr) -> Result<Option<Socket>, UdpError> {
     }
 }
 
-/// Binds a socket. On the unspecified address of IPv6 it takes datagrams of IPv4, too.
+/// Binds a socket. A socket on the unspecified IPv6 address also receives IPv4 datagrams.
 fn plain(local: SocketAddr) -> io::Result<std::net::UdpSocket> {
     let socket = Socket2::new(Domain::for_address(local), Type::DGRAM, None)?;
     if local.is_ipv6() && local.ip().is_unspecified() {
@@ -391,38 +399,39 @@ fn plain(local: SocketAddr) -> io::Result<std::net::UdpSocket> {
     Ok(socket.into())
 }
 
-/// Whether a network card has an address.
+/// Returns whether a network interface of this machine has the address.
 fn machine_has(addr: IpAddr) -> bool {
     std::net::UdpSocket::bind((addr, 0)).is_ok()
 }
 
-/// The address from which this machine reaches another one; nothing is sent.
+/// Returns the source address that this machine would use to reach `member`. No packet is sent.
 fn towards(member: IpAddr) -> Option<IpAddr> {
     let any = match member {
         IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
     let socket = std::net::UdpSocket::bind((any, 0)).ok()?;
-    // Any port will do.
+    // The port does not matter.
     socket.connect((member, 9)).ok()?;
     socket.local_addr().ok().map(|local| local.ip()).filter(|own| !own.is_loopback())
 }
 
-/// Every address of this machine, of both families if the kernel has both.
+/// Returns the wildcard address, which covers both IP families if the kernel supports both.
 pub fn everywhere() -> IpAddr {
     let any = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
     if machine_has(any) { any } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
-/// An address written as such, with or without brackets.
+/// Parses an IP address, with or without brackets. Returns `None` for a host name.
 pub fn literal(text: &str) -> Option<IpAddr> {
     text.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }
 
-/// The addresses of a member as an administrator may want to see them. Waits for name servers.
+/// Resolves a member's name or address, for display to an administrator. Blocks until the name
+/// servers reply.
 ///
 /// # Errors
-/// It has none.
+/// The name does not resolve.
 pub fn resolve(name: &str, port: u16) -> Result<Vec<SocketAddr>, UdpError> {
     let found = match literal(name) {
         Some(address) => vec![address],

@@ -1,9 +1,10 @@
-//! Connections that have not completed their TLS handshake, here called visitors: how many there
-//! may be, and which one is closed when a further one comes.
+//! Limits the number of unauthenticated connections, and chooses which one to close when a limit is
+//! reached. A connection is unauthenticated until it has completed its TLS handshake.
 //!
-//! Anybody may connect and then say nothing. Such connections take places only from each other,
-//! never from a member of the cluster that connects from its configured address. A new connection
-//! is never refused: the oldest one is closed instead, silent ones first.
+//! Any client can connect and then send nothing. Such connections displace only each other. They
+//! never displace a member of the cluster that connects from its configured address. A new
+//! connection is never refused. Instead, the oldest connection that has sent nothing is closed. If
+//! all connections have begun their handshake, the oldest of them is closed.
 
 use std::{
     fmt::Display,
@@ -13,23 +14,25 @@ use std::{
 
 use havre_core::time::Instant;
 
-/// Most visitors from all addresses at which no member is expected.
+/// The maximum total number of unauthenticated connections from addresses that are not members'
+/// addresses.
 const OUTSIDERS_MAX: usize = 64;
-/// Most visitors from one address, or from one /64 network of IPv6.
+/// The maximum number of unauthenticated connections from one address or one IPv6 /64 network.
 const SAME_ORIGIN_MAX: usize = 32;
-/// Least time between two reports.
+/// The minimum interval between two reports.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
 /// A connection whose TLS handshake is not complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnverifiedConnection {
     pub from: IpAddr,
-    /// Whether the other side has begun its handshake.
+    /// Whether the client has begun its handshake.
     pub introduces_itself: bool,
 }
 
-/// Index of the visitor that must be closed so that one from `from` may come in; `None` if there is
-/// room. `present` is in the order of arrival; at the addresses `expected`, members are configured.
+/// Returns the index of the connection that must be closed to admit a new connection from `from`,
+/// or `None` if no limit is reached. `present` lists the connections in order of arrival.
+/// `expected` lists the configured addresses of the members.
 pub fn must_go(
     present: &[UnverifiedConnection],
     from: IpAddr,
@@ -37,13 +40,13 @@ pub fn must_go(
 ) -> Option<usize> {
     let is_expected = |from: IpAddr| expected.contains(&from.to_canonical());
     let origin = |from: IpAddr| if is_expected(from) { from.to_canonical() } else { network(from) };
-    let alike = |visitor: &UnverifiedConnection| origin(visitor.from) == origin(from);
-    let strange = |visitor: &UnverifiedConnection| !is_expected(visitor.from);
-    if present.iter().filter(|visitor| alike(visitor)).count() >= SAME_ORIGIN_MAX {
-        return first_to_go(present, alike);
+    let has_same_origin = |visitor: &UnverifiedConnection| origin(visitor.from) == origin(from);
+    let is_outsider = |visitor: &UnverifiedConnection| !is_expected(visitor.from);
+    if present.iter().filter(|visitor| has_same_origin(visitor)).count() >= SAME_ORIGIN_MAX {
+        return first_to_go(present, has_same_origin);
     }
-    let crowded = present.iter().filter(|visitor| strange(visitor)).count() >= OUTSIDERS_MAX;
-    if crowded && !is_expected(from) { first_to_go(present, strange) } else { None }
+    let crowded = present.iter().filter(|visitor| is_outsider(visitor)).count() >= OUTSIDERS_MAX;
+    if crowded && !is_expected(from) { first_to_go(present, is_outsider) } else { None }
 }
 
 fn first_to_go(
@@ -55,13 +58,14 @@ fn first_to_go(
     silent.or_else(|| all().next()).map(|(index, _)| index)
 }
 
-/// What counts as one origin: for IPv6 a whole /64 network, since its owner has every address in
-/// it.
+/// Returns the origin under which connections from `address` are counted. For IPv6 that is the
+/// whole /64 network, because its owner controls every address in it.
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
             let network = u128::from(address) >> 64 << 64;
-            // Link-local and loopback addresses have no network of their own.
+            // Link-local and loopback addresses are counted individually, because their /64 prefix
+            // does not identify an owner.
             let own = address.is_loopback() || address.is_unicast_link_local();
             if own { address.into() } else { Ipv6Addr::from(network).into() }
         }
@@ -69,7 +73,8 @@ pub fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Failed connections: counted, and reported at once and then once per minute.
+/// Counts failed connections. The first failure is reported immediately, and later failures at most
+/// once per minute.
 #[derive(Debug, Default)]
 pub struct FailedConnections {
     count: u64,
@@ -83,12 +88,12 @@ impl FailedConnections {
         self.latest = format!("{}: {why}", from.to_canonical());
     }
 
-    /// When there is something to tell next.
+    /// Returns the time at which the next report is due, or `None` if there is nothing to report.
     pub fn deadline(&self) -> Option<Instant> {
         (self.count > 0).then_some(self.not_before)
     }
 
-    /// How many there were and what the last one was, if that is due.
+    /// Returns a report with the number of failures and the latest failure, if a report is due.
     pub fn report(&mut self, now: Instant) -> Option<String> {
         self.deadline().filter(|at| now >= *at)?;
         self.not_before = now + REPORT_PERIOD;
@@ -96,7 +101,7 @@ impl FailedConnections {
         let latest = std::mem::take(&mut self.latest);
         Some(match count {
             1 => latest,
-            _ => format!("{count} connections, the last one of {latest}"),
+            _ => format!("{count} connections, the latest from {latest}"),
         })
     }
 }
@@ -114,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_takes_places_only_from_itself() {
+    fn one_address_displaces_only_its_own_connections() {
         let mut present = visitors("10.0.0.9", 1, false);
         present.extend(visitors("10.0.0.66", SAME_ORIGIN_MAX, false));
         assert_eq!(must_go(&present, ip("10.0.0.66"), &[]), Some(1));
@@ -123,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_says_something_stays_longer_than_whoever_is_silent() {
+    fn idle_connections_are_closed_before_those_in_a_handshake() {
         let mut present = visitors("10.0.0.66", 3, true);
         present.extend(visitors("10.0.0.66", SAME_ORIGIN_MAX - 3, false));
         assert_eq!(must_go(&present, ip("10.0.0.66"), &[]), Some(3));
@@ -132,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_of_strangers_takes_no_place_from_a_member() {
+    fn unauthenticated_clients_cannot_displace_a_member() {
         let member = ip("10.0.0.2");
         let mut present = visitors("10.0.0.2", 1, false);
         for number in 0..OUTSIDERS_MAX {
@@ -140,7 +145,11 @@ mod tests {
         }
         assert_eq!(must_go(&present, ip("10.2.0.1"), &[member]), Some(1));
         assert_eq!(must_go(&present, member, &[member]), None);
-        assert_eq!(must_go(&present, member, &[]), Some(0), "nobody said that it is one");
+        assert_eq!(
+            must_go(&present, member, &[]),
+            Some(0),
+            "an address that is not configured gets no priority"
+        );
     }
 
     #[test]
@@ -156,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_told_at_once_and_then_once_per_minute() {
+    fn refusals_are_reported_immediately_and_then_once_per_minute() {
         let mut refusals = FailedConnections::default();
         let start = Instant::from_millis(1_000);
         assert_eq!(refusals.report(start), None);
@@ -168,8 +177,8 @@ mod tests {
         }
         let later = start + REPORT_PERIOD;
         assert_eq!(refusals.deadline(), Some(later));
-        let told = refusals.report(later).expect("due");
-        assert!(told.starts_with("5000 connections, the last one of 10.0.0.66"), "{told}");
+        let summary = refusals.report(later).expect("due");
+        assert!(summary.starts_with("5000 connections, the latest from 10.0.0.66"), "{summary}");
         assert_eq!(refusals.deadline(), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Datagrams that must not leave before a record is durable.
+//! Holds back datagrams that must not be sent until a record has been written durably.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,14 @@ use havre_core::{
     wire::message::Message,
 };
 
-/// Failed records remembered, so that a datagram ordered after the failure is not sent either.
+/// The number of failed writes that are remembered. A datagram that depends on one of these writes
+/// is dropped, even if the datagram is submitted after the write failed.
 const FAILED_MAX: usize = 1024;
 
 /// A datagram to be sent.
 pub(super) type HeldDatagram = (NodeId, Route, Message);
 
-/// Datagrams held back, and the records they wait for.
+/// The datagrams that are held back, grouped by the write that they wait for.
 #[derive(Debug, Default)]
 pub(super) struct HeldDatagrams {
     waiting: BTreeMap<OpId, Vec<HeldDatagram>>,
@@ -22,12 +23,13 @@ pub(super) struct HeldDatagrams {
 }
 
 impl HeldDatagrams {
-    /// Notes that a record is being made durable.
+    /// Registers that the write `op` has started.
     pub(super) fn expect(&mut self, op: OpId) {
         self.waiting.entry(op).or_default();
     }
 
-    /// Returns the datagram if it may leave now; holds it or drops it otherwise.
+    /// Returns the datagram if it may be sent now. If the write `after` is still in progress, the
+    /// datagram is held. If that write failed, the datagram is dropped.
     pub(super) fn admit(
         &mut self,
         after: Option<OpId>,
@@ -46,7 +48,7 @@ impl HeldDatagrams {
         }
     }
 
-    /// Notes how a record ended; returns the datagrams that may now leave.
+    /// Records the result of a write, and returns the datagrams that may now be sent.
     pub(super) fn settle(&mut self, op: OpId, durable: bool) -> Vec<HeldDatagram> {
         let Some(queue) = self.waiting.remove(&op) else { return Vec::new() };
         if durable {
@@ -75,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_leaves_when_its_record_is_durable() {
+    fn a_datagram_is_sent_when_its_record_is_durable() {
         let mut held = HeldDatagrams::default();
         held.expect(OpId(1));
         assert_eq!(held.admit(Some(OpId(1)), send(1)), None);
@@ -85,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_whose_record_failed_never_leaves() {
+    fn a_datagram_whose_record_failed_is_never_sent() {
         let mut held = HeldDatagrams::default();
         held.expect(OpId(1));
         assert_eq!(held.admit(Some(OpId(1)), send(1)), None);

@@ -1,16 +1,17 @@
-//! Checks that this machine is the only one that acts as its node.
+//! Detects whether this machine is a clone of another node.
 //!
-//! A machine that lacks an address that `cluster.xml` gives its node sends probes to that address.
-//! If a daemon of the same node answers from there, this machine is a clone. It then withdraws: it
-//! stops its modules and sends nothing but notices, until it has the node's addresses.
+//! If this machine lacks an address that `cluster.xml` assigns to its node, it sends probes to that
+//! address. If a daemon with the same node identity replies from there, this machine is a clone.
+//! The clone then *withdraws*: it stops its modules and sends only notices (datagrams about the
+//! conflict) until it has the node's addresses.
 //!
 //! ```text
 //!   Unchecked --(has its addresses)--------------> Active <--(has its addresses)--+
 //!       |                                           ^  |                          |
-//!       +--(lacks one)--> Probing --(no answer)-----+  +--(told so)--> Withdrawn -+
-//!                            +--------------(told so)-------------------^
+//!       +--(lacks one)--> Probing --(no reply)------+  +--(a clone)--> Withdrawn -+
+//!                            +--------------(a clone)-------------------^
 //! ```
-//! Which run of *another* member is believed is the concern of the [`RunGate`].
+//! Clones of *other* members are handled by the [`RunGate`].
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -28,7 +29,7 @@ use super::Agent;
 use crate::{
     network::seal::{
         Rejected,
-        gate::{GateOutcome, MemberRun, NoticeSender, RunGate},
+        gate::{GateOutcome, MemberRun, NoticeChannel, RunGate},
         notice::{RivalAddresses, RunNotice},
     },
     node::{
@@ -37,16 +38,18 @@ use crate::{
     },
 };
 
-/// Time between two checks.
+/// The interval between checks.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
-/// Time between the first probes of a run, and their number. Messages wait for these probes.
+/// The interval between the probes at startup, and the number of those probes. Outgoing messages
+/// are held until these probes have finished.
 const FIRST_PROBE_PERIOD: Duration = Duration::from_millis(50);
 const FIRST_PROBES: u32 = 3;
-/// Datagrams that may wait for the first probes.
+/// The maximum number of datagrams that are held during the probes at startup.
 const WAITING_MAX: usize = 256;
-/// Least time between two commands that stop the modules of a clone.
+/// The minimum interval between two commands that stop a clone's modules.
 const STOP_PAUSE: Duration = Duration::from_millis(100);
-/// For this long after a node has preferred another machine's address, a machine answers no probes.
+/// Another node can report that a rival machine has the better address, and so is more likely to be
+/// the real node. After such a report, this machine does not reply to probes for this long.
 const DOUBT: Duration = Duration::from_secs(15);
 
 const RESTORED: &str = "this machine was restored from a snapshot of its memory, or copied while \
@@ -60,7 +63,7 @@ enum Standing {
     Withdrawn(RivalAddresses),
 }
 
-/// What a node knows about machines that claim to be the same member as it, or as another one.
+/// This node's knowledge of machines that claim its identity or the identity of another member.
 #[derive(Debug)]
 pub(super) struct IdentityCheck {
     gate: RunGate,
@@ -68,11 +71,11 @@ pub(super) struct IdentityCheck {
     standing: Standing,
     own: OwnAddresses,
     check_at: Instant,
-    /// Until then, no module is told again to stop.
+    /// No further stop command is sent to a module before this time.
     stop_at: Instant,
     doubted_until: Instant,
-    /// The member that has shown that this machine's memory was restored from a snapshot.
-    restored_says: Option<NodeId>,
+    /// The member whose notice showed that this machine's memory was restored from a snapshot.
+    restore_reported_by: Option<NodeId>,
 }
 
 impl IdentityCheck {
@@ -85,17 +88,19 @@ impl IdentityCheck {
             check_at: Instant::ZERO,
             stop_at: Instant::ZERO,
             doubted_until: Instant::ZERO,
-            restored_says: None,
+            restore_reported_by: None,
         }
     }
 
-    /// When the next notices are due. Checks that send nothing wait until the agent wakes anyway.
+    /// Returns the time at which the next notices are due. Returns `None` if the next check would
+    /// send nothing. Such a check can wait until the agent wakes for another reason.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let is_quiet = matches!(self.standing, Standing::Active) && self.own.missing.is_empty();
         (!is_quiet).then_some(self.check_at)
     }
 
-    /// Sends a sealed message, unless this machine is, or may turn out to be, a clone.
+    /// Sends a sealed message. The message is held while this machine probes, and dropped if this
+    /// machine is a clone.
     pub(super) fn send(&mut self, net: &impl Net, link: LinkId, to: SocketAddr, bytes: Vec<u8>) {
         match &mut self.standing {
             Standing::Unchecked | Standing::Active => net.send(link, to, &bytes),
@@ -107,16 +112,18 @@ impl IdentityCheck {
     }
 
     pub(super) fn problems(&self, now: Instant) -> Vec<String> {
-        let restored = self.restored_says.map(|_| format!("{RESTORED}: restart the daemon"));
+        let restored = self.restore_reported_by.map(|_| format!("{RESTORED}: restart the daemon"));
         self.gate.problems(now).chain(restored).collect()
     }
 
-    /// Fails if the daemon must end. The numbers of its heartbeats and questions have all been
-    /// used, so only a new daemon is believed again. The witness is not trusted to end a daemon.
+    /// Returns an error if the daemon must exit because its memory was restored from a snapshot.
+    /// The restored daemon would reuse the sequence numbers of its heartbeats and requests, so the
+    /// other members accept only a new daemon. A notice from the witness is not trusted enough to
+    /// cause an exit.
     pub(super) fn outcome(&self) -> anyhow::Result<()> {
-        match self.restored_says {
+        match self.restore_reported_by {
             Some(member) if member != NodeId::WITNESS => Err(anyhow::anyhow!(
-                "{RESTORED}: it ends, so that the service manager starts a new one"
+                "{RESTORED}: the daemon exits so that the service manager starts a new one"
             )),
             _ => Ok(()),
         }
@@ -129,7 +136,8 @@ where
     N: Net,
     O: Os,
 {
-    /// Returns the message of a datagram; `None` if there is nothing in it for the machine.
+    /// Passes a datagram through the gate. Returns its sender and message, or `None` if it contains
+    /// nothing for the state machine.
     pub(super) fn admit(
         &mut self,
         now: Instant,
@@ -158,7 +166,7 @@ where
                 }
             }
             GateOutcome::RolledBack { says } => {
-                self.identity.restored_says = Some(says);
+                self.identity.restore_reported_by = Some(says);
                 let text = self.identity.outcome().err();
                 self.fail(text.map_or_else(
                     || format!("{RESTORED}: restart the daemon"),
@@ -171,7 +179,8 @@ where
         Ok(None)
     }
 
-    /// Compares this machine's addresses with its node's and sends notices, if that is due.
+    /// If a check is due, compares this machine's addresses with the node's configured addresses
+    /// and sends any probes and notices.
     pub(super) fn check_identity(&mut self, now: Instant) {
         self.keep_stopped(now);
         if now < self.identity.check_at {
@@ -214,13 +223,14 @@ where
         }
     }
 
-    /// Tells a machine that has asked who has its address that it is a duplicate of this one.
+    /// Replies to a probe, telling the probing machine that it is a duplicate of this machine.
     fn probed(&mut self, now: Instant, probe: &Datagram, run: u64, addresses: RivalAddresses) {
         let identity = &mut self.identity;
-        // If each machine has one of the node's addresses, only the later run must withdraw.
-        let goes_first = identity.own.missing.is_empty() || self.sealer.run() < run;
+        // If each machine has some of the node's addresses, only the machine with the higher run
+        // number must withdraw.
+        let has_priority = identity.own.missing.is_empty() || self.sealer.run() < run;
         let is_withdrawn = matches!(identity.standing, Standing::Withdrawn(_));
-        if !goes_first || is_withdrawn || now < identity.doubted_until {
+        if !has_priority || is_withdrawn || now < identity.doubted_until {
             return;
         }
         let me = self.sealer.identity().node;
@@ -228,15 +238,17 @@ where
         let notice = RunNotice::Duplicate { addresses, is_outranked: true };
         identity.gate.answer(
             now,
-            NoticeSender { sealer: &self.sealer, net: &self.net },
+            NoticeChannel { sealer: &self.sealer, net: &self.net },
             probe,
             MemberRun { member: me, run },
             notice,
         );
     }
 
-    /// Another member believes another machine. This one withdraws only if both agree that the
-    /// other machine has the better address: a mistake of one member must not stop the real node.
+    /// Handles a notice from a member that accepts a rival machine as this node. This machine
+    /// withdraws only if two conditions hold: the member reports that the rival has the better
+    /// address, and this machine really lacks a configured address. One member's mistake therefore
+    /// cannot stop the real node.
     fn refused_as_duplicate(&mut self, now: Instant, addresses: RivalAddresses, is_proven: bool) {
         if is_proven {
             self.identity.doubted_until = now + DOUBT;
@@ -252,7 +264,7 @@ where
         self.note_being_duplicate(now, addresses, "The cluster ignores this machine");
     }
 
-    /// Reports that this machine has withdrawn, here and to the other members.
+    /// Reports, locally and to the other members, that this machine has withdrawn.
     fn stay_withdrawn(&mut self, now: Instant, addresses: RivalAddresses) {
         self.note_being_duplicate(now, addresses, "This machine keeps its modules stopped");
         self.log_duplicates();
@@ -260,7 +272,8 @@ where
         for member in self.peers.nodes().into_iter().filter(|member| *member != me) {
             let datagrams = self.sealer.seal_notice(member, self.sealer.run(), notice);
             for (link, to) in self.peers.along(member, Route::All) {
-                // A network on which this machine has no address has no socket either.
+                // Also send from the probe socket. A network has no socket of its own if this
+                // machine lacks an address on it.
                 for (link, bytes) in datagrams.iter().flat_map(|d| [(link, d), (PROBE_LINK, d)]) {
                     self.net.send(link, to, bytes);
                 }
@@ -268,7 +281,7 @@ where
         }
     }
 
-    /// Stops the modules of a machine that has withdrawn, also those that start later.
+    /// If this machine has withdrawn, stops its modules, including modules that start later.
     fn keep_stopped(&mut self, now: Instant) {
         let is_withdrawn = matches!(self.identity.standing, Standing::Withdrawn(_));
         if !is_withdrawn || now < self.identity.stop_at {
@@ -288,10 +301,10 @@ where
         let me = self.sealer.identity().node;
         let (name, RivalAddresses { holder, duplicate }) = (self.peers.name_of(me), addresses);
         let text = format!(
-            "two machines claim to be {name}: {holder} and this one, {duplicate}. {effect}. If it \
-             is a clone or a restored copy, switch it off or disconnect it; if it is to replace \
-             {name}, switch the other one off, give this one {name}'s address and restart its \
-             daemon"
+            "two machines claim to be {name}: {holder} and this one, {duplicate}. {effect}. If \
+             this machine is a clone or a restored copy, switch it off or disconnect it. If \
+             this machine should replace {name}, switch off the machine at {holder}, give \
+             {name}'s address to this machine and restart the daemon here"
         );
         self.identity.gate.note_conflict(now, (me, duplicate), text);
     }

@@ -1,5 +1,5 @@
-//! The inbox of an agent: commands, and news of data paths, packet filters and checkers. Only
-//! datagrams reach the agent another way.
+//! The inbox of the agent (the node's event loop). It carries commands. It also carries events from
+//! data paths, packet filters and checkers. Only datagrams reach the agent by another route.
 
 use havre_core::{
     effect::{Answer, Command, VolumeEvent},
@@ -11,7 +11,7 @@ use havre_core::{
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The agent has ended: the daemon is stopping.
+/// The agent has exited because the daemon is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the daemon is stopping")]
 pub struct AgentGone;
@@ -25,74 +25,77 @@ pub(super) enum InboxMessage {
     Stop,
 }
 
-/// The sending end of an agent's inbox. Cheap to clone; usable from any thread.
+/// The sending end of an agent's inbox. It is cheap to clone and can be used from any thread.
 ///
-/// The queue has no bound of its own: questions are bounded by the connections of the API, news
-/// by the data paths, which send progress at most once per second.
+/// The queue itself is unbounded. The number of commands is limited by the API's connections, and
+/// the data paths send progress events at most once per second.
 #[derive(Debug, Clone)]
 pub struct Inbox {
     sender: mpsc::UnboundedSender<InboxMessage>,
-    told: watch::Receiver<u64>,
+    event_count: watch::Receiver<u64>,
 }
 
-/// The agent's end of its inbox.
+/// The receiving end of the inbox, which the agent owns.
 #[derive(Debug)]
 pub struct InboxReceiver {
     receiver: mpsc::UnboundedReceiver<InboxMessage>,
-    told: watch::Sender<u64>,
+    event_count: watch::Sender<u64>,
 }
 
-/// Makes the two ends of an inbox.
+/// Creates the two ends of an inbox.
 pub fn inbox() -> (Inbox, InboxReceiver) {
     let (sender, receiver) = mpsc::unbounded_channel();
-    let (tells, told) = watch::channel(0);
-    (Inbox { sender, told }, InboxReceiver { receiver, told: tells })
+    let (count_sender, event_count) = watch::channel(0);
+    (Inbox { sender, event_count }, InboxReceiver { receiver, event_count: count_sender })
 }
 
 impl Inbox {
-    /// Asks the node something, and waits for its answer.
+    /// Sends a command to the node and waits for the reply.
     ///
     /// # Errors
-    /// The agent has ended, or ended before it answered.
+    /// The agent exited before it replied.
     pub async fn ask(&self, command: Command) -> Result<Answer, AgentGone> {
         let (answer, answered) = oneshot::channel();
         self.sender.send(InboxMessage::Ask { command, answer }).map_err(|_| AgentGone)?;
         answered.await.map_err(|_| AgentGone)
     }
 
-    /// The state of the node.
+    /// Returns the status of the node.
     ///
     /// # Errors
-    /// As [`ask`](Self::ask).
+    /// The same as for [`ask`](Self::ask).
     pub async fn status(&self) -> Result<NodeStatus, AgentGone> {
         match self.ask(Command::Status).await? {
             Answer::Status(status) => Ok(status),
-            other => unreachable!("a node tells its state when it is asked for it: {other:?}"),
+            other => {
+                unreachable!("a node always replies to a status request with its status: {other:?}")
+            }
         }
     }
 
-    /// Passes on news of a module's data path. Ignored when the agent has ended.
+    /// Delivers an event from a module's data path. Does nothing if the agent has exited.
     pub fn volume_event(&self, module: ModuleId, event: VolumeEvent) {
         let _ = self.sender.send(InboxMessage::Volume { module, event });
     }
 
-    /// Waits for the next event of the node; returns at once if one came since the last call on
-    /// this clone. Fails when the agent has ended.
+    /// Waits for the node's next event. Returns immediately if an event has occurred since the last
+    /// call on this clone. Fails if the agent has exited.
     pub async fn event(&mut self) -> Result<(), AgentGone> {
-        self.told.changed().await.map_err(|_| AgentGone)
+        self.event_count.changed().await.map_err(|_| AgentGone)
     }
 
-    /// Passes on news of a module's packet filter. Ignored when the agent has ended.
+    /// Delivers an event from a module's packet filter. Does nothing if the agent has exited.
     pub fn filter_event(&self, module: ModuleId, event: FilterEvent) {
         let _ = self.sender.send(InboxMessage::Filter { module, event });
     }
 
-    /// Passes on what a watch of a checker found. Ignored when the agent has ended.
+    /// Delivers the finding of a checker that watches continuously. Does nothing if the agent has
+    /// exited.
     pub fn checked(&self, module: ModuleId, checker: CheckerId, finding: Finding) {
         let _ = self.sender.send(InboxMessage::Checked { module, checker, finding });
     }
 
-    /// Ends the agent, without stopping its modules.
+    /// Stops the agent without stopping its modules.
     pub fn stop(&self) {
         let _ = self.sender.send(InboxMessage::Stop);
     }
@@ -103,9 +106,9 @@ impl InboxReceiver {
         self.receiver.recv().await
     }
 
-    /// Wakes those who wait in [`Inbox::event`].
+    /// Wakes the tasks that wait in [`Inbox::event`].
     pub(super) fn tell(&self) {
-        self.told.send_modify(|count| *count = count.wrapping_add(1));
+        self.event_count.send_modify(|count| *count = count.wrapping_add(1));
     }
 
     pub(super) fn try_next(&mut self) -> Option<InboxMessage> {

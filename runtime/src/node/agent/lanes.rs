@@ -1,5 +1,5 @@
-//! Orders that must be carried out one after the other, such as those to one data path, and the
-//! queues in which they wait.
+//! Queues for effects (the actions that the state machine requests). Some effects must run one
+//! after the other, such as the requests to one data path. Each such sequence is called a *lane*.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,28 +11,29 @@ use havre_core::{
 
 use super::overtakes;
 
-/// A sequence of orders of which one at a time is under way.
+/// A lane: a sequence of effects of which only one runs at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CommandSequence {
-    /// Durable records.
+    /// The writes of durable records.
     Disk,
     /// The data path of a module.
     Volume(ModuleId),
-    /// The virtual addresses of a module.
+    /// The virtual IP addresses of a module.
     Address(ModuleId),
     /// The packet filter of a module.
     Filter(ModuleId),
 }
 
 impl CommandSequence {
-    /// The lane of an order; `None` if it starts at once.
+    /// Returns the lane of an effect, or `None` if the effect starts immediately.
     pub(super) fn of(effect: &Effect) -> Option<Self> {
         match effect {
             Effect::Persist { .. } => Some(Self::Disk),
             Effect::Volume { module, request, .. } if !overtakes(request) => {
                 Some(Self::Volume(*module))
             }
-            // Removal is the first step of fencing, so it must not wait for earlier orders.
+            // Removing an address or a filter is the first step of fencing, so it must not wait for
+            // earlier effects.
             Effect::Address { request: AddressRequest::Remove(_), .. }
             | Effect::Filter { request: FilterRequest::Clear, .. } => None,
             Effect::Filter { module, .. } => Some(Self::Filter(*module)),
@@ -42,14 +43,14 @@ impl CommandSequence {
     }
 }
 
-/// The lanes with an order under way, and the orders behind it.
+/// The lanes that have a running effect, each with its queue of waiting effects.
 #[derive(Debug, Default)]
 pub(super) struct CommandQueues {
     busy: BTreeMap<CommandSequence, VecDeque<Effect>>,
 }
 
 impl CommandQueues {
-    /// Returns the order if it starts now; keeps it for later otherwise.
+    /// Returns the effect if it can start now. Otherwise queues the effect and returns `None`.
     pub(super) fn admit(&mut self, effect: Effect) -> Option<Effect> {
         let Some(lane) = CommandSequence::of(&effect) else { return Some(effect) };
         match self.busy.get_mut(&lane) {
@@ -64,9 +65,10 @@ impl CommandQueues {
         }
     }
 
-    /// Withdraws the waiting orders that `effect` makes void: those that would set or announce
-    /// addresses after their removal, or set a filter after it was cleared. An order already under
-    /// way is withdrawn by the removal itself.
+    /// Removes and returns the queued effects that `effect` makes obsolete. Removing addresses
+    /// cancels the queued effects that would set or announce them. Clearing a filter cancels the
+    /// queued effects that would set it. An effect that is already running is stopped by the
+    /// removal itself.
     pub(super) fn withdrawn_by(&mut self, effect: &Effect) -> Vec<Effect> {
         let lane = match effect {
             Effect::Address { module, request: AddressRequest::Remove(_), .. } => {
@@ -81,7 +83,8 @@ impl CommandQueues {
         waiting.map(|queue| queue.drain(..).collect()).unwrap_or_default()
     }
 
-    /// Notes that the order under way has ended; returns the one that starts now.
+    /// Records that the lane's running effect has finished. Returns the next effect to start, if
+    /// any.
     pub(super) fn ended(&mut self, lane: CommandSequence) -> Option<Effect> {
         let next = self.busy.get_mut(&lane)?.pop_front();
         if next.is_none() {
@@ -106,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_to_a_data_path_start_one_after_the_other() {
+    fn requests_to_a_data_path_start_one_after_the_other() {
         let mut lanes = CommandQueues::default();
         let first = volume(1, VolumeRequest::Prepare);
         let second = volume(2, VolumeRequest::Admit { peer: NodeId(1), full: false });
@@ -123,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_addresses_overtakes_what_is_under_way_and_voids_what_waits() {
+    fn removing_addresses_bypasses_the_queue_and_cancels_waiting_requests() {
         let mut lanes = CommandQueues::default();
         let remove = || AddressRequest::Remove(Vec::new());
         let adding = address(1, AddressRequest::Add(Vec::new()));
@@ -140,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn taking_the_filter_away_overtakes_and_voids_what_waits() {
+    fn clearing_the_filter_bypasses_the_queue_and_cancels_waiting_requests() {
         let mut lanes = CommandQueues::default();
         let filter = |op, request| Effect::Filter { op: OpId(op), module: ModuleId(1), request };
         let extend = |op| filter(op, FilterRequest::Extend { until: Instant::ZERO });
@@ -153,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn fencing_overtakes_an_order_under_way() {
+    fn fencing_does_not_wait_for_a_running_request() {
         let mut lanes = CommandQueues::default();
         assert!(lanes.admit(volume(1, VolumeRequest::Close { clean: true })).is_some());
         let fence = volume(2, VolumeRequest::Fence);

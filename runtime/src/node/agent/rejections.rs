@@ -1,4 +1,4 @@
-//! Datagrams that were refused: counted, and reported at most once per minute.
+//! Counts rejected datagrams, and reports them at most once per minute.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -6,27 +6,30 @@ use havre_core::{ids::NodeId, time::Instant};
 
 use crate::network::seal::Rejected;
 
-/// Least time between two reports.
+/// The minimum interval between two reports.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
-/// Least time between two reports to the machine that one member uses another key.
-const TELL_PERIOD: Duration = Duration::from_millis(20);
-/// How long a refused datagram is shown as a problem of the node.
-const PRESENT: Duration = Duration::from_secs(10);
+/// The state machine is notified when a member uses a different key. This is the minimum interval
+/// between two such notifications about one member.
+const NOTIFY_PERIOD: Duration = Duration::from_millis(20);
+/// How long a rejected datagram is shown as a problem of the node.
+const SHOWN_FOR: Duration = Duration::from_secs(10);
 
-/// Counts since the last report.
+/// The rejected datagrams since the last report.
 #[derive(Debug, Default)]
 pub(crate) struct Rejections {
     counts: BTreeMap<Rejected, (u64, SocketAddr)>,
-    /// Sender and time of the last refused datagram, for each reason.
+    /// For each reason, the sender and time of the last rejected datagram.
     latest: BTreeMap<Rejected, (SocketAddr, Instant)>,
-    /// When the machine was last told that a member uses another key.
-    told: BTreeMap<NodeId, Instant>,
+    /// For each member that uses a different key, the time at which the state machine was last
+    /// notified of it.
+    notified_at: BTreeMap<NodeId, Instant>,
     due: Option<Instant>,
     not_before: Instant,
 }
 
 impl Rejections {
-    /// Counts one refused datagram. Repetitions are normal on redundant networks: not counted.
+    /// Counts one rejected datagram. Repeated datagrams are not counted, because they are normal on
+    /// redundant networks.
     pub(crate) fn count(&mut self, now: Instant, reason: Rejected, from: SocketAddr) {
         if reason == Rejected::Replayed {
             return;
@@ -37,28 +40,29 @@ impl Rejections {
         self.due.get_or_insert(self.not_before.max(now));
     }
 
-    /// Whether to tell the machine again that this member uses another key. However many datagrams
-    /// come, that is not more often than the fastest heartbeats.
+    /// Returns whether the state machine should be notified again that `from` uses a different key.
+    /// Even in a flood of datagrams, notifications are no more frequent than the fastest
+    /// heartbeats.
     pub(crate) fn is_new(&mut self, now: Instant, from: NodeId) -> bool {
-        let event = self.told.get(&from).is_none_or(|at| now >= *at + TELL_PERIOD);
-        if event {
-            self.told.insert(from, now);
+        let is_due = self.notified_at.get(&from).is_none_or(|at| now >= *at + NOTIFY_PERIOD);
+        if is_due {
+            self.notified_at.insert(from, now);
         }
-        event
+        is_due
     }
 
-    /// Problems of the last seconds, for `havre state`.
+    /// Returns the problems of the last few seconds, for `havre state`.
     pub(crate) fn present(&self, now: Instant) -> Vec<String> {
-        let present = self.latest.iter().filter(|(_, (_, at))| now < *at + PRESENT);
+        let present = self.latest.iter().filter(|(_, (_, at))| now < *at + SHOWN_FOR);
         present.map(|(reason, (from, _))| format!("datagrams of {from}: {reason}")).collect()
     }
 
-    /// When the next report is due.
+    /// Returns the time at which the next report is due.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.due
     }
 
-    /// The report, if it is due.
+    /// Returns the report if it is due.
     pub(crate) fn report(&mut self, now: Instant) -> Option<String> {
         self.due.filter(|due| *due <= now)?;
         self.due = None;
@@ -91,6 +95,6 @@ mod tests {
         assert_eq!(rejections.deadline(), Some(later));
         assert!(rejections.report(later).is_some_and(|r| r.contains("5 from")));
         assert_eq!(rejections.present(start).len(), 1);
-        assert!(rejections.present(start + PRESENT).is_empty());
+        assert!(rejections.present(start + SHOWN_FOR).is_empty());
     }
 }

@@ -1,4 +1,5 @@
-//! The smallest [`Os`] and [`Net`] with which an agent runs, for tests of the code around it.
+//! Minimal implementations of [`Os`] and [`Net`] that are enough to run an agent. They serve tests
+//! of the code around the agent.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -26,7 +27,7 @@ use crate::{
     },
 };
 
-/// Does everything it is told, at once.
+/// An [`Os`] that completes every request immediately, without doing anything.
 pub(crate) struct IdleOs;
 
 impl Os for IdleOs {
@@ -73,7 +74,7 @@ impl Os for IdleOs {
     fn notify(&self, _event: &Event) {}
 }
 
-/// A node without networks.
+/// A [`Net`] that sends and receives nothing.
 pub(crate) struct NoNet;
 
 impl Net for NoNet {
@@ -86,7 +87,7 @@ impl Net for NoNet {
     }
 }
 
-/// The configuration of a node that knows nobody.
+/// Returns the configuration of a node that has no peers.
 pub(crate) fn config() -> AgentConfig {
     let key = Redacted::new([3; KEY_BYTES]);
     let sealer = Sealer::new(MemberIdentity::of_node(ClusterId(1), NodeId(0), &key), 1);

@@ -1,4 +1,4 @@
-//! Tests of the loop with a toy machine, a toy operating system and networks in memory.
+//! Tests of the agent with a stub state machine, a stub operating system and an in-memory network.
 
 use std::{
     cell::{Cell, RefCell},
@@ -42,13 +42,14 @@ fn persist(op: u64) -> Effect {
     Effect::Persist { op: OpId(op), record }
 }
 
-/// Notes what it is told, and answers each command with the orders prepared for it.
+/// A state machine that records its inputs, and responds to each command with prepared effects.
 #[derive(Default)]
 struct Toy {
-    heard: Rc<RefCell<Vec<String>>>,
+    inputs: Rc<RefCell<Vec<String>>>,
     scripts: VecDeque<Vec<Effect>>,
     deadline: Option<Instant>,
-    /// Each start and each news of the data path set the deadline to this much later.
+    /// After the boot, and after each event from a data path, the deadline is set to this much
+    /// later.
     grace_period: Option<Duration>,
 }
 
@@ -77,7 +78,7 @@ impl Machine for Toy {
             NodeInput::OtherKey { from } => format!("other key {from}"),
             NodeInput::Checked { checker, finding, .. } => format!("{checker} {finding:?}"),
         };
-        self.heard.borrow_mut().push(line);
+        self.inputs.borrow_mut().push(line);
         if let Some(grace_period) = self.grace_period.filter(|_| moves) {
             self.deadline = Some(now + grace_period);
         }
@@ -85,7 +86,7 @@ impl Machine for Toy {
 
     fn handle_timeout(&mut self, now: Instant, _out: &mut Out<Effect>) {
         if self.deadline().is_some_and(|deadline| deadline <= now) {
-            self.heard.borrow_mut().push("time is up".to_owned());
+            self.inputs.borrow_mut().push("time is up".to_owned());
             self.deadline = None;
         }
     }
@@ -95,7 +96,8 @@ impl Machine for Toy {
     }
 }
 
-/// Does orders after a pause, and notes when it begins and ends them.
+/// An operating system that completes each request after a delay, and records when requests begin
+/// and end.
 struct ToyOs {
     start: time::Instant,
     done: RefCell<Vec<String>>,
@@ -177,7 +179,7 @@ impl Os for ToyOs {
     }
 }
 
-/// A socket in memory.
+/// An in-memory socket.
 #[derive(Default)]
 struct Wire {
     sent: RefCell<Vec<Vec<u8>>>,
@@ -215,7 +217,7 @@ fn sealer(node: u16) -> Sealer {
 }
 
 struct Bench {
-    heard: Rc<RefCell<Vec<String>>>,
+    inputs: Rc<RefCell<Vec<String>>>,
     os: Rc<ToyOs>,
     wire: Rc<Wire>,
     inbox: Inbox,
@@ -240,7 +242,7 @@ impl Bench {
     }
 }
 
-/// Runs a toy agent on paused time while `test` drives it.
+/// Runs an agent with the stub machine on a paused clock, while `test` drives it.
 fn with_agent(toy: Toy, test: impl AsyncFnOnce(Bench)) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -249,15 +251,15 @@ fn with_agent(toy: Toy, test: impl AsyncFnOnce(Bench)) {
         .expect("a runtime");
     let local = LocalSet::new();
     local.block_on(&runtime, async {
-        let (heard, os, wire) = (Rc::clone(&toy.heard), ToyOs::new(), Rc::new(Wire::default()));
-        let (inbox, letters) = inbox();
+        let (inputs, os, wire) = (Rc::clone(&toy.inputs), ToyOs::new(), Rc::new(Wire::default()));
+        let (inbox, inbox_receiver) = inbox();
         let mut peers = Peers::new();
         peers.insert(NodeId(1), LAN, address(1));
         let (incarnation, own) = (Incarnation(1), sealer(0));
         let config = AgentConfig { incarnation, peers, sealer: own, journal: None };
-        let agent = run(toy, Rc::clone(&wire), Rc::clone(&os), config, letters);
+        let agent = run(toy, Rc::clone(&wire), Rc::clone(&os), config, inbox_receiver);
         let agent = tokio::task::spawn_local(agent);
-        test(Bench { heard, os, wire, inbox: inbox.clone(), peer: sealer(1) }).await;
+        test(Bench { inputs, os, wire, inbox: inbox.clone(), peer: sealer(1) }).await;
         inbox.stop();
         agent.await.expect("the agent does not panic").expect("it ends without an error");
     });
@@ -265,23 +267,23 @@ fn with_agent(toy: Toy, test: impl AsyncFnOnce(Bench)) {
 
 #[test]
 fn a_datagram_waits_for_the_durability_of_its_record() {
-    let commands = vec![send(1, Some(OpId(1))), persist(1), send(2, None)];
-    let toy = Toy { scripts: VecDeque::from([commands]), ..Toy::default() };
+    let effects = vec![send(1, Some(OpId(1))), persist(1), send(2, None)];
+    let toy = Toy { scripts: VecDeque::from([effects]), ..Toy::default() };
     with_agent(toy, async |mut bench| {
         bench.ask().await;
         assert_eq!(bench.nonces_sent(), [2]);
         bench.wire.sent.borrow_mut().clear();
         time::sleep(Duration::from_millis(20)).await;
         assert_eq!(bench.nonces_sent(), [1]);
-        assert_eq!(bench.heard.borrow().last().map(String::as_str), Some("op1 Done"));
+        assert_eq!(bench.inputs.borrow().last().map(String::as_str), Some("op1 Done"));
     });
 }
 
 #[test]
 fn a_datagram_whose_record_cannot_be_written_is_never_sent() {
-    let commands = vec![persist(1), send(1, Some(OpId(1)))];
+    let effects = vec![persist(1), send(1, Some(OpId(1)))];
     let later = vec![send(2, Some(OpId(1))), send(3, None)];
-    let toy = Toy { scripts: VecDeque::from([commands, later]), ..Toy::default() };
+    let toy = Toy { scripts: VecDeque::from([effects, later]), ..Toy::default() };
     with_agent(toy, async |mut bench| {
         bench.os.disk_fails.set(true);
         bench.ask().await;
@@ -292,14 +294,14 @@ fn a_datagram_whose_record_cannot_be_written_is_never_sent() {
 }
 
 #[test]
-fn orders_to_one_data_path_follow_each_other_and_fencing_overtakes_them() {
+fn requests_to_one_data_path_run_in_sequence_and_fencing_bypasses_them() {
     let volume = |op, request| Effect::Volume { op: OpId(op), module: M, request };
-    let commands = vec![
+    let effects = vec![
         volume(1, VolumeRequest::Prepare),
         volume(2, VolumeRequest::Close { clean: true }),
         volume(3, VolumeRequest::Fence),
     ];
-    let toy = Toy { scripts: VecDeque::from([commands]), ..Toy::default() };
+    let toy = Toy { scripts: VecDeque::from([effects]), ..Toy::default() };
     with_agent(toy, async |bench| {
         bench.ask().await;
         time::sleep(Duration::from_millis(100)).await;
@@ -314,12 +316,12 @@ fn orders_to_one_data_path_follow_each_other_and_fencing_overtakes_them() {
                 "Close { clean: true } ends",
             ]
         );
-        assert_eq!(bench.heard.borrow()[2..], ["op1 Done", "op3 Done", "op2 Done"]);
+        assert_eq!(bench.inputs.borrow()[2..], ["op1 Done", "op3 Done", "op2 Done"]);
     });
 }
 
 #[test]
-fn what_has_arrived_is_heard_before_the_time_is_up() {
+fn waiting_inputs_are_handled_before_the_deadline() {
     let grace_period = Some(Duration::from_millis(500));
     let toy = Toy { grace_period, ..Toy::default() };
     with_agent(toy, async |bench| {
@@ -327,23 +329,23 @@ fn what_has_arrived_is_heard_before_the_time_is_up() {
         let mut peer = sealer(1);
         let datagram =
             |nonce, peer: &mut Sealer| peer.seal(NodeId(0), &message(nonce)).expect("small");
-        // The process is stopped for longer than its patience while all this arrives; only the
-        // last of it moves the deadline.
+        // These inputs arrive while the process is suspended for longer than its grace period. Only
+        // the last input moves the deadline.
         bench.wire.deliver(datagram(1, &mut peer));
         bench.wire.deliver(datagram(2, &mut peer));
         bench.inbox.volume_event(M, VolumeEvent::Failed { error: "disk".to_owned() });
         time::advance(Duration::from_millis(2_000)).await;
         time::sleep(Duration::from_millis(1)).await;
-        let heard = bench.heard.borrow().clone();
+        let inputs = bench.inputs.borrow().clone();
         let expected = ["booted", "n1 says 1", "n1 says 2", "Failed { error: \"disk\" }"];
-        assert_eq!(heard, expected);
+        assert_eq!(inputs, expected);
         time::sleep(Duration::from_millis(600)).await;
-        assert_eq!(bench.heard.borrow().last().map(String::as_str), Some("time is up"));
+        assert_eq!(bench.inputs.borrow().last().map(String::as_str), Some("time is up"));
     });
 }
 
 #[test]
-fn datagrams_of_strangers_are_reported_once_per_minute() {
+fn datagrams_with_a_wrong_key_are_reported_once_per_minute() {
     with_agent(Toy::default(), async |bench| {
         let key = Redacted::new([4; crate::network::seal::KEY_BYTES]);
         let identity = MemberIdentity::of_node(ClusterId(1), NodeId(1), &key);
@@ -361,15 +363,15 @@ fn datagrams_of_strangers_are_reported_once_per_minute() {
             done[1].contains("wrong key") && done[1].contains("havre cluster join"),
             "{done:?}"
         );
-        // The machine is told once for ten datagrams that come at the same time.
-        let heard = bench.heard.borrow();
-        assert_eq!(heard.len(), 31, "{heard:?}");
-        assert!(heard[1..].iter().all(|line| line == "other key n1"), "{heard:?}");
+        // For ten datagrams that arrive together, the machine is notified only once.
+        let inputs = bench.inputs.borrow();
+        assert_eq!(inputs.len(), 31, "{inputs:?}");
+        assert!(inputs[1..].iter().all(|line| line == "other key n1"), "{inputs:?}");
     });
 }
 
 #[test]
-fn after_the_end_of_the_agent_questions_fail() {
+fn requests_fail_after_the_agent_has_exited() {
     let kept = RefCell::new(None);
     with_agent(Toy::default(), async |bench| {
         *kept.borrow_mut() = Some(bench.inbox.clone());

@@ -1,13 +1,15 @@
-//! What becomes of the modules when the daemon ends, and what the next one does with them.
+//! Decides what happens to the modules when the daemon exits, and which modules the next daemon
+//! starts.
 //!
-//! | the daemon ends because | applications | the next daemon starts |
+//! | reason for the exit | applications | the next daemon starts |
 //! |---|---|---|
-//! | it is restarted by the service manager | go on, guarded | what ran |
-//! | it crashed or was killed | go on, guarded | what ran |
-//! | it or the machine is stopped | are stopped | what `boot=` says |
+//! | restart by the service manager | keep running, under the watchdog | the modules that ran |
+//! | the daemon crashed or was killed | keep running, under the watchdog | the modules that ran |
+//! | the daemon or machine is stopped | are stopped | the modules in `boot=` |
 //!
-//! Only a module that serves is left to the next daemon. A secondary stops and starts again, since
-//! its primary would have to wait for one that just falls silent.
+//! Only a module that runs its application is left running for the next daemon. A secondary is
+//! stopped and started again. If it simply stopped responding, its primary would have to wait for
+//! it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,35 +34,38 @@ use crate::{
     system::store::{ModuleRecords, Store, StoreError},
 };
 
-/// Longest time that modules may take to stop when the daemon is told to end. Stop scripts have
-/// limits of their own, 300 s each by default. The unit of the service manager allows more.
+/// How long the modules may take to stop when the daemon shuts down. Stop scripts have their own
+/// timeouts, of 300 s each by default. The service manager's unit allows more time than this.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(900);
-/// How long a module that is starting its application may take until it can be left running, and in
-/// the next daemon, how long a module that was left may take to settle.
+/// If an application is still starting, the exiting daemon waits this long for it to become ready,
+/// so that it can be left running. The next daemon waits equally long for the modules' states to
+/// settle.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause between two requests for the modules' states.
+/// The interval at which the modules' states are polled.
 const STOP_POLL: Duration = Duration::from_millis(50);
-/// Name of the record that identifies the machine's boot. A daemon that ends without a successor
-/// removes it, so it is there after a restart or a crash of the daemon only.
+/// The name of the record that identifies the machine's boot. A daemon removes this record if it
+/// exits without a successor. A new daemon therefore finds the record only if the previous daemon
+/// was restarted or crashed.
 const RUN: &str = "machine";
-/// What a module's log says before the stop, which would otherwise look like root's command.
-const RESTART_CAUSE: &str =
-    "The daemon is being restarted: it stops this module, and the next daemon starts it again";
-const STOP_CAUSE: &str = "The daemon was told to end: it stops this module";
+/// The message that is logged before a module is stopped. Without it, the stop would look like a
+/// command from root.
+const RESTART_CAUSE: &str = "The daemon is being restarted: this module is stopped now, and the \
+    new daemon starts the module again";
+const STOP_CAUSE: &str = "The daemon was asked to exit, so it stops this module";
 
-/// What was done with the modules.
+/// What the exiting daemon did with its modules.
 #[derive(Debug, Clone, Default)]
 pub(super) struct EndedModules {
-    /// Another daemon follows at once.
+    /// Whether another daemon starts immediately.
     pub(super) replaced: bool,
-    /// They ran, and are stopped.
+    /// The modules that were running and have been stopped.
     pub(super) stopped: Vec<ModuleId>,
-    /// Their applications go on.
+    /// The modules whose applications keep running.
     pub(super) left: Vec<ModuleId>,
 }
 
-/// The modules that were running when an earlier daemon ended, if the machine has not been rebooted
-/// since: they must go on.
+/// Returns the modules that were running when the previous daemon exited. These modules must keep
+/// running. The set is empty if the machine has rebooted in the meantime.
 ///
 /// # Errors
 /// The records cannot be read.
@@ -69,7 +74,7 @@ pub(super) fn left_by_earlier(
     machine: &str,
 ) -> Result<BTreeSet<ModuleId>, StoreError> {
     let found = Store::open(state_dir.join("records"))?.read(RUN);
-    // A damaged record is as good as none.
+    // Treat a damaged record as missing.
     if !found.is_ok_and(|found| found.as_deref() == Some(machine.as_bytes())) {
         return Ok(BTreeSet::new());
     }
@@ -78,16 +83,18 @@ pub(super) fn left_by_earlier(
     Ok(started.map(|(module, _)| module).collect())
 }
 
-/// Records that a daemon has run since the machine's boot. Called once the agent runs: a daemon
-/// that failed to start leaves nothing to go on with.
+/// Records that a daemon has run since the machine booted. It is called only after the agent has
+/// started, because a daemon that failed to start leaves no modules to resume.
 pub(super) fn begin(state_dir: &Path, machine: &str) {
     let store = Store::open(state_dir.join("records"));
     if let Err(error) = store.and_then(|store| store.write(RUN, machine.as_bytes())) {
-        warn!(%error, "after a restart of the daemon, modules start only if boot= says so");
+        warn!(%error, "cannot record that the daemon has run since boot: a restarted daemon \
+            starts only the modules that are set to start at boot");
     }
 }
 
-/// Starts those modules of `left` that neither still run nor start by themselves.
+/// Starts the modules in `left`. A module is skipped if it is still running or if it starts
+/// automatically.
 pub(super) async fn go_on(inbox: Inbox, mut left: BTreeSet<ModuleId>) {
     let begun = tokio::time::Instant::now();
     while !left.is_empty()
@@ -95,21 +102,22 @@ pub(super) async fn go_on(inbox: Inbox, mut left: BTreeSet<ModuleId>) {
         && let Ok(status) = inbox.status().await
     {
         for module in status.modules {
-            // Not settled: the module still examines what the earlier daemon left.
-            let looks = (module.state, module.phase) == (State::Wait, Phase::Transient);
-            if looks || !left.remove(&module.module) || module.state != State::Stop {
+            // In this state, the module is still examining what the previous daemon left behind.
+            let is_examining = (module.state, module.phase) == (State::Wait, Phase::Transient);
+            if is_examining || !left.remove(&module.module) || module.state != State::Stop {
                 continue;
             }
             let command = Command::Module { module: module.module, command: ModuleCommand::Start };
             if let Ok(Answer::Refused(reason)) = inbox.ask(command).await {
-                warn!(module = module.name, %reason, "it ran before the daemon was restarted");
+                warn!(module = module.name, %reason, "cannot resume the module after a restart");
             }
         }
         tokio::time::sleep(STOP_POLL).await;
     }
 }
 
-/// Stops the modules, or leaves those that serve if another daemon follows at once.
+/// Stops the modules. If another daemon will start immediately, a module that runs its application
+/// is left running instead.
 pub(super) async fn end<P: Platform>(
     platform: &P,
     inbox: &Inbox,
@@ -124,7 +132,7 @@ pub(super) async fn end<P: Platform>(
             log.write(module, LogEntry::of_text(EventLevel::Event, "havre", cause));
         };
         let stopped = stop(inbox, &left, explain).await;
-        info!(replaced, ?left, ?stopped, "the daemon ends");
+        info!(replaced, ?left, ?stopped, "the daemon is exiting");
         EndedModules { replaced, stopped, left }
     };
     tokio::select! {
@@ -134,14 +142,14 @@ pub(super) async fn end<P: Platform>(
     }
 }
 
-/// The modules that serve and can go on without a daemon. Those that are about to serve get up to
-/// [`SETTLE_TIMEOUT`] for it.
+/// Returns the modules that run their application and can continue without a daemon. Waits up to
+/// [`SETTLE_TIMEOUT`] for modules that are still starting their application.
 async fn serving<P: Platform>(
     platform: &P,
     inbox: &Inbox,
     modules: &BTreeMap<ModuleId, InstalledModule>,
 ) -> Vec<ModuleId> {
-    let can_go_on = |status: &&ModuleStatus| {
+    let can_keep_running = |status: &&ModuleStatus| {
         let outlives = || modules.get(&status.module).is_some_and(|m| platform.outlives(&m.config));
         serves(status.state) && outlives()
     };
@@ -150,7 +158,7 @@ async fn serving<P: Platform>(
         let (ready, others): (Vec<_>, Vec<_>) = status
             .modules
             .iter()
-            .filter(can_go_on)
+            .filter(can_keep_running)
             .partition(|status| status.phase == Phase::Ready);
         if others.is_empty() || begun.elapsed() > SETTLE_TIMEOUT {
             return ready.into_iter().map(|status| status.module).collect();
@@ -160,8 +168,8 @@ async fn serving<P: Platform>(
     Vec::new()
 }
 
-/// Stops every module but those that are left; returns those that ran. `explain` gets the name of
-/// each before it is stopped.
+/// Stops every module that is not in `left`, and returns those that were running. `explain` is
+/// called with each module's name before the module is stopped.
 async fn stop(inbox: &Inbox, left: &[ModuleId], explain: impl Fn(&str)) -> Vec<ModuleId> {
     let Ok(before) = inbox.status().await else { return Vec::new() };
     let runs =
@@ -188,8 +196,8 @@ async fn stop(inbox: &Inbox, left: &[ModuleId], explain: impl Fn(&str)) -> Vec<M
     running
 }
 
-/// Records which modules ran until the daemon ended, so that the next one starts them. Heartbeats
-/// go on while the disk is waited for.
+/// Records which modules ran until the daemon exited, so that the next daemon starts them. The
+/// write runs on another thread, so that heartbeats continue meanwhile.
 pub(super) async fn note<P: Platform>(platform: &P, state_dir: &Path, ended: &EndedModules) {
     let (state_dir, ended) = (state_dir.to_owned(), ended.clone());
     let written = tokio::select! {
@@ -198,7 +206,7 @@ pub(super) async fn note<P: Platform>(platform: &P, state_dir: &Path, ended: &En
         () = watch(platform) => unreachable!("it never returns"),
     };
     if let Err(error) = written {
-        warn!(%error, "modules that ran will not start by themselves");
+        warn!(%error, "cannot record the running modules: they will not restart automatically");
     }
 }
 

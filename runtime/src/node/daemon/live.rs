@@ -1,8 +1,8 @@
-//! Modules that come, go or change while the daemon runs.
+//! Adds, removes and reconfigures modules while the daemon runs.
 //!
-//! It compares the active folders with the modules that run, and changes only those that differ. If
-//! one of them must be stopped for its change and is not, the whole change is refused before
-//! anything is done.
+//! A reload compares the active module folders with the loaded modules, and changes only the
+//! modules that differ. If a change requires a running module to be stopped, the whole reload is
+//! refused before anything is changed.
 
 use std::{collections::BTreeMap, path::PathBuf, rc::Rc, sync::Weak, time::Duration};
 
@@ -24,12 +24,12 @@ use crate::{
     system::store::ModuleRecords,
 };
 
-/// How long a module that was stopped may take to make everything durable, and one that joins to
-/// remove what an earlier run left.
-const REST_LIMIT: Duration = Duration::from_secs(10);
-const REST_POLL: Duration = Duration::from_millis(20);
+/// Before a stopped module is removed, it gets this long to make its records durable. A newly added
+/// module gets the same time to clean up after an earlier run.
+const SETTLE_LIMIT: Duration = Duration::from_secs(10);
+const SETTLE_POLL: Duration = Duration::from_millis(20);
 
-/// The modules as they run, and what changes them.
+/// The modules that the daemon has loaded, and the handles needed to change them.
 pub(super) struct RunningModules<O> {
     pub(super) state_dir: PathBuf,
     pub(super) membership: ClusterMembership,
@@ -39,7 +39,7 @@ pub(super) struct RunningModules<O> {
     pub(super) reporter: Weak<Reporter>,
 }
 
-/// What happens to one module.
+/// The change that a reload makes to one module.
 #[derive(Debug, PartialEq, Eq)]
 enum ModuleStep {
     Remove(ModuleId),
@@ -48,8 +48,8 @@ enum ModuleStep {
     Install(ModuleId),
 }
 
-/// The steps from the running modules to the wanted ones, removals first: a new module may get the
-/// number, name or address of one that goes.
+/// Returns the steps that turn the `running` modules into the `wanted` ones. Removals come first,
+/// because a new module may reuse the id, name or address of a removed module.
 fn steps(
     running: &BTreeMap<ModuleId, InstalledModule>,
     wanted: &BTreeMap<ModuleId, InstalledModule>,
@@ -73,20 +73,20 @@ fn steps(
 }
 
 impl<O: Os> RunningModules<O> {
-    /// Reads the active modules again and brings the node to them.
+    /// Reloads the active modules and applies the differences to the node.
     pub(super) async fn change(&mut self) -> Result<(), ReloadError> {
         let (state_dir, membership) = (self.state_dir.clone(), self.membership.clone());
         let read = move || ModuleFolders::of(&state_dir).active(membership.config());
         let mut wanted = tokio::task::spawn_blocking(read).await??;
         let steps = steps(&self.modules, &wanted);
         let status = self.inbox.status().await?;
-        let must_rest = |step: &ModuleStep| match step {
+        let must_be_stopped = |step: &ModuleStep| match step {
             ModuleStep::Remove(id) | ModuleStep::Replace(id) => Some(*id),
             ModuleStep::Configure(_) | ModuleStep::Install(_) => None,
         };
         let running: Vec<String> = (status.modules.iter())
             .filter(|module| module.state != State::Stop)
-            .filter(|module| steps.iter().filter_map(must_rest).any(|id| id == module.module))
+            .filter(|module| steps.iter().filter_map(must_be_stopped).any(|id| id == module.module))
             .map(|module| module.name.clone())
             .collect();
         if !running.is_empty() {
@@ -112,8 +112,8 @@ impl<O: Os> RunningModules<O> {
 
     async fn configure(&mut self, module: InstalledModule) -> Result<(), ReloadError> {
         self.os.make_files(&module).await;
-        // Before the command: it makes the node start the programs of checkers again, and those
-        // must find the new configuration.
+        // Update the operating system before sending the command. The command restarts the
+        // checkers' programs, which must see the new configuration.
         self.os.configure(&module);
         let ModuleSetup { name, signature, config } = module.setup();
         let (id, config) = (module.id, Box::new(config));
@@ -127,8 +127,8 @@ impl<O: Os> RunningModules<O> {
         let id = module.id;
         let state_dir = self.state_dir.clone();
         let read = move || ModuleRecords::open(&state_dir).and_then(|records| records.load());
-        let (saved, complaints) = tokio::task::spawn_blocking(read).await??;
-        complaints.iter().for_each(|text| warn!("{text}"));
+        let (saved, warnings) = tokio::task::spawn_blocking(read).await??;
+        warnings.iter().for_each(|text| warn!("{text}"));
         if let Some(reporter) = self.reporter.upgrade() {
             reporter.name(id, &module.name);
         }
@@ -136,47 +136,49 @@ impl<O: Os> RunningModules<O> {
         self.os.install(&module).await.map_err(ReloadError::System)?;
         let ModuleSetup { name, signature, config } = module.setup();
         let (config, saved) = (Box::new(config), Box::new(saved.of(id)));
-        let told = self.tell(Command::Install { module: id, name, signature, config, saved });
-        if let Err(reason) = told.await {
+        let installed = self.tell(Command::Install { module: id, name, signature, config, saved });
+        if let Err(reason) = installed.await {
             self.os.remove(id).await;
             return Err(reason);
         }
-        info!(module = module.name, "module runs on this node from now on");
+        info!(module = module.name, "module added to this node");
         self.modules.insert(id, module);
-        self.rests(id).await
+        self.wait_until_settled(id).await
     }
 
     async fn remove(&mut self, id: ModuleId) -> Result<(), ReloadError> {
-        // Try again for a while: a module shows STOP a moment before its last records are durable,
-        // and cannot be removed until then.
+        // Retry for a while. A module shows STOP shortly before its last records are durable, and
+        // it cannot be removed until they are.
         let command = Command::Remove { module: id };
-        let end = tokio::time::Instant::now() + REST_LIMIT;
+        let end = tokio::time::Instant::now() + SETTLE_LIMIT;
         while let Err(reason) = self.tell(command.clone()).await {
             if tokio::time::Instant::now() >= end {
                 return Err(reason);
             }
-            tokio::time::sleep(REST_POLL).await;
+            tokio::time::sleep(SETTLE_POLL).await;
         }
         self.os.remove(id).await;
         if let Some(module) = self.modules.remove(&id) {
-            info!(module = module.name, "module runs on this node no more");
+            info!(module = module.name, "module removed from this node");
         }
         Ok(())
     }
 
-    /// Waits until a new module has removed what an earlier run left: it accepts orders only then.
-    async fn rests(&self, id: ModuleId) -> Result<(), ReloadError> {
-        let end = tokio::time::Instant::now() + REST_LIMIT;
+    /// Waits until a new module has cleaned up after an earlier run. The module accepts no commands
+    /// before then.
+    async fn wait_until_settled(&self, id: ModuleId) -> Result<(), ReloadError> {
+        let end = tokio::time::Instant::now() + SETTLE_LIMIT;
         loop {
             let status = self.inbox.status().await?;
             let module = status.modules.iter().find(|module| module.module == id);
-            // A module that does not settle in time is installed nevertheless; its state tells why.
+            // The module stays installed even if it does not settle in time. Its state shows the
+            // reason.
             if module.is_none_or(|module| module.state == State::Stop)
                 || tokio::time::Instant::now() >= end
             {
                 return Ok(());
             }
-            tokio::time::sleep(REST_POLL).await;
+            tokio::time::sleep(SETTLE_POLL).await;
         }
     }
 

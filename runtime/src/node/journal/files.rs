@@ -1,4 +1,5 @@
-//! Finds and reads a journal: in a state directory, in a snapshot, or as a single file.
+//! Finds and reads an input journal in a state directory, in a support snapshot, or in a single
+//! file.
 
 use std::{
     fs::File,
@@ -11,19 +12,20 @@ use zip::{ZipArchive, result::ZipError};
 use super::JOURNAL_NAME;
 use crate::api::snapshot::JOURNAL_FOLDER;
 
-/// Most that is read of one file, in bytes: several times what a daemon writes.
+/// The maximum number of bytes read from one file. It is several times the size that a daemon
+/// writes.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// The file that was full before this one.
+/// Returns the path of the previous, rotated journal file.
 pub(super) fn older(path: &Path) -> PathBuf {
     path.with_extension("journal.1")
 }
 
-/// The files of a journal, oldest first. `path` is a state directory, a snapshot (the archive or
-/// the folder with its content), or one file of a journal.
+/// Reads the files of a journal, oldest first. `path` is a state directory, a support snapshot
+/// (zipped or unpacked), or a single journal file.
 ///
 /// # Errors
-/// There is none; the text says where it was looked for.
+/// No journal is found or it cannot be read. The message says where the journal was expected.
 pub fn read(path: &Path) -> io::Result<Vec<Vec<u8>>> {
     let missing = |what: &str| {
         let text = format!("no {JOURNAL_NAME} {what}: name a state directory or a snapshot");

@@ -1,4 +1,4 @@
-//! Tests of the journal with a real node that is alone and whose orders all succeed.
+//! Tests of the journal, with a real state machine that has no peer and whose effects all succeed.
 
 use std::{collections::VecDeque, fs, path::Path};
 
@@ -32,7 +32,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// A daemon that starts.
+    /// Simulates the start of a daemon.
     fn new(dir: &Path, bytes_max: u64) -> Self {
         let cluster = cluster::parse(Path::new("c.xml"), CLUSTER).expect("a cluster").value;
         let config = module::parse(Path::new("u.xml"), MODULE, &cluster, &Default::default());
@@ -54,11 +54,11 @@ impl Bench {
 
     fn step(&mut self, input: Option<NodeInput>) {
         self.journal.told(self.now, input.as_ref(), || self.node.image());
-        self.silent_step(input);
+        self.unrecorded_step(input);
     }
 
-    /// Makes the node take a step whose input the journal does not get.
-    fn silent_step(&mut self, input: Option<NodeInput>) {
+    /// Runs one step of the node without recording its input in the journal.
+    fn unrecorded_step(&mut self, input: Option<NodeInput>) {
         let mut out = Out::new();
         match input {
             Some(input) => self.node.handle(self.now, input, &mut out),
@@ -108,7 +108,7 @@ fn prim() -> NodeInput {
     }
 }
 
-/// Replays the files; returns the node's last status, too.
+/// Replays the files. Returns the result and the node's last status.
 fn repeat(files: &[Vec<u8>]) -> (Replay, NodeStatus) {
     let mut last = None;
     let replay = replay::<Node>(files, |at, node, _| {
@@ -123,7 +123,7 @@ fn assert_equal(replay: &Replay) {
 }
 
 #[test]
-fn a_journal_is_repeated_to_equality_even_if_its_beginning_was_dropped() {
+fn a_journal_replays_identically_even_if_its_beginning_was_dropped() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut bench = Bench::new(dir.path(), 8_000);
     bench.becomes_primary();
@@ -147,7 +147,7 @@ fn the_first_difference_is_named_with_its_time() {
     let mut bench = Bench::new(dir.path(), JOURNAL_BYTES_MAX);
     let planted = bench.now;
     bench.journal.told(bench.now, None, || None);
-    bench.silent_step(Some(prim()));
+    bench.unrecorded_step(Some(prim()));
     bench.run(1_000);
     drop(bench);
     let (replay, _) = repeat(&read(dir.path()).expect("reads"));
@@ -155,7 +155,7 @@ fn the_first_difference_is_named_with_its_time() {
 }
 
 #[test]
-fn a_daemon_that_was_killed_leaves_a_whole_journal_and_the_next_one_goes_on_behind_it() {
+fn a_killed_daemon_leaves_a_usable_journal_to_which_the_next_one_appends() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     drop(Bench::new(dir.path(), JOURNAL_BYTES_MAX));
     let path = dir.path().join(JOURNAL_NAME);
@@ -174,7 +174,7 @@ fn a_daemon_that_was_killed_leaves_a_whole_journal_and_the_next_one_goes_on_behi
 }
 
 #[test]
-fn a_damaged_entry_and_another_version_are_told_and_the_rest_is_repeated() {
+fn a_damaged_entry_and_another_version_are_reported_and_the_rest_is_replayed() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     drop(Bench::new(dir.path(), JOURNAL_BYTES_MAX));
     let good = fs::read(dir.path().join(JOURNAL_NAME)).expect("reads");
@@ -211,7 +211,7 @@ fn a_disk_that_falls_behind_costs_some_entries_and_no_more() {
         bench.step(Some(NodeInput::Asked { request: RequestId(3), command }));
     }
     assert_eq!(bench.journal.next, JournalContinuation::Late);
-    std::thread::sleep(GATHERING * 4);
+    std::thread::sleep(BATCH_PERIOD * 4);
     bench.run(1_000);
     assert_eq!(bench.journal.next, JournalContinuation::Follows);
     drop(bench);

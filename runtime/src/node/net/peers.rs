@@ -1,4 +1,4 @@
-//! Where the other members of the cluster are, network by network.
+//! The table of the addresses at which the cluster's members can be reached, for each network.
 
 use std::{
     collections::BTreeMap,
@@ -11,30 +11,30 @@ use havre_core::{
     ids::{LinkId, NodeId},
 };
 
-/// One member on one network.
+/// The addresses and traffic state of one member on one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct PeerLink {
-    /// Where `cluster.xml` says that it listens.
+    /// The member's addresses according to `cluster.xml`.
     addresses: Vec<SocketAddr>,
-    /// Where its last authentic datagram came from.
+    /// The source address of the member's last authentic datagram.
     heard: Option<SocketAddr>,
-    /// Whether a datagram came from it, and whether one went to it, since the last
-    /// [`Peers::was_heard`].
+    /// Whether a datagram was received from the member since the last call of [`Peers::was_heard`].
+    /// The next field says whether a datagram was sent to the member in that time.
     is_heard: bool,
     is_spoken_to: bool,
-    /// Whether its present run was heard over IPv4, and over IPv6.
+    /// Whether datagrams from the member's current run have arrived over IPv4 and over IPv6.
     families: [bool; 2],
 }
 
-/// What is known of a member on all networks.
+/// The data about a member that does not depend on the network.
 #[derive(Debug, Default)]
 struct PeerMember {
     name: Option<String>,
-    /// The addresses of machines that claim to be this member and are not believed.
+    /// The addresses of rejected machines that claim to be this member.
     refused: Vec<IpAddr>,
 }
 
-/// Where the other members are. Clones share one table: what is found out later holds for all.
+/// The addresses of the members. Clones share one table, so all of them see later updates.
 #[derive(Debug, Clone, Default)]
 pub struct Peers {
     links: Arc<Mutex<BTreeMap<(NodeId, LinkId), PeerLink>>>,
@@ -42,13 +42,13 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Makes an empty table.
+    /// Creates an empty table.
     pub fn new() -> Self {
         Self::default()
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<(NodeId, LinkId), PeerLink>> {
-        // Use a poisoned lock: no panic leaves the table half changed.
+        // A poisoned lock is safe to use, because no panic can leave the table partly updated.
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -56,7 +56,7 @@ impl Peers {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the name by which messages call a member.
+    /// Sets the name that messages use for a member.
     pub fn set_name(&self, node: NodeId, name: &str) {
         self.members().entry(node).or_default().name = Some(name.to_owned());
     }
@@ -66,21 +66,21 @@ impl Peers {
         name.unwrap_or_else(|| node.to_string())
     }
 
-    /// The members that have an entry on some network.
+    /// Returns the members that have an entry for at least one network.
     pub fn nodes(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.table().keys().map(|(node, _)| *node).collect();
         nodes.dedup();
         nodes
     }
 
-    /// Whether `cluster.xml` gives a member this address on some network.
+    /// Returns whether `cluster.xml` assigns this address to the member on any network.
     pub fn is_configured(&self, node: NodeId, address: IpAddr) -> bool {
         let table = self.table();
         let mut links = table.range((node, LinkId(0))..=(node, LinkId(u16::MAX)));
         links.any(|(_, link)| link.addresses.iter().any(|known| known.ip() == address))
     }
 
-    /// Replaces the addresses of machines that claim to be a member and are not believed.
+    /// Replaces the addresses of the rejected machines that claim to be `node`.
     pub fn refuse(&self, node: NodeId, addresses: Vec<IpAddr>) {
         self.members().entry(node).or_default().refused = addresses;
     }
@@ -90,63 +90,65 @@ impl Peers {
         self.members().get(&node).is_some_and(|member| member.refused.contains(&address))
     }
 
-    /// Forgets where the earlier run of a member was heard.
+    /// Forgets the source addresses of a member's previous run, after its daemon has restarted.
     pub fn restarted(&self, node: NodeId) {
         for (_, link) in self.table().range_mut((node, LinkId(0))..=(node, LinkId(u16::MAX))) {
             (link.heard, link.families) = (None, [false; 2]);
         }
     }
 
-    /// Adds the address of a member on one network; replaces earlier ones.
+    /// Sets a single address for a member on one network, replacing any earlier addresses.
     pub fn insert(&mut self, node: NodeId, link: LinkId, address: SocketAddr) {
         self.place(node, link, vec![address]);
     }
 
-    /// Says where a member listens on one network, as far as is known.
+    /// Sets the known addresses of a member on one network.
     pub fn place(&self, node: NodeId, link: LinkId, addresses: Vec<SocketAddr>) {
         self.table().entry((node, link)).or_default().addresses = addresses;
     }
 
-    /// Notes where an authentic datagram came from. Its sender is then answered there as well as at
-    /// its configured addresses, not instead: somebody who copies a datagram and delivers it before
-    /// its sender does would otherwise get all the answers.
+    /// Records the source address of an authentic datagram. Datagrams for the sender then go to
+    /// that address in addition to the configured addresses. If the source address replaced the
+    /// configured addresses, an attacker could capture all replies by copying a datagram and
+    /// delivering the copy first.
     pub fn heard(&self, from: NodeId, link: LinkId, address: SocketAddr) {
-        if let Some(way) = self.table().get_mut(&(from, link)) {
-            (way.heard, way.is_heard) = (Some(address), true);
-            way.families[usize::from(address.is_ipv6())] = true;
+        if let Some(peer_link) = self.table().get_mut(&(from, link)) {
+            (peer_link.heard, peer_link.is_heard) = (Some(address), true);
+            peer_link.families[usize::from(address.is_ipv6())] = true;
         }
     }
 
-    /// Whether a member was heard on a network since the last call; `None` if nothing was sent to
-    /// it either.
+    /// Returns whether a datagram was received from the member on this network since the last call.
+    /// Returns `None` if nothing was received and nothing was sent.
     pub fn was_heard(&self, node: NodeId, link: LinkId) -> Option<bool> {
         let mut table = self.table();
-        let way = table.get_mut(&(node, link))?;
-        let (heard, spoken_to) = (way.is_heard, way.is_spoken_to);
-        (way.is_heard, way.is_spoken_to) = (false, false);
+        let peer_link = table.get_mut(&(node, link))?;
+        let (heard, spoken_to) = (peer_link.is_heard, peer_link.is_spoken_to);
+        (peer_link.is_heard, peer_link.is_spoken_to) = (false, false);
         (heard || spoken_to).then_some(heard)
     }
 
-    /// The networks and addresses to which a datagram for `to` goes on this route.
+    /// Returns the networks and addresses to which a datagram for `to` is sent on `route`.
     pub fn along(&self, to: NodeId, route: Route) -> Vec<(LinkId, SocketAddr)> {
         let mut table = self.table();
         let mut found = Vec::new();
-        for ((_, link), way) in table.range_mut((to, LinkId(0))..=(to, LinkId(u16::MAX))) {
+        for ((_, link), peer_link) in table.range_mut((to, LinkId(0))..=(to, LinkId(u16::MAX))) {
             if matches!(route, Route::Link(only) if only != *link) {
                 continue;
             }
-            way.is_spoken_to = true;
-            found.extend(way.addresses.iter().map(|address| (*link, *address)));
-            // A witness may answer from any of its addresses, and listens on all of them.
-            let heard = way.heard.filter(|heard| !way.addresses.contains(heard));
-            if to != NodeId::WITNESS || way.addresses.is_empty() {
+            peer_link.is_spoken_to = true;
+            found.extend(peer_link.addresses.iter().map(|address| (*link, *address)));
+            // The witness may reply from any of its addresses, but it listens on all of them, so
+            // its configured address is enough.
+            let heard = peer_link.heard.filter(|heard| !peer_link.addresses.contains(heard));
+            if to != NodeId::WITNESS || peer_link.addresses.is_empty() {
                 found.extend(heard.map(|heard| (*link, heard)));
             }
         }
         found
     }
 
-    /// The addresses of a member on all networks.
+    /// Returns the addresses of a member on all networks.
     pub fn addresses(&self, node: NodeId) -> Vec<IpAddr> {
         let links: Vec<LinkId> = self
             .table()
@@ -162,20 +164,22 @@ impl Peers {
         found
     }
 
-    /// Where a member is to be found on one network, the likeliest address first.
+    /// Returns the addresses of a member on one network, with the most likely address first.
     pub fn on(&self, node: NodeId, link: LinkId) -> Vec<SocketAddr> {
         let table = self.table();
-        let Some(way) = table.get(&(node, link)) else { return Vec::new() };
+        let Some(peer_link) = table.get(&(node, link)) else { return Vec::new() };
         let (first, others): (Vec<SocketAddr>, Vec<SocketAddr>) =
-            way.addresses.iter().partition(|address| way.heard == Some(**address));
-        let elsewhere = way.heard.filter(|heard| !way.addresses.contains(heard));
+            peer_link.addresses.iter().partition(|address| peer_link.heard == Some(**address));
+        let elsewhere = peer_link.heard.filter(|heard| !peer_link.addresses.contains(heard));
         first.into_iter().chain(others).chain(elsewhere).collect()
     }
 
-    /// The addresses at which a connection to a member is worth trying: those of [`on`](Self::on),
-    /// without refused machines and without an address family over which the member is not heard.
+    /// Returns the addresses at which a connection to a member is worth trying. These are the
+    /// addresses from [`on`](Self::on), with two exceptions: the addresses of rejected machines,
+    /// and addresses of an IP family that the member does not use.
     pub fn dialable(&self, node: NodeId, link: LinkId) -> Vec<SocketAddr> {
-        let families = self.table().get(&(node, link)).map_or([false; 2], |way| way.families);
+        let families =
+            self.table().get(&(node, link)).map_or([false; 2], |peer_link| peer_link.families);
         let mut addresses = self.on(node, link);
         addresses.retain(|at| families == [false; 2] || families[usize::from(at.is_ipv6())]);
         addresses.retain(|at| !self.is_refused(node, at.ip()));
@@ -195,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_answered_where_it_is_heard_and_where_it_should_be() {
+    fn datagrams_go_to_the_configured_and_the_last_source_address() {
         let mut peers = Peers::new();
         peers.insert(NODE, LAN, at(1));
         assert_eq!(peers.was_heard(NODE, LAN), None);
@@ -206,7 +210,7 @@ mod tests {
         assert_eq!(peers.along(NODE, Route::All), [(LAN, at(1)), (LAN, at(2))]);
         assert_eq!(peers.on(NODE, LAN), [at(1), at(2)]);
         assert_eq!(peers.addresses(NODE), [at(1).ip(), at(2).ip()]);
-        // Its name now resolves to other addresses.
+        // The member's name now resolves to other addresses.
         peers.place(NODE, LAN, vec![at(3), at(2)]);
         assert_eq!(peers.along(NODE, Route::Link(LAN)), [(LAN, at(3)), (LAN, at(2))]);
         assert_eq!(peers.on(NODE, LAN), [at(2), at(3)]);
@@ -229,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_is_asked_where_it_listens_not_where_it_answers_from() {
+    fn requests_to_the_witness_go_to_its_configured_address_only() {
         let mut peers = Peers::new();
         peers.insert(NodeId::WITNESS, LinkId::WITNESS, at(1));
         peers.heard(NodeId::WITNESS, LinkId::WITNESS, at(2));

@@ -1,4 +1,5 @@
-//! The address of a member, which may change while a data path tries to reach it.
+//! Chooses the address at which a data path connects to a member. The member's addresses may change
+//! between connection attempts.
 
 use std::{
     fmt,
@@ -13,7 +14,8 @@ use havre_core::ids::NodeId;
 
 use super::Peers;
 
-/// The addresses of a member, looked up again before each connection. Clones share one turn.
+/// The addresses of a member, which are looked up again before each connection and tried in
+/// rotation. Clones share their position in the rotation.
 #[derive(Clone, Default)]
 pub struct PeerAddresses {
     addresses: Option<Arc<dyn Fn() -> Vec<SocketAddr> + Send + Sync>>,
@@ -22,23 +24,26 @@ pub struct PeerAddresses {
 }
 
 impl PeerAddresses {
-    /// `addresses` returns them, the likeliest first.
+    /// Creates an instance from a function that returns the member's addresses, with the most
+    /// likely address first.
     pub fn new(addresses: impl Fn() -> Vec<SocketAddr> + Send + Sync + 'static) -> Self {
         Self { addresses: Some(Arc::new(addresses)), ..Self::default() }
     }
 
-    /// Sets the table that knows which machines falsely claim to be this member.
+    /// Sets the table that [`is_refused`](Self::is_refused) consults. It lists the machines that
+    /// falsely claim to be this member.
     #[must_use]
     pub fn of_member(self, peers: Peers, node: NodeId) -> Self {
         Self { member: Some((peers, node)), ..self }
     }
 
-    /// Whether the machine at this address claims to be the member and is not believed.
+    /// Returns whether the machine at `address` has been rejected for falsely claiming to be the
+    /// member.
     pub fn is_refused(&self, address: IpAddr) -> bool {
         self.member.as_ref().is_some_and(|(peers, node)| peers.is_refused(*node, address))
     }
 
-    /// Where to try next: each of its addresses in turn; `expected` if none is known.
+    /// Returns the next address in the rotation, or `expected` if no address is known.
     pub fn next(&self, expected: SocketAddr) -> SocketAddr {
         let addresses = self.addresses.as_ref().map_or_else(Vec::new, |addresses| addresses());
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
@@ -50,7 +55,7 @@ impl PeerAddresses {
 impl fmt::Debug for PeerAddresses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let addresses = self.addresses.as_ref().map(|addresses| addresses());
-        f.debug_tuple("Whereabouts").field(&addresses).finish()
+        f.debug_tuple("PeerAddresses").field(&addresses).finish()
     }
 }
 

@@ -1,7 +1,7 @@
-//! The witness on a real machine: the clusters that it serves, and its records on disk.
+//! The witness's storage on a real machine: the clusters that it serves, and its records.
 //!
-//! `STATE/witness/clusters/ID.json` are the installed bundles, `STATE/witness/records` the
-//! records, one per module of a cluster.
+//! `STATE/witness/clusters/ID.json` is the installed bundle (keys and configuration) of each
+//! cluster. `STATE/witness/records` contains one record for each module of each cluster.
 
 use std::{
     cell::Cell,
@@ -30,10 +30,10 @@ use crate::{
 };
 
 const TRIAL_PERIOD: Duration = Duration::from_secs(60);
-/// Age of an unfinished write from which the disk counts as hanging.
+/// If a write takes longer than this, the disk counts as hung.
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
 
-/// A witness's records on disk, and the machine's boot clock.
+/// The witness's records on disk, and the machine's boot clock.
 pub struct DiskWitness<C> {
     store: Store,
     clock: C,
@@ -50,14 +50,16 @@ impl<C: Fn() -> Instant + 'static> DiskWitness<C> {
     pub fn open(state_dir: &Path, clock: C) -> Result<Self, StoreError> {
         let store = Store::open(state_dir.join("witness").join("records"))?;
         store.settle()?;
-        // Whoever starts the witness reports bundles that cannot be read.
+        // Errors are ignored here, because the code that starts the witness reports unreadable
+        // bundles.
         let served = clusters(state_dir).unwrap_or_default();
         let configs = served.iter().map(|own| (own.cluster(), own.config().clone())).collect();
         let names = HostNames::default();
         Ok(Self { store, clock, can_record: Cell::new(true), configs, names })
     }
 
-    /// Writes now and then, for ever: else a failed disk would show only at the next takeover.
+    /// Writes a test record periodically, forever. Otherwise, a failed disk would be noticed only
+    /// at the next failover.
     pub async fn keep_trying(&self) {
         loop {
             self.write("trial".to_owned(), Vec::new()).await;
@@ -71,13 +73,16 @@ impl<C: Fn() -> Instant + 'static> DiskWitness<C> {
         let written = match tokio::time::timeout(WRITE_LIMIT, &mut writing).await {
             Ok(written) => written,
             Err(_) => {
-                error!("the witness's disk does not answer, so no node can take over: repair that");
+                error!(
+                    "the witness's disk does not respond, so no node can take over: repair the disk"
+                );
                 self.can_record.set(false);
                 writing.await
             }
         };
         if let Ok(Err(reason)) = &written {
-            error!(%reason, "the witness cannot write, so no node can take over: repair that");
+            error!(%reason, "the witness cannot write to its disk, so no node can take over: \
+                repair the disk or free some space");
         }
         self.can_record.set(matches!(written, Ok(Ok(()))));
         self.can_record.get()
@@ -112,7 +117,7 @@ impl<C: Fn() -> Instant + 'static> WitnessOs for DiskWitness<C> {
         };
         let found = hosts.iter().any(is_there);
         if !found {
-            // The lookups run on other threads, and their answers count for later datagrams.
+            // The lookups run on other threads, so their results apply only to later datagrams.
             let names = hosts.iter().filter(|host| literal(host).is_none());
             names.for_each(|name| self.names.ask(name));
         }
@@ -146,10 +151,10 @@ fn read_all(store: &Store) -> Result<BTreeMap<WitnessKey, WitnessRecord>, StoreE
     Ok(records)
 }
 
-/// Makes this machine the witness of one more cluster.
+/// Installs a bundle, which makes this machine the witness of one more cluster.
 ///
 /// # Errors
-/// The disk fails.
+/// The file cannot be written.
 pub fn install(state_dir: &Path, membership: &ClusterMembership) -> Result<PathBuf, ClusterError> {
     let dir = clusters_in(state_dir);
     let path = dir.join(format!("{:016x}.json", membership.cluster().0));
@@ -160,11 +165,12 @@ pub fn install(state_dir: &Path, membership: &ClusterMembership) -> Result<PathB
     Ok(path)
 }
 
-/// Ends a change of keys for every cluster that this machine serves: it does not accept the old
-/// keys any more. A running witness notices within seconds. Returns how many clusters changed.
+/// Finishes the key change of every cluster that this machine serves, so that the old keys are no
+/// longer accepted. A running witness notices within seconds. Returns the number of clusters that
+/// had a key change in progress.
 ///
 /// # Errors
-/// The disk fails.
+/// A bundle cannot be read or written.
 pub fn finish_change(state_dir: &Path) -> Result<usize, ClusterError> {
     let mut changed = 0;
     for path in bundles(state_dir)? {
@@ -176,7 +182,7 @@ pub fn finish_change(state_dir: &Path) -> Result<usize, ClusterError> {
     Ok(changed)
 }
 
-/// The clusters of which this machine is the witness.
+/// Returns the clusters for which this machine is the witness.
 ///
 /// # Errors
 /// An installed bundle cannot be read.
@@ -184,7 +190,8 @@ pub fn clusters(state_dir: &Path) -> Result<Vec<ClusterMembership>, ClusterError
     bundles(state_dir)?.iter().map(|path| ClusterMembership::read(path)).collect()
 }
 
-/// The clusters of a machine that is a witness and no node; `None` on any other.
+/// Returns the clusters that this machine serves as witness. Returns `None` if it serves none, or
+/// if it is also a node.
 pub fn clusters_of_mere_witness(state_dir: &Path) -> Option<Vec<ClusterMembership>> {
     let clusters = clusters(state_dir).ok().filter(|clusters| !clusters.is_empty())?;
     matches!(ClusterMembership::load(state_dir), Err(ClusterError::NotMember(_)))

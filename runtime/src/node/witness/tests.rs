@@ -18,8 +18,8 @@ const XML: &str = r#"<cluster><lans><lan name="default">
     <node name="node1" addr="127.0.0.1"/><node name="node2" addr="127.0.0.2"/>
 </lan></lans><witness addr="127.0.0.3"/></cluster>"#;
 
-/// A node's end of the conversation.
-struct Asker {
+/// A test client that acts as a node and sends requests to the witness.
+struct WitnessClient {
     socket: UdpSocket,
     sealer: Sealer,
     witness: SocketAddr,
@@ -27,14 +27,14 @@ struct Asker {
     nonce: u64,
 }
 
-impl Asker {
+impl WitnessClient {
     async fn new(membership: &ClusterMembership, witness: SocketAddr) -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let (sealer, module) = (Sealer::new(membership.identity(), 1), ModuleId(1));
         Self { socket, sealer, witness, module, nonce: 0 }
     }
 
-    /// Asks once; the answer, if one comes.
+    /// Sends one request. Returns the reply, or `None` if none arrives in time.
     async fn ask_once(&mut self, verb: WitnessVerb) -> Option<WitnessAnswer> {
         self.nonce += 1;
         let request = WitnessRequest { nonce: self.nonce, incarnation: Incarnation(1), verb };
@@ -50,7 +50,7 @@ impl Asker {
         Some(reply.verdict)
     }
 
-    /// Asks until an answer comes.
+    /// Repeats a request until a reply arrives.
     async fn ask(&mut self, verb: WitnessVerb) -> WitnessAnswer {
         for _ in 0..20 {
             if let Some(verdict) = self.ask_once(verb.clone()).await {
@@ -61,7 +61,8 @@ impl Asker {
     }
 }
 
-/// Nothing is on record yet: an administrator says who is right.
+/// Returns a forced request for the lease. An administrator makes such a request when the witness
+/// has no record yet.
 fn first_acquire() -> WitnessVerb {
     WitnessVerb::Acquire { lease_ms: 60_000, forced: true }
 }
@@ -77,7 +78,7 @@ fn new_cluster() -> (ClusterMembership, ClusterMembership, ClusterMembership) {
     (made.own, node2, witness)
 }
 
-/// Runs a witness of the given clusters on loopback while `test` asks it.
+/// Runs a witness for `clusters` on the loopback network, and passes its address to `test`.
 async fn with_witness(
     state: &Path,
     clusters: &[ClusterMembership],
@@ -111,9 +112,9 @@ fn one_witness_serves_two_clusters_and_grants_each_lease_once() {
         let state = tempfile::tempdir().expect("a temporary directory");
         let ((one, two, witness), (other, _, other_witness)) = (new_cluster(), new_cluster());
         with_witness(state.path(), &[witness, other_witness], async |address| {
-            let mut one = Asker::new(&one, address).await;
-            let mut two = Asker::new(&two, address).await;
-            let mut other = Asker::new(&other, address).await;
+            let mut one = WitnessClient::new(&one, address).await;
+            let mut two = WitnessClient::new(&two, address).await;
+            let mut other = WitnessClient::new(&other, address).await;
             assert!(matches!(one.ask(first_acquire()).await, WitnessAnswer::Granted { .. }));
             let refused = two.ask(acquire()).await;
             assert!(
@@ -132,8 +133,8 @@ fn a_witness_that_cannot_write_renews_leases_and_fails_the_test_of_a_secondary()
         let state = tempfile::tempdir().expect("a temporary directory");
         let (one, two, witness) = new_cluster();
         with_witness(state.path(), &[witness], async |address| {
-            let mut one = Asker::new(&one, address).await;
-            let mut two = Asker::new(&two, address).await;
+            let mut one = WitnessClient::new(&one, address).await;
+            let mut two = WitnessClient::new(&two, address).await;
             let WitnessAnswer::Granted { epoch, .. } = one.ask(first_acquire()).await else {
                 panic!("the first lease is granted");
             };
@@ -159,7 +160,7 @@ fn a_cluster_that_is_not_served_gets_no_answer() {
         let state = tempfile::tempdir().expect("a temporary directory");
         let ((_, _, witness), (outsider, ..)) = (new_cluster(), new_cluster());
         with_witness(state.path(), &[witness], async |address| {
-            let mut outsider = Asker::new(&outsider, address).await;
+            let mut outsider = WitnessClient::new(&outsider, address).await;
             assert_eq!(outsider.ask_once(first_acquire()).await, None);
         })
         .await;
@@ -172,12 +173,12 @@ fn a_restarted_witness_remembers_what_it_promised() {
         let state = tempfile::tempdir().expect("a temporary directory");
         let (one, two, witness) = new_cluster();
         with_witness(state.path(), std::slice::from_ref(&witness), async |address| {
-            let mut one = Asker::new(&one, address).await;
+            let mut one = WitnessClient::new(&one, address).await;
             assert!(matches!(one.ask(first_acquire()).await, WitnessAnswer::Granted { .. }));
         })
         .await;
         with_witness(state.path(), &[witness], async |address| {
-            let mut two = Asker::new(&two, address).await;
+            let mut two = WitnessClient::new(&two, address).await;
             let refused = two.ask(acquire()).await;
             assert!(
                 matches!(
@@ -197,19 +198,19 @@ fn one_cluster_cannot_fill_a_witness_with_modules() {
         let state = tempfile::tempdir().expect("a temporary directory");
         let ((one, _, witness), (other, _, other_witness)) = (new_cluster(), new_cluster());
         with_witness(state.path(), &[witness, other_witness], async |address| {
-            let mut one = Asker::new(&one, address).await;
-            let nobody_has_it = WitnessVerb::Release { epoch: havre_core::ids::Epoch(9) };
+            let mut one = WitnessClient::new(&one, address).await;
+            let release_unknown_epoch = WitnessVerb::Release { epoch: havre_core::ids::Epoch(9) };
             for module in (0..).map(ModuleId).take(MODULES_MAX) {
                 one.module = module;
-                one.ask(nobody_has_it.clone()).await;
+                one.ask(release_unknown_epoch.clone()).await;
             }
             one.module = ModuleId(u16::MAX - 1);
-            assert_eq!(one.ask_once(nobody_has_it.clone()).await, None);
+            assert_eq!(one.ask_once(release_unknown_epoch.clone()).await, None);
             one.module = ModuleId(1);
-            one.ask(nobody_has_it.clone()).await;
-            let mut other = Asker::new(&other, address).await;
+            one.ask(release_unknown_epoch.clone()).await;
+            let mut other = WitnessClient::new(&other, address).await;
             other.module = ModuleId(u16::MAX - 1);
-            other.ask(nobody_has_it).await;
+            other.ask(release_unknown_epoch).await;
         })
         .await;
     });

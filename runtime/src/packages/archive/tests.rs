@@ -1,4 +1,4 @@
-//! Packages: what goes in comes out, and what must not come in does not.
+//! Tests that packages survive packing and unpacking, and that unsafe packages are rejected.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const XML: &[u8] = b"<safe/>";
 
-/// An archive of such entries: name, content, Unix mode.
+/// Builds an archive from entries that are given as name, content and Unix mode.
 fn archive(entries: &[(&str, &[u8], u32)]) -> Vec<u8> {
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, bytes, mode) in entries {
@@ -27,7 +27,7 @@ fn a_folder_survives_packing_and_unpacking_and_packs_to_the_same_bytes() {
     let mut package =
         read(&[(CONFIGURATION, XML, 0o644), ("bin/start_prim", b"#!/bin/sh\n", 0o644)])
             .expect("a package");
-    assert!(package.files["bin/start_prim"].executable, "programs may run");
+    assert!(package.files["bin/start_prim"].executable, "programs are executable");
     let text = PackedFile { bytes: b"x".to_vec(), executable: false };
     package.files.insert("bin/sub/readme.txt".to_owned(), text);
     package.write_into(&dir.path().join("m")).expect("writes");
@@ -59,7 +59,7 @@ fn layouts_of_other_products_are_understood() {
 }
 
 #[test]
-fn a_folder_that_was_packed_as_a_whole_is_understood_with_what_lies_around_it() {
+fn enclosing_folders_and_files_outside_the_module_are_dropped() {
     let package = read(&[
         ("my modules/db/conf/userconfig.xml", XML, 0o644),
         ("my modules/db/bin/start_prim", b"#!/bin/sh\n", 0o644),
@@ -72,7 +72,10 @@ fn a_folder_that_was_packed_as_a_whole_is_understood_with_what_lies_around_it() 
     assert_eq!(names, ["bin/start_prim", "conf/userconfig.xml"]);
     assert!(package.notices[0].starts_with("my modules/readme.txt left out"));
     let two = read(&[("a/conf/userconfig.xml", XML, 0), ("b/conf/userconfig.xml", XML, 0)]);
-    assert!(matches!(two, Err(PackageError::NotAModule(_))), "which one is meant?");
+    assert!(
+        matches!(two, Err(PackageError::NotAModule(_))),
+        "two modules in one package are ambiguous"
+    );
 }
 
 #[test]
@@ -97,7 +100,8 @@ fn texts_saved_on_windows_are_repaired() {
 
 #[test]
 fn an_archive_of_a_million_entries_is_refused_by_its_end_record() {
-    // No entry is there: whoever read them all would say that it is damaged.
+    // The archive declares many entries but contains none. If the entries were read before the
+    // count is checked, the error would say that the archive is damaged.
     let end = |count: u16| {
         let mut record = b"PK\x05\x06\0\0\0\0".to_vec();
         record.extend([count.to_le_bytes(); 2].concat());
@@ -150,7 +154,7 @@ fn links_are_refused() {
 }
 
 #[test]
-fn a_bomb_is_refused_by_what_comes_out_of_it() {
+fn a_zip_bomb_is_refused_by_its_unpacked_size() {
     let zeros = vec![0; 1 << 20];
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
     for number in 0..=(UNPACKED_BYTES_MAX >> 20) {
@@ -167,7 +171,7 @@ fn a_bomb_is_refused_by_what_comes_out_of_it() {
 }
 
 #[test]
-fn what_is_no_package_is_told_so() {
+fn a_file_that_is_not_a_package_is_reported() {
     assert!(matches!(Package::read(b"MZ not a zip"), Err(PackageError::Damaged(_))));
     let error = read(&[("readme", b"", 0o644)]).expect_err("no configuration").to_string();
     assert!(error.contains("no conf/userconfig.xml") && error.contains("readme"), "{error}");
@@ -180,7 +184,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn any_change_of_a_package_is_survived(
+    fn a_corrupted_package_causes_no_panic(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
         cut in any::<prop::sample::Index>(),
     ) {
@@ -198,10 +202,10 @@ proptest! {
     }
 }
 
-/// An archive with one more file, whose name is then overwritten byte by byte; `flagged`: the
-/// archive says that its names are UTF-8.
+/// Builds an archive with an extra file named `from`, overwrites that name with the raw bytes `to`,
+/// and reads the archive. If `flagged` is true, the archive declares that the name is UTF-8.
 fn renamed(from: &str, to: &[u8], flagged: bool) -> Result<Package, PackageError> {
-    assert_eq!(from.len(), to.len(), "names of one length");
+    assert_eq!(from.len(), to.len(), "the names must have the same length");
     let mut bytes = archive(&[(CONFIGURATION, XML, 0o644), (from, b"", 0o644)]);
     let places: Vec<usize> = (0..bytes.len() - to.len())
         .filter(|at| bytes[*at..].starts_with(from.as_bytes()))
@@ -209,7 +213,8 @@ fn renamed(from: &str, to: &[u8], flagged: bool) -> Result<Package, PackageError
     assert_eq!(places.len(), 2, "once in front of the file and once in the directory");
     for (place, flags) in places.into_iter().zip([30 - 6, 46 - 8]) {
         bytes[place..place + to.len()].copy_from_slice(to);
-        // Bit 11 of the flags (APPNOTE.TXT 4.4.4), whose place differs in the two headers.
+        // Set bit 11 of the flags (APPNOTE.TXT 4.4.4). The flags have different offsets in the two
+        // headers.
         bytes[place - flags + 1] |= if flagged { 0b1000 } else { 0 };
     }
     Package::read(&bytes)
@@ -229,10 +234,10 @@ fn names_that_are_not_utf_8_are_read_as_those_of_code_page_437() {
 fn one_name_for_two_files_or_for_a_file_and_a_folder_is_refused() {
     let twice = renamed("conf/userconfig.two", CONFIGURATION.as_bytes(), false);
     let error = twice.expect_err("twice").to_string();
-    assert!(error.contains("two files of one name"), "{error}");
+    assert!(error.contains("two files with the same name"), "{error}");
     let both = [(CONFIGURATION, XML, 0o644), ("bin", b"" as &[u8], 0o644), ("bin/a", b"", 0o755)];
     let error = read(&both).expect_err("both").to_string();
-    assert_eq!(error, "file name \"bin\" in the package: is a file and a folder at once");
+    assert_eq!(error, "file name \"bin\" in the package: is both a file and a folder");
 }
 
 #[test]
@@ -240,7 +245,8 @@ fn an_archive_that_lies_about_its_numbers_is_damaged() {
     let good = archive(&[(CONFIGURATION, XML, 0o644)]);
     let end = good.len() - 22;
     assert!(good[end..].starts_with(b"PK\x05\x06"), "the end record has no comment");
-    // Entries on this disk, entries, size of the directory, its offset (APPNOTE.TXT 4.3.16).
+    // The fields are: entries on this disk, total entries, directory size and directory offset
+    // (APPNOTE.TXT 4.3.16).
     for (field, length) in [(8, 2), (10, 2), (12, 4), (16, 4)] {
         for value in [0xff, 0x7f] {
             let mut bytes = good.clone();
@@ -256,7 +262,7 @@ fn an_archive_that_lies_about_its_numbers_is_damaged() {
 
 #[cfg(unix)]
 #[test]
-fn a_folder_with_pipes_devices_or_circles_is_no_package_and_does_not_block() {
+fn a_folder_with_a_device_or_a_link_cycle_is_refused_without_blocking() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     fs::create_dir(dir.path().join("conf")).expect("creates");
     let link = dir.path().join("conf/endless");
@@ -283,9 +289,9 @@ fn a_link_is_packed_as_its_file_and_one_that_leads_nowhere_is_explained() {
 }
 
 #[test]
-fn batch_files_of_notepad_become_what_cmd_reads() {
+fn batch_files_saved_by_notepad_are_converted_for_cmd() {
     for saved in [&b"\xef\xbb\xbf@\r\n"[..], b"\xff\xfe@\0\r\0\n\0"] {
         assert_eq!(readable("bin/a.CMD", saved).expect("it is repaired").0, b"@\r\n");
-        assert_eq!(readable("bin/a.ps1", saved), None, "PowerShell needs the mark");
+        assert_eq!(readable("bin/a.ps1", saved), None, "PowerShell needs the byte order mark");
     }
 }

@@ -1,5 +1,6 @@
-//! Checkers that can never run. Any word is a legal `class`, but a class that is not built in runs
-//! only after `havre errd enable`, so a misspelt one leaves its process unwatched.
+//! Warns about process checkers that would never run. A checker's `class` says in which module
+//! states the checker runs. Any word is a legal class, but the checkers of a custom class run only
+//! after `havre errd enable`. A misspelt class therefore leaves its process unmonitored.
 
 use std::{fs, path::Path};
 
@@ -13,11 +14,12 @@ use havre_core::config::{
 use super::finding;
 use crate::{packages::fit::ConfigText, system::plain};
 
-/// A name comes before those that it begins with.
+/// The built-in classes. `second` comes before its prefix `sec`, so that the longer name matches
+/// first.
 const BUILT_IN: [&str; 5] = ["prim", "second", "both", "pre", "sec"];
 
-/// Warns of each custom class that no script enables. Without the module's scripts, it warns only
-/// of a class that resembles a built-in one.
+/// Warns about each custom class that no script enables. If the module's scripts are not available,
+/// warns only about classes that resemble a built-in class.
 pub(super) fn check(file: &Path, text: &str, config: &ModuleConfig) -> Vec<Diagnostic> {
     let folder = file.parent().filter(|conf| conf.ends_with("conf")).and_then(Path::parent);
     let bin = folder.map(|folder| folder.join("bin"));
@@ -62,13 +64,14 @@ fn meant(class: &str) -> Option<&'static str> {
 fn is_enabled_in(bin: &Path, class: &str) -> bool {
     fs::read_dir(bin).into_iter().flatten().flatten().any(|script| {
         let mut bytes = plain::read(&script.path(), TEXT_BYTES_MAX).unwrap_or_default();
-        // A script for PowerShell may be in UTF-16.
+        // A PowerShell script may be in UTF-16.
         bytes.retain(|byte| *byte != 0);
         String::from_utf8_lossy(&bytes).lines().any(|line| enables(line, class))
     })
 }
 
-/// A variable in the place of the class counts, because its value is not known here.
+/// Returns whether a script line enables `class`. A variable in place of the class counts as a
+/// match, because its value is not known here.
 fn enables(line: &str, class: &str) -> bool {
     let words = line.split([' ', '\t', ';', '"', '\'']).filter(|word| !word.is_empty());
     let code = words.take_while(|word| !word.starts_with('#') && !word.eq_ignore_ascii_case("rem"));
@@ -91,15 +94,16 @@ mod tests {
     const CLUSTER: &str = r#"<cluster><lans><lan name="default"><node name="a" addr="10.0.0.1"/>
         <node name="b" addr="10.0.0.2"/></lan></lans></cluster>"#;
 
-    /// The remedies for a module with that class and that start script.
+    /// Returns the remedies that are suggested for a module with this class and start script.
     fn remedies(class: &str, script: &str) -> String {
         let folder = tempfile::tempdir().expect("a temporary directory");
         fs::create_dir(folder.path().join("bin")).expect("the directory is writable");
         fs::write(folder.path().join("bin/start_prim"), script).expect("writes");
         let file = folder.path().join("conf/userconfig.xml");
         let text = format!(
-            "<safe><service mode='mirror'><heart><heartbeat name='default'/></heart><user/>\
-             <errd><proc name='orders' class='{class}' action='restart'/></errd></service></safe>"
+            "<safe><service mode='mirror'><heart><heartbeat \
+             name='default'/></heart><user/><errd><proc name='shopd' class='{class}' \
+             action='restart'/></errd></service></safe>"
         );
         let cluster = cluster::parse(&file, CLUSTER).expect("the cluster is correct").value;
         let config = module::parse(&file, &text, &cluster, &BTreeMap::new()).expect("it is legal");

@@ -1,4 +1,4 @@
-//! What a configuration asks for and only the other operating system has.
+//! Reports settings that work only on the other operating system.
 
 use havre_core::config::{
     error::{Diagnostic, Severity},
@@ -25,7 +25,7 @@ pub(super) fn check(
     }
     let shares_address = config.service.mode == ServiceMode::Farm && !config.interfaces.is_empty();
     if shares_address && system == HostSystem::Windows {
-        let message = "a farm on Windows cannot share a virtual address".to_owned();
+        let message = "a farm on Windows cannot share a virtual IP address".to_owned();
         let remedy = format!(
             "remove <vip>, and give the address to a load balancer that asks each node for \
              http://NODE:{HEALTH_PORT_DEFAULT}/var/modules/MODULE/ready.txt"
@@ -35,7 +35,8 @@ pub(super) fn check(
     found
 }
 
-/// The parser has seen to it that `path` begins with `/` or with a drive.
+/// Returns the problem and the remedy if `path` is invalid on `system`. The parser has already
+/// checked that `path` begins with `/` or with a drive letter.
 fn fault_of(path: &str, system: HostSystem) -> Option<(&'static str, &'static str)> {
     let is_refused = |name: &str| {
         name.contains(['<', '>', ':', '"', '|', '?', '*']) || name.ends_with(['.', ' '])
@@ -43,17 +44,17 @@ fn fault_of(path: &str, system: HostSystem) -> Option<(&'static str, &'static st
     match (system, path.starts_with('/')) {
         (HostSystem::Linux, true) => None,
         (HostSystem::Linux, false) => Some((
-            "is a path of Windows",
-            "name the directory as this system does: /srv/data; a module for Windows is checked \
-             with `havre config check --system windows`",
+            "is a Windows path",
+            "write a Linux path such as /srv/data; to check a module for Windows, run `havre \
+             config check --system windows`",
         )),
         (HostSystem::Windows, true) => {
-            Some(("is a path of Linux", r"name the directory with its drive: D:\data"))
+            Some(("is a Linux path", r"name the directory with its drive: D:\data"))
         }
         (HostSystem::Windows, false) => {
             path.split(['\\', '/']).skip(1).any(is_refused).then_some((
-                "cannot be a directory of Windows",
-                "leave out < > : \" | ? *, and dots and blanks at the end of a name",
+                "is not a valid directory name on Windows",
+                "remove < > : \" | ? *, and dots and spaces at the end of a name",
             ))
         }
     }

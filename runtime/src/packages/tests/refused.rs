@@ -1,5 +1,5 @@
-//! Modules that must not be installed: each is refused with a message that helps, and nothing of
-//! it is left.
+//! Tests of modules that must not be installed. Each is refused with a helpful message and leaves
+//! no files behind.
 
 use std::{fs::File, io::Write};
 
@@ -7,7 +7,7 @@ use zip::{ZipWriter, write::SimpleFileOptions};
 
 use super::*;
 
-/// A package of such files.
+/// Writes a package that contains `files`.
 fn package(dir: &Path, files: &[(&str, &[u8])]) -> PathBuf {
     let path = dir.join("m.safe");
     let mut writer = ZipWriter::new(File::create(&path).expect("creates"));
@@ -19,13 +19,13 @@ fn package(dir: &Path, files: &[(&str, &[u8])]) -> PathBuf {
     path
 }
 
-/// Every file below a folder.
+/// Lists all files below a folder.
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return vec![dir.to_owned()] };
     entries.flat_map(|entry| files_in(&entry.expect("an entry").path())).collect()
 }
 
-/// Why a module is refused; whatever the reason, the state directory stays empty.
+/// Tries to install a module and returns the error. Asserts that the state directory stays empty.
 #[track_caller]
 fn refusal(from: &Path) -> String {
     let state = tempfile::tempdir().expect("a temporary directory");
@@ -50,11 +50,11 @@ fn packages_that_lead_out_of_their_folder_are_refused() {
         assert!(error.starts_with("file name ") && error.contains("evil"), "{error}");
     }
     let error = refusal_of(&[XML, ("bin", b""), ("bin/start_prim", b"")]);
-    assert!(error.contains("a file and a folder at once"), "{error}");
+    assert!(error.contains("both a file and a folder"), "{error}");
 }
 
 #[test]
-fn packages_that_are_bombs_or_none_are_refused() {
+fn zip_bombs_and_packages_without_a_module_are_refused() {
     let zeros = vec![0; crate::packages::archive::UNPACKED_BYTES_MAX + 1];
     let error = refusal_of(&[XML, ("bin/zeros", &zeros)]);
     assert!(error.contains("larger than 128 MiB"), "{error}");
@@ -62,7 +62,7 @@ fn packages_that_are_bombs_or_none_are_refused() {
     assert!(error.contains("no conf/userconfig.xml in the package"), "{error}");
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("m.safe");
-    // As long as a disk, and empty: a sparse file.
+    // A sparse file of 1 TiB.
     File::create(&path).expect("creates").set_len(1 << 40).expect("a sparse file");
     let error = refusal(&path);
     assert!(error.contains("larger than 64 MiB"), "{error}");
@@ -86,7 +86,7 @@ fn configurations_that_are_huge_deep_or_no_text_are_refused_with_their_place() {
 
     let entities = GOOD.replace("<safe>", "<!DOCTYPE s [<!ENTITY a \"&a;&a;\">]><safe>");
     let error = refusal_of(&[("conf/userconfig.xml", entities.as_bytes())]);
-    assert!(error.contains("1:1: error: entities of one's own are not read"), "{error}");
+    assert!(error.contains("1:1: error: entity declarations are not supported"), "{error}");
 }
 
 #[test]
@@ -95,7 +95,8 @@ fn what_cannot_be_written_leaves_nothing_behind() {
     let modules = ModuleFolders::of(state.path());
     let mut package = Package::of_folder(folder(GOOD).path()).expect("reads");
     let file = package.files["bin/start_prim"].clone();
-    // A name that no file system of Linux takes, past the checks of a package that is read.
+    // No Linux file system accepts this name. Inserting it directly bypasses the checks of
+    // `Package::read`.
     package.files.insert(format!("bin/{}", "x".repeat(300)), file);
     let error = modules.stage("db", 1, &package, &cluster()).expect_err("too long a name");
     assert!(matches!(error, ModuleError::Io { .. }), "{error}");
@@ -109,7 +110,7 @@ fn a_module_for_a_later_release_is_refused_with_the_remedy() {
     let needing = |version| with(&format!(r#"<macro name="NEEDS_HAVRE" value="{version}"/>"#));
     let error = refusal_of(&[(XML.0, needing("99.1").as_bytes())]);
     assert!(error.contains("needs Havre 99.1") && error.contains("m.safe"), "{error}");
-    assert!(refusal_of(&[(XML.0, needing("new").as_bytes())]).contains("no version"));
+    assert!(refusal_of(&[(XML.0, needing("new").as_bytes())]).contains("is not a version"));
     let error = refusal_of(&[(XML.0, with("<teleport/>").as_bytes())]);
     assert!(error.contains("update Havre on all nodes"), "{error}");
 
@@ -120,7 +121,7 @@ fn a_module_for_a_later_release_is_refused_with_the_remedy() {
 
 #[cfg(unix)]
 #[test]
-fn a_link_that_a_copy_left_dangling_is_told_with_the_remedy() {
+fn a_dangling_link_is_reported_with_the_remedy() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     fs::create_dir(dir.path().join("conf")).expect("creates");
     fs::write(dir.path().join(XML.0), XML.1).expect("writes");

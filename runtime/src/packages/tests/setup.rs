@@ -1,4 +1,4 @@
-//! Scripts of a configuration, and what is told about a module's files.
+//! Tests of the configuration scripts, and of the reports about a module's files.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -59,16 +59,16 @@ fn files_that_differ_from_the_active_ones_are_named() {
     let source = with_scripts(&[("stop_prim", "")]);
     modules.install("db", source.path(), None, &cluster()).expect("installs");
     modules.apply("db", &cluster()).expect("applies");
-    let told = || -> Vec<String> {
+    let listed_changes = || -> Vec<String> {
         let outlook = modules.outlook("db", &cluster()).expect("reads");
         assert!(!outlook.needs_stop);
         outlook.changes.iter().map(ToString::to_string).collect()
     };
-    assert_eq!(told(), [""; 0]);
+    assert_eq!(listed_changes(), [""; 0]);
     let bin = state.path().join("modules/db/bin");
     fs::write(bin.join("start_prim"), "#!/bin/sh\nexit 1\n").expect("writes");
     fs::remove_file(bin.join("stop_prim")).expect("removes");
     fs::write(bin.join("prestart"), "#!/bin/sh\n").expect("writes");
     let expected = ["bin/prestart: added", "bin/start_prim: changed", "bin/stop_prim: removed"];
-    assert_eq!(told(), expected);
+    assert_eq!(listed_changes(), expected);
 }

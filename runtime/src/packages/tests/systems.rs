@@ -1,4 +1,4 @@
-//! What fits Linux, and what fits Windows.
+//! Tests of the configuration checks that differ between Linux and Windows.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -28,9 +28,10 @@ fn replicating(attributes: &str, dir: &str) -> String {
     mirror(&format!("<rfs {attributes}><replicated dir='{dir}'/></rfs>"))
 }
 
-/// Checks `text` beside a module that has a virtual disk. `wanted` empty: nothing is found.
+/// Checks the configuration `text` on a node where another module has a virtual disk. Asserts that
+/// the diagnostics contain `wanted`. If `wanted` is empty, asserts that there are no diagnostics.
 #[track_caller]
-fn finds(system: HostSystem, text: &str, wanted: &str) {
+fn assert_finds(system: HostSystem, text: &str, wanted: &str) {
     let file = Path::new("u.xml");
     let cluster = cluster::parse(file, CLUSTER).expect("it is correct").value;
     let parse = |text: &str| module::parse(file, text, &cluster, &BTreeMap::new()).expect("good");
@@ -39,18 +40,25 @@ fn finds(system: HostSystem, text: &str, wanted: &str) {
     around.neighbours.others.push(OtherModule { name: "other", id: ModuleId(2), config: &other });
     let parsed = parse(text);
     let found = around.check(file, text, &parsed.value, parsed.notices);
-    let said: String = found.iter().map(ToString::to_string).collect();
-    assert!(said.contains(wanted) && said.is_empty() == wanted.is_empty(), "{said}");
+    let diagnostics: String = found.iter().map(ToString::to_string).collect();
+    assert!(
+        diagnostics.contains(wanted) && diagnostics.is_empty() == wanted.is_empty(),
+        "{diagnostics}"
+    );
 }
 
 #[test]
 fn a_path_of_the_other_system_is_an_error_at_its_place() {
     let (windows, linux) = (replicating("", r"c:\my data\"), replicating("", "/srv/data"));
-    finds(Windows, &windows, "");
-    finds(Linux, &linux, "");
-    finds(Linux, &windows, r#"u.xml:2:24: error: <replicated dir="c:\my data"> is a path of Win"#);
-    finds(Windows, &linux, "is a path of Linux");
-    finds(Windows, &replicating("", r"c:\data:stream"), "cannot be a directory");
+    assert_finds(Windows, &windows, "");
+    assert_finds(Linux, &linux, "");
+    assert_finds(
+        Linux,
+        &windows,
+        r#"u.xml:2:24: error: <replicated dir="c:\my data"> is a Windows path"#,
+    );
+    assert_finds(Windows, &linux, "is a Linux path");
+    assert_finds(Windows, &replicating("", r"c:\data:stream"), "is not a valid directory name");
 }
 
 #[test]
@@ -58,16 +66,20 @@ fn a_farm_on_windows_is_sent_to_a_load_balancer() {
     let farm = include_str!("../../../../modules/farm/conf/userconfig.xml")
         .replace("VIRTUAL_IP_TO_BE_DEFINED", "10.0.0.9")
         .replace("_TO_BE_DEFINED", "");
-    finds(Linux, &farm, "");
-    finds(Windows, &farm, "error: a farm on Windows cannot share a virtual address (remove <vip>");
+    assert_finds(Linux, &farm, "");
+    assert_finds(
+        Windows,
+        &farm,
+        "error: a farm on Windows cannot share a virtual IP address (remove <vip>",
+    );
 }
 
 #[test]
 fn only_linux_cuts_the_names_of_processes() {
     let text =
         mirror("<errd><proc name='Video.Server.Service.exe' class='prim' action='stop'/></errd>");
-    finds(Linux, &text, "15 bytes");
-    finds(Windows, &text, "");
+    assert_finds(Linux, &text, "15 bytes");
+    assert_finds(Windows, &text, "");
 }
 
 #[test]
@@ -80,25 +92,29 @@ fn the_port_of_virtual_disks_is_shared_with_nothing() {
         ("iscsiport='9010'", "health check"),
         ("iscsiport='9452'", "console"),
     ] {
-        finds(Windows, &replicating(attributes, r"c:\data"), wanted);
-        finds(Linux, &replicating(&format!("type='block' {attributes}"), "/data"), wanted);
-        finds(Linux, &replicating(attributes, "/data"), "notice: iscsiport has no effect");
+        assert_finds(Windows, &replicating(attributes, r"c:\data"), wanted);
+        assert_finds(Linux, &replicating(&format!("type='block' {attributes}"), "/data"), wanted);
+        assert_finds(Linux, &replicating(attributes, "/data"), "notice: iscsiport has no effect");
     }
-    finds(Linux, &replicating("port='7001'", "/data"), "error: port 7001 of <rfs> is taken");
+    assert_finds(
+        Linux,
+        &replicating("port='7001'", "/data"),
+        "error: port 7001 of <rfs> is already used",
+    );
 }
 
 #[test]
-fn virtual_disks_are_few_and_whole() {
+fn virtual_disks_are_limited_in_number_and_replicated_whole() {
     let disks = |count: usize| {
         let all: String = (0..count).map(|n| format!("<replicated dir='c:/{n}'/>")).collect();
         mirror(&format!("<rfs>{all}</rfs>"))
     };
-    finds(Windows, &disks(DISKS_MAX), "");
-    finds(Windows, &disks(DISKS_MAX + 1), "error: each <replicated> is a virtual disk");
+    assert_finds(Windows, &disks(DISKS_MAX), "");
+    assert_finds(Windows, &disks(DISKS_MAX + 1), "error: each <replicated> is a virtual disk");
     let partly = mirror("<rfs><replicated dir='c:/a'><notreplicated path='b'/></replicated></rfs>");
-    finds(Windows, &partly, "notice: <notreplicated> has no effect");
-    finds(Linux, &partly.replace("c:", ""), "");
+    assert_finds(Windows, &partly, "notice: <notreplicated> has no effect");
+    assert_finds(Linux, &partly.replace("c:", ""), "");
     let parallel = mirror("<rfs><replicated dir='c:/a' directwrites='parallel'/></rfs>");
-    finds(Windows, &parallel, "notice: directwrites has no effect");
-    finds(Linux, &parallel.replace("c:", ""), "");
+    assert_finds(Windows, &parallel, "notice: directwrites has no effect");
+    assert_finds(Linux, &parallel.replace("c:", ""), "");
 }

@@ -1,7 +1,9 @@
-//! Answers the questions of checkers, and watches what they watch.
+//! Runs the probes and watches of a node's checkers. A *probe* tests something once. A *watch*
+//! reports every change.
 //!
-//! Each watch is a task of the agent's thread that sleeps until the kernel reports a change; each
-//! question is a future of the agent. Whatever reads many files runs on a thread of its own.
+//! Each watch is a task on the thread of the agent (the node's event loop). The task sleeps until
+//! the kernel reports a change. Each probe is a future that the agent polls. Work that reads many
+//! files runs on a blocking thread.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
@@ -21,10 +23,11 @@ use crate::{
     system::{probe as sockets, script::ScriptPlace},
 };
 
-/// Why neither a checker's program nor a handler can run.
-const NO_USER: &str = "the module has no <user>: no program runs";
+/// The error for a module without a `<user>` element. Such a module can run neither checker
+/// programs nor handlers.
+const NO_USER: &str = "the module has no <user> element, so it cannot run programs";
 
-/// What is asked and watched for the checkers of a node.
+/// The probes and watches of all checkers on a node.
 pub(crate) struct Probes<P: SystemProbes> {
     inbox: Inbox,
     scripts: RefCell<BTreeMap<ModuleId, Rc<P::Programs>>>,
@@ -40,7 +43,7 @@ impl<P: SystemProbes> Probes<P> {
         Self { inbox, scripts, neighbours, watches, origins, system }
     }
 
-    /// Sets where the programs of a module are; `None` if none may run.
+    /// Sets the location of a module's programs. If `place` is `None`, no program may run.
     pub(crate) fn place(&self, module: ModuleId, place: Option<ScriptPlace>) {
         let mut all = self.scripts.borrow_mut();
         match place {
@@ -49,26 +52,26 @@ impl<P: SystemProbes> Probes<P> {
         };
     }
 
-    fn scripts(&self, asker: CheckerKey) -> Option<Rc<P::Programs>> {
-        self.scripts.borrow().get(&asker.0).cloned()
+    fn scripts(&self, checker: CheckerKey) -> Option<Rc<P::Programs>> {
+        self.scripts.borrow().get(&checker.0).cloned()
     }
 
     fn search(
         &self,
-        asker: CheckerKey,
+        checker: CheckerKey,
         name: &str,
         expressions: [Option<String>; 2],
         enough: u32,
     ) -> Result<P::Processes, ProbeError> {
         let mut origins = self.origins.borrow_mut();
-        let origin = origins.entry(asker).or_insert_with(|| ProcessOrigin::new(enough)).clone();
+        let origin = origins.entry(checker).or_insert_with(|| ProcessOrigin::new(enough)).clone();
         let [on_name, on_line] = expressions.each_ref().map(Option::as_deref);
-        P::processes(name, on_name, on_line, origin, self.scripts(asker).as_deref())
+        P::processes(name, on_name, on_line, origin, self.scripts(checker).as_deref())
     }
 
     pub(crate) async fn ask(
         &self,
-        asker: CheckerKey,
+        checker: CheckerKey,
         what: Probe,
         limit: Option<Duration>,
     ) -> Finding {
@@ -82,16 +85,16 @@ impl<P: SystemProbes> Probes<P> {
             Probe::Module { name, addr, port, .. } => {
                 sockets::module(&name, &addr, port, limit).await
             }
-            Probe::Program { exec, args } => match self.scripts(asker) {
-                Some(scripts) => self.system.run(asker, &exec, &args, &scripts, limit).await,
+            Probe::Program { exec, args } => match self.scripts(checker) {
+                Some(scripts) => self.system.run(checker, &exec, &args, &scripts, limit).await,
                 None => Finding::Unable(NO_USER.to_owned()),
             },
-            Probe::Repair { exec } => match self.scripts(asker) {
-                Some(scripts) => self.system.repair(asker, &exec, &scripts, limit).await,
+            Probe::Repair { exec } => match self.scripts(checker) {
+                Some(scripts) => self.system.repair(checker, &exec, &scripts, limit).await,
                 None => Finding::Unable(NO_USER.to_owned()),
             },
             Probe::Processes { name, name_regex, arg_regex, enough } => {
-                match self.search(asker, &name, [name_regex, arg_regex], enough) {
+                match self.search(checker, &name, [name_regex, arg_regex], enough) {
                     Ok(search) => on_a_thread(move || processes::count(&search)).await,
                     Err(error) => Finding::Unable(error.to_string()),
                 }
@@ -106,13 +109,13 @@ impl<P: SystemProbes> Probes<P> {
         }
     }
 
-    /// Starts a watch, if `what` can be watched. Anything else is only asked at each period.
-    pub(crate) fn watch(&self, asker: CheckerKey, what: Probe) {
+    /// Starts a watch, if `what` can be watched. Anything else is only probed periodically.
+    pub(crate) fn watch(&self, checker: CheckerKey, what: Probe) {
         let inbox = self.inbox.clone();
-        let report = move |finding| inbox.checked(asker.0, asker.1, finding);
+        let report = move |finding| inbox.checked(checker.0, checker.1, finding);
         let task = match what {
             Probe::Processes { name, name_regex, arg_regex, enough } => {
-                match self.search(asker, &name, [name_regex, arg_regex], enough) {
+                match self.search(checker, &name, [name_regex, arg_regex], enough) {
                     Ok(search) => spawn_local(processes::watch(search, report)),
                     Err(error) => return report(Finding::Unable(error.to_string())),
                 }
@@ -122,23 +125,23 @@ impl<P: SystemProbes> Probes<P> {
                 spawn_local(P::watch_network(move || P::link_of(local_addr), report))
             }
             Probe::Address { addr, .. } => match addr.parse() {
-                // Whether another host has the address too is asked at each period.
+                // Only the periodic probe checks whether another host has the address too.
                 Ok(addr) => spawn_local(P::watch_network(move || P::is_set(addr), report)),
                 Err(_) => return,
             },
             _ => return,
         };
-        let before = self.watches.borrow_mut().insert(asker, task.abort_handle());
+        let before = self.watches.borrow_mut().insert(checker, task.abort_handle());
         before.iter().for_each(AbortHandle::abort);
     }
 
-    /// Ends the watch of a checker, and kills its program.
-    pub(crate) fn unwatch(&self, asker: CheckerKey) {
-        if let Some(watch) = self.watches.borrow_mut().remove(&asker) {
+    /// Stops a checker's watch and kills its program.
+    pub(crate) fn unwatch(&self, checker: CheckerKey) {
+        if let Some(watch) = self.watches.borrow_mut().remove(&checker) {
             watch.abort();
         }
-        self.origins.borrow_mut().remove(&asker);
-        self.system.kill(asker);
+        self.origins.borrow_mut().remove(&checker);
+        self.system.kill(checker);
     }
 }
 

@@ -7,12 +7,13 @@ use hyper::StatusCode;
 
 use crate::api::remote::RemoteError;
 
-/// Why a probe has no answer. The checker shows the text as the detail of its resource.
+/// The reason why a probe has no result. The checker shows this message as the detail of its
+/// resource.
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {
     #[error("{0} has no address")]
     NoAddress(String),
-    /// A system call has failed. `subject` is the name, path or process that it was about.
+    /// A system call failed. `subject` is the name, path or process that the call concerned.
     #[error("{subject}: {error}")]
     System { subject: String, error: io::Error },
     #[error(transparent)]
@@ -25,14 +26,14 @@ pub enum ProbeError {
     Status { host: String, status: StatusCode },
     #[error("{0} does not speak HTTP")]
     NotHttp(String),
-    #[error("{node} answers something else ({error})")]
+    #[error("{node} sent an unexpected reply ({error})")]
     Undecodable { node: String, error: serde_json::Error },
     #[error("there is no module {module} on {node}")]
     NoModule { module: String, node: String },
-    /// The checker's program cannot be started. The text says why, and what to do.
+    /// The checker's program cannot be started. The message gives the cause and the remedy.
     #[error("{0}")]
     Program(String),
-    #[error("its checker ended before it had started")]
+    #[error("the checker was stopped before its program started")]
     Cancelled,
 }
 

@@ -1,4 +1,5 @@
-//! Is a module Ready on another machine? Asks that machine's health page.
+//! Probes whether a module is Ready on another machine, by requesting that machine's HTTP health
+//! check.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use tokio::{net::TcpStream, time::timeout};
 use super::{LIMIT_DEFAULT, ProbeError, names};
 use crate::api::remote::exchange;
 
-/// Asks `addr` for `/var/modules/NAME/ready.txt`.
+/// Requests `/var/modules/NAME/ready.txt` from `addr`.
 ///
-/// The page does not tell how often the application was started, so that a restart over there is
-/// noticed only if it lasts until the next question.
+/// The reply does not say how often the application was started. A restart on that machine is
+/// therefore noticed only if it is still in progress at the next probe.
 pub async fn module(name: &str, addr: &str, port: u16, limit: Option<Duration>) -> Finding {
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     match timeout(limit, ask(name, addr, port)).await {
@@ -50,7 +51,7 @@ mod tests {
 
     use super::*;
 
-    /// Asks a server that answers with `answer` to anything.
+    /// Probes a server that sends `answer` in reply to any request.
     fn asked(answer: &'static str) -> Finding {
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {

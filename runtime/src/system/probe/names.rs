@@ -1,8 +1,9 @@
-//! The addresses of the host names that checkers ask.
+//! Resolves the host names that checkers probe.
 //!
-//! A name server that fails says nothing about the application, so the last addresses of a name
-//! stay in use until there is another answer. Each name has at most one lookup under way, on a
-//! thread of its own: lookups that hang must not use up the threads that fence and write records.
+//! A failing name server says nothing about the application, so the last known addresses of a name
+//! stay in use until a lookup succeeds again. Each name has at most one lookup in progress, on a
+//! dedicated thread. Hung lookups therefore cannot exhaust the thread pool, which is needed for
+//! fencing and for writing records.
 
 use std::{
     collections::BTreeMap,
@@ -16,26 +17,27 @@ use tokio::sync::watch::Sender;
 
 use super::ProbeError;
 
-/// How long a new answer is waited for if there is an earlier one.
+/// How long to wait for a lookup if earlier addresses are available.
 const WAIT_LIMIT: Duration = Duration::from_millis(200);
 
 static NAMES: Mutex<BTreeMap<String, Sender<KnownName>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Debug, Default)]
 struct KnownName {
-    /// Empty if no lookup has ever succeeded.
+    /// The last known addresses. The list is empty if no lookup has ever succeeded.
     addresses: Vec<IpAddr>,
-    /// Why the last lookup failed.
+    /// The error of the last lookup, if it failed.
     error: Option<String>,
     is_under_way: bool,
 }
 
-/// The addresses of a host with this port; at least one.
+/// Resolves `name` to socket addresses with `port`. A successful result has at least one address.
 pub(crate) async fn addresses(name: &str, port: u16) -> Result<Vec<SocketAddr>, ProbeError> {
     let ask = |name: &str| Ok((name, 0).to_socket_addrs()?.map(|found| found.ip()).collect());
     let found = match name.parse() {
         Ok(literal) => vec![literal],
-        // An IPv6 address with a zone would lose the zone, and needs no name server.
+        // Bypass the cache for an IPv6 address with a zone. The cache would lose the zone, and no
+        // name server is needed.
         Err(_) if name.contains('%') => {
             let found = tokio::net::lookup_host((name, port)).await;
             return found.map(Vec::from_iter).map_err(|error| ProbeError::system(name, error));

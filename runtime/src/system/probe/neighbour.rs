@@ -1,5 +1,5 @@
-//! Is a module Ready on another node of the cluster? Asks that node's daemon under TLS, where both
-//! sides show who they are.
+//! Probes whether a module is Ready on another node of the cluster, by querying that node's API
+//! over mutual TLS.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use super::{LIMIT_DEFAULT, ProbeError};
 use crate::api::{NodeSnapshot, health, remote::RemoteNodes};
 
-/// Asks the node with this name or address for the state of a module, and how often its application
-/// was started.
+/// Queries a node for the state of a module, and for the number of times that the module's
+/// application was started. `addr` is the node's name or address.
 pub async fn module_of_node(
     neighbours: &RemoteNodes,
     name: &str,
@@ -20,7 +20,8 @@ pub async fn module_of_node(
 ) -> Finding {
     let Some(node) = neighbours.node_at(addr) else {
         return Finding::Unable(format!(
-            "{addr} is no node of this cluster ({}): secure=\"on\" asks nodes of the own cluster",
+            "{addr} is not a node of this cluster ({}): secure=\"on\" works only with nodes of \
+             the same cluster",
             neighbours.names().join(", ")
         ));
     };

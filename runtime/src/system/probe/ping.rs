@@ -1,4 +1,4 @@
-//! Does one of these hosts answer an echo request?
+//! Probes whether any of several hosts replies to a ping (ICMP echo request).
 
 use std::time::Duration;
 
@@ -7,23 +7,24 @@ use havre_core::probe::Finding;
 use super::{LIMIT_DEFAULT, SystemProbes, first_address};
 use crate::node::server::on_a_thread;
 
-/// Pings all of them at once. A name that cannot be resolved is left out while another can.
+/// Pings all `hosts` at the same time. A name that cannot be resolved is skipped. If no name
+/// resolves, the probe reports the errors.
 pub(super) async fn any_answers<P: SystemProbes>(
     hosts: Vec<String>,
     limit: Option<Duration>,
 ) -> Finding {
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     let mut targets = Vec::new();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for host in hosts {
         match tokio::time::timeout(limit, first_address(&host)).await {
             Ok(Ok(addr)) => targets.push(addr),
-            Ok(Err(error)) => wrong.push(error.to_string()),
-            Err(_) => wrong.push(format!("{host}: its name is not resolved in time")),
+            Ok(Err(error)) => errors.push(error.to_string()),
+            Err(_) => errors.push(format!("{host}: name resolution timed out")),
         }
     }
     if targets.is_empty() {
-        return Finding::Down(wrong.join(", "));
+        return Finding::Down(errors.join(", "));
     }
     on_a_thread(move || {
         if P::ping(&targets, limit) {

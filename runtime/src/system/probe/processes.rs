@@ -1,4 +1,4 @@
-//! Counts an application's processes, and again whenever one of them ends.
+//! Counts an application's processes, and counts them again whenever one of them exits.
 
 use std::{
     sync::{
@@ -16,31 +16,35 @@ use tokio::{
 
 use super::ProbeError;
 
-/// Processes that are waited for; more are only counted.
+/// The maximum number of processes that are watched for their exit. Further processes are only
+/// counted.
 const WAITED_MAX: usize = 1024;
-/// Longest pause between two scans while there is no process to wait for.
+/// The longest interval between scans while there is no process to wait for.
 const EMPTY_PERIOD: Duration = Duration::from_millis(500);
-/// The first such pause, doubled from scan to scan: a process that its start script has just begun
-/// appears within milliseconds, and its death is missed until it was seen.
+/// The first interval between scans while there is no process to wait for. The interval doubles
+/// with each scan. It starts short, because a new process appears within milliseconds and its exit
+/// goes unnoticed until a scan has seen the process.
 const EMPTY_FIRST: Duration = Duration::from_millis(10);
-/// Scans take at most one part in so many of the time, however many processes come and go.
+/// Scans take at most 1/`SHARE` of the time, even if many processes start and exit.
 const SHARE: u32 = 4;
 
-/// The processes that one checker means.
+/// A search for the processes that one checker monitors.
 pub trait ProcessSearch: Clone + Send + 'static {
-    /// Their numbers. Blocks.
+    /// Returns the PIDs of the matching processes. Blocks.
     fn find(&self) -> Result<Vec<u32>, ProbeError>;
 
-    /// Completes when a process has ended; `None` if it cannot be waited for.
+    /// Returns a future that completes when the process exits, or `None` if the process cannot be
+    /// waited for.
     fn end_of(pid: u32) -> Option<impl Future<Output = ()> + 'static>;
 }
 
-/// Tells an application's processes from those of other users that have the same name and would
-/// hide its death.
+/// Distinguishes an application's processes from other users' processes of the same name. If those
+/// were counted, the application's exit would go unnoticed.
 ///
-/// Once enough matching processes were started by the module or by the service manager, those are
-/// taken for the application, and others count only if they are an administrator's. Until then all
-/// of them count: an application may end up in a session of its own user.
+/// At first, all matching processes count, because the application may run in a login session of
+/// its user. As soon as the module or the service manager has started enough matching processes,
+/// those are taken to be the application. From then on, any other process counts only if it belongs
+/// to an administrator.
 #[derive(Debug, Clone)]
 pub struct ProcessOrigin {
     enough: u32,
@@ -52,7 +56,8 @@ impl ProcessOrigin {
         Self { enough, known: Arc::default() }
     }
 
-    /// Leaves out processes of other users, once the application's own are known.
+    /// Filters out other users' processes. Nothing is filtered out until the application's own
+    /// processes are known.
     pub fn own(
         &self,
         found: Vec<u32>,
@@ -70,7 +75,7 @@ impl ProcessOrigin {
     }
 }
 
-/// How many processes match now.
+/// Returns the number of processes that match now.
 pub fn count(search: &impl ProcessSearch) -> Finding {
     search
         .find()
@@ -81,9 +86,9 @@ fn counted(number: usize) -> Finding {
     Finding::Count(u32::try_from(number).unwrap_or(u32::MAX))
 }
 
-/// Reports how many processes match, at first and whenever one of them ends.
+/// Reports the number of matching processes, initially and whenever one of them exits.
 pub async fn watch<S: ProcessSearch>(search: S, report: impl Fn(Finding)) {
-    let mut told = None;
+    let mut reported_count = None;
     let mut pause = EMPTY_FIRST;
     loop {
         let begun = Instant::now();
@@ -94,8 +99,8 @@ pub async fn watch<S: ProcessSearch>(search: S, report: impl Fn(Finding)) {
             Err(_) => return,
         };
         let cost = begun.elapsed();
-        if told != Some(found.len()) {
-            told = Some(found.len());
+        if reported_count != Some(found.len()) {
+            reported_count = Some(found.len());
             report(counted(found.len()));
         }
         let ended = first_end::<S>(&found);
@@ -113,7 +118,8 @@ pub async fn watch<S: ProcessSearch>(search: S, report: impl Fn(Finding)) {
     }
 }
 
-/// Tasks that each end with one of the processes; `None` if none can be waited for.
+/// Spawns one task for each process, which completes when that process exits. Returns `None` if no
+/// process can be waited for.
 fn first_end<S: ProcessSearch>(found: &[u32]) -> Option<JoinSet<()>> {
     let mut ends = JoinSet::new();
     for end in found.iter().take(WAITED_MAX).filter_map(|pid| S::end_of(*pid)) {

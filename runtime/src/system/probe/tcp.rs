@@ -1,4 +1,4 @@
-//! Does a port accept a connection?
+//! Probes whether a TCP port accepts connections.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::{net::TcpStream, time::timeout};
 
 use super::{LIMIT_DEFAULT, ProbeError, names};
 
-/// Connects, and hangs up at once. Every address of a name is tried within the one limit.
+/// Connects and immediately disconnects. All addresses of a name are tried within the same `limit`.
 pub async fn connects(addr: &str, port: u16, limit: Option<Duration>) -> Finding {
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     match timeout(limit, try_each(addr, port)).await {
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_none_is_down_with_the_reason() {
+    fn an_invalid_name_is_down() {
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         let limit = Some(Duration::from_millis(300));
         let finding = runtime.block_on(connects("not a name", 80, limit));

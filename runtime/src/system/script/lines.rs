@@ -1,5 +1,6 @@
-//! Turns what scripts print into lines for the log. More lines than [`Limiter`] allows are counted
-//! and left out, so that a flood neither blocks the program nor fills the disk.
+//! Splits the output of scripts into lines for the log. [`Limiter`] limits the rate of lines, and
+//! the excess lines are counted and dropped. A flood of output therefore neither blocks the script
+//! nor fills the disk.
 
 use std::{
     fmt,
@@ -7,16 +8,17 @@ use std::{
     time::Instant,
 };
 
-/// Lines that a script may print at once.
+/// The number of lines that a script may print in a burst.
 const LINES_BURST: u32 = 500;
-/// Lines per second in the long run.
+/// The sustained limit, in lines per second.
 const LINES_PER_SECOND: u32 = 100;
-/// Longer lines are cut into pieces of this length.
+/// Longer lines are split into pieces of this length.
 const LINE_BYTES_MAX: usize = 2_000;
 
 static DECODER: OnceLock<fn(&[u8]) -> String> = OnceLock::new();
 
-/// Says how to read what programs print, on a machine where that is not always UTF-8.
+/// Sets the function that decodes the output of programs, for systems where that output is not
+/// always UTF-8.
 pub fn decode_output_with(decoder: fn(&[u8]) -> String) {
     DECODER.get_or_init(|| decoder);
 }
@@ -25,10 +27,10 @@ pub fn output_text(bytes: &[u8]) -> String {
     DECODER.get().map_or_else(|| String::from_utf8_lossy(bytes).into(), |decode| decode(bytes))
 }
 
-/// A function that takes the script's name and the text of one line.
+/// A function that receives the script's name and the text of one line.
 type TakeLine = dyn Fn(&str, &str) + Send + Sync;
 
-/// Takes each line that scripts print.
+/// Receives each line that a script prints.
 #[derive(Clone)]
 pub struct ScriptLineSink(Arc<TakeLine>);
 
@@ -44,12 +46,12 @@ impl fmt::Debug for ScriptLineSink {
     }
 }
 
-/// The output of one script.
+/// Collects the output of one script and passes it to a sink, line by line.
 #[derive(Debug)]
 pub struct ScriptLines {
     script: String,
     sink: ScriptLineSink,
-    /// What has been read and not passed on yet.
+    /// The bytes of the incomplete last line.
     partial: Vec<u8>,
     limiter: Limiter,
 }
@@ -60,7 +62,7 @@ impl ScriptLines {
         Self { script: script.to_owned(), sink, partial: Vec::new(), limiter }
     }
 
-    /// Passes on the lines that these bytes complete.
+    /// Adds output, and passes every completed line to the sink.
     pub fn take(&mut self, now: Instant, bytes: &[u8]) {
         self.partial.extend_from_slice(bytes);
         for line in take_lines(&mut self.partial) {
@@ -68,7 +70,8 @@ impl ScriptLines {
         }
     }
 
-    /// Passes on the last line, whole or not, and how many were left out.
+    /// Passes the last line to the sink, even if the line is incomplete. Then reports how many
+    /// lines were dropped.
     pub fn finish(&mut self, now: Instant) {
         if !self.partial.is_empty() {
             self.take(now, b"\n");
@@ -76,13 +79,14 @@ impl ScriptLines {
         self.limiter.tell(&mut |line| (self.sink.0)(&self.script, line));
     }
 
-    /// Says in the log that so much was never read.
+    /// Logs that `bytes` bytes of output were discarded without being read.
     pub fn skipped(&self, bytes: u64) {
         (self.sink.0)(&self.script, &format!("... {bytes} bytes left out: too many at once"));
     }
 }
 
-/// Takes the complete lines out of `bytes`; a line that is too long counts as complete.
+/// Removes and returns the complete lines in `bytes`. A line that reaches the length limit counts
+/// as complete.
 fn take_lines(bytes: &mut Vec<u8>) -> Vec<String> {
     let mut lines = Vec::new();
     let mut start = 0;
@@ -94,7 +98,7 @@ fn take_lines(bytes: &mut Vec<u8>) -> Vec<String> {
             None => break,
         };
         let line = output_text(line);
-        // A log is read on terminals: no control characters but the tabulator.
+        // Replace all control characters except tab, because logs are displayed on terminals.
         let clean = |c: char| if c.is_control() && c != '\t' { ' ' } else { c };
         lines.push(line.trim_end().chars().map(clean).collect());
         start += taken;
@@ -103,10 +107,10 @@ fn take_lines(bytes: &mut Vec<u8>) -> Vec<String> {
     lines
 }
 
-/// Lets a bounded number of lines per second pass.
+/// A token bucket that limits the number of lines per second.
 #[derive(Debug)]
 struct Limiter {
-    /// Thousandths of a line.
+    /// The available credit, in thousandths of a line.
     credit: u64,
     since: Instant,
     left_out: u64,
@@ -132,7 +136,7 @@ impl Limiter {
         each(line);
     }
 
-    /// Says how many lines were left out, if any.
+    /// Reports how many lines were dropped, if any.
     fn tell(&mut self, each: &mut impl FnMut(&str)) {
         if self.left_out > 0 {
             each(&format!("... {} lines left out: too many at once", self.left_out));
@@ -150,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_cut_and_the_number_of_lost_lines_is_told() {
+    fn a_flood_is_limited_and_the_number_of_dropped_lines_is_logged() {
         let start = Instant::now();
         let mut limiter = Limiter::new(start);
         let mut lines = Vec::new();
@@ -159,8 +163,8 @@ mod tests {
         }
         assert_eq!(lines.len(), LINES_BURST as usize);
         limiter.pass(start + Duration::from_secs(1), "y", &mut |line| lines.push(line.to_owned()));
-        let told = format!("... {} lines left out: too many at once", 2_000 - LINES_BURST);
-        assert_eq!(lines[LINES_BURST as usize..], [told, "y".to_owned()]);
+        let summary = format!("... {} lines left out: too many at once", 2_000 - LINES_BURST);
+        assert_eq!(lines[LINES_BURST as usize..], [summary, "y".to_owned()]);
     }
 
     #[test]

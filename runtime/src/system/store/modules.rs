@@ -1,4 +1,5 @@
-//! The records of a node: one per module, and the number of the daemon's run.
+//! The durable records of a node: the state of each module and of its checks, and the number of the
+//! daemon's current run.
 
 use std::{
     collections::BTreeMap,
@@ -18,21 +19,21 @@ use serde::de::DeserializeOwned;
 
 use super::{Store, StoreError};
 
-/// What the names of records of checks begin with.
+/// The name prefix of the records of checks.
 const CHECKS_PREFIX: &str = "checks-";
 const MODULE_PREFIX: &str = "module-";
-/// An empty record that only shows that records can be written.
+/// The name of an empty record that is written only to test the store.
 const TRIAL: &str = "trial";
 
-/// Durable records of a node's modules, in `STATE/records`.
+/// The durable records of a node's modules, in `STATE/records`.
 #[derive(Debug, Clone)]
 pub struct ModuleRecords {
     store: Store,
-    /// Each lock is held while a record of its module is written.
+    /// One lock for each module, which is held while a record of that module is written.
     writes: Arc<Mutex<BTreeMap<ModuleId, Arc<Mutex<LastWrite>>>>>,
 }
 
-/// The name of the record whose last write has failed, if there is one.
+/// The name of the record whose last write failed, if any.
 type LastWrite = Option<String>;
 
 impl ModuleRecords {
@@ -44,7 +45,7 @@ impl ModuleRecords {
         Ok(Self { store: Store::open(state_dir.join("records"))?, writes: Arc::default() })
     }
 
-    /// Makes a record durable.
+    /// Writes a record durably.
     ///
     /// # Errors
     /// The disk is full or failing.
@@ -58,31 +59,33 @@ impl ModuleRecords {
             }
         };
         let name = format!("{prefix}{}", module.0);
-        self.alone(*module, |failed| {
+        self.with_write_lock(*module, |failed| {
             let written = self.store.write(&name, &json.expect("records are plain values"));
             *failed = written.is_err().then_some(name);
             written
         })
     }
 
-    /// Finds out whether the records of a module can be written. After a write that has failed, or
-    /// without room in reserve, it writes a record again as it is.
+    /// Checks that the records of a module can be written. If the last write failed or the reserve
+    /// file is missing, the check rewrites a record with its current content.
     ///
     /// # Errors
-    /// Why they cannot.
+    /// The records cannot be written.
     pub fn prove(&self, module: ModuleId) -> Result<(), StoreError> {
         let writes = self.writes_of(module);
-        // A write that is under way may be slow on a busy disk, which is no failure.
+        // Do not wait for a write in progress. It may be slow on a busy disk, which is not a
+        // failure.
         let has_failed = writes.try_lock().is_ok_and(|failed| failed.is_some());
         if !has_failed && self.store.looks_writable() {
             return Ok(());
         }
-        self.alone(module, |failed| {
+        self.with_write_lock(module, |failed| {
             let own = format!("{MODULE_PREFIX}{}", module.0);
             for name in failed.iter().filter(|name| **name != own).chain([&own]) {
                 match self.store.read(name) {
                     Ok(Some(content)) => self.store.write(name, &content)?,
-                    // The next write creates or replaces it.
+                    // There is nothing to rewrite, so test the store with an empty record. The next
+                    // real write creates or replaces the record `name`.
                     Ok(None) | Err(StoreError::Damaged(_)) => self.store.write(TRIAL, &[])?,
                     Err(error) => return Err(error),
                 }
@@ -97,26 +100,27 @@ impl ModuleRecords {
         Arc::clone(writes.entry(module).or_default())
     }
 
-    fn alone<T>(&self, module: ModuleId, act: impl FnOnce(&mut LastWrite) -> T) -> T {
+    fn with_write_lock<T>(&self, module: ModuleId, act: impl FnOnce(&mut LastWrite) -> T) -> T {
         act(&mut self.writes_of(module).lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Reads every record, and says which were damaged.
+    /// Reads all records. Also returns an error message for each damaged record.
     ///
-    /// A damaged record of checks begins anew: switches in their first position, nothing counted.
+    /// A damaged record of checks is reset: the maintenance switches return to their defaults and
+    /// the counters to zero.
     ///
-    /// The copy of a module with a damaged record counts as half copied: it is never taken for
-    /// up to date, and is repaired by a full resynchronisation from the other node.
+    /// If a module's record is damaged, its copy of the data counts as inconsistent. The copy is
+    /// then never considered up to date, and is repaired by a full resync from the other node.
     ///
     /// # Errors
     /// The directory cannot be read.
     pub fn load(&self) -> Result<(SavedState, Vec<String>), StoreError> {
         let mut saved = SavedState::default();
-        let mut complaints = Vec::new();
+        let mut errors = Vec::new();
         for name in self.store.names()? {
             if let Some(module) = name.strip_prefix(CHECKS_PREFIX).and_then(|n| n.parse().ok()) {
                 let record = self.read(&name).unwrap_or_else(|error| {
-                    complaints.push(error.to_string());
+                    errors.push(error.to_string());
                     ChecksRecord::default()
                 });
                 saved.checks.insert(ModuleId(module), record);
@@ -126,23 +130,23 @@ impl ModuleRecords {
                 continue;
             };
             let record = self.read(&name).unwrap_or_else(|error| {
-                complaints.push(error.to_string());
+                errors.push(error.to_string());
                 let mut record = ModuleRecord::blank();
                 record.lineage.copy = CopyState::Inconsistent;
                 record
             });
             saved.modules.insert(ModuleId(module), record);
         }
-        Ok((saved, complaints))
+        Ok((saved, errors))
     }
 
-    /// Removes everything that is noted about a module.
+    /// Removes all records of a module.
     ///
     /// # Errors
-    /// The operating system refuses.
+    /// A record cannot be removed.
     pub fn forget(&self, module: ModuleId) -> Result<(), StoreError> {
         let suffix = format!("-{}", module.0);
-        self.alone(module, |failed| {
+        self.with_write_lock(module, |failed| {
             *failed = None;
             let names = self.store.names()?;
             let mut own = names.iter().filter(|name| name.ends_with(&suffix));
@@ -157,18 +161,19 @@ impl ModuleRecords {
     }
 }
 
-/// The number of a new run of this member, durable before it is returned: larger than all before,
-/// not below `floor`, and not below the milliseconds since 1970 that the clock shows. The records
-/// that the last run left are durable then, too.
+/// Allocates the number of a new run of this member's daemon, and makes it durable before returning
+/// it. The number is greater than all earlier run numbers. It is also at least `floor`, and at
+/// least the current time in milliseconds since 1970. The records that the previous run left are
+/// made durable too.
 ///
 /// # Errors
-/// The record is damaged or cannot be written.
+/// The record cannot be read or written.
 pub fn next_run(state_dir: &Path, floor: u64) -> Result<u64, StoreError> {
     let store = Store::open(state_dir.join("records"))?;
     store.settle()?;
     let last = match store.read("run") {
         Ok(bytes) => bytes.and_then(|b| String::from_utf8(b).ok()).and_then(|t| t.parse().ok()),
-        // A damaged counter must not stop the node: the clock keeps the number growing.
+        // A damaged counter must not stop the node. The clock still keeps the number increasing.
         Err(StoreError::Damaged(_)) => None,
         Err(error) => return Err(error),
     };

@@ -1,4 +1,4 @@
-//! Changes of names in a directory, and what makes them last.
+//! Renames files and syncs directories, with workarounds for Windows.
 
 use std::{
     fs::{self, File},
@@ -8,21 +8,22 @@ use std::{
     time::Duration,
 };
 
-/// Windows' errors for a file that is open elsewhere: access denied, sharing violation, lock
-/// violation, mapped by another process.
+/// The Windows error codes for a file that another process has open: access denied, sharing
+/// violation, lock violation, and mapped by another process.
 const HELD: [i32; 4] = [5, 32, 33, 1224];
 const ATTEMPTS: u32 = 200;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// As [`fs::rename`]. On Windows it waits a little for a file that another program holds.
+/// Like [`fs::rename`], but on Windows it retries briefly if another program has the file open.
 ///
 /// # Errors
-/// The operating system refuses.
+/// The rename fails.
 pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
     when_released(|| fs::rename(&from, &to))
 }
 
-/// Virus scanners and indexers open every new file for a moment.
+/// Runs `attempt`, and on Windows retries while another program has the file open. Virus scanners
+/// and indexers briefly open every new file.
 pub(crate) fn when_released<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let is_held = |error: &io::Error| error.raw_os_error().is_some_and(|code| HELD.contains(&code));
     for _ in 1..ATTEMPTS {
@@ -34,14 +35,15 @@ pub(crate) fn when_released<T>(attempt: impl Fn() -> io::Result<T>) -> io::Resul
     attempt()
 }
 
-/// Makes the names in a directory durable.
+/// Makes the entries of a directory durable.
 #[cfg(unix)]
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Asks for the names in a directory to be made durable. Windows does not promise that this is
-/// possible, so a refusal is no error, and records do not depend on it (`twin`).
+/// Tries to make the entries of a directory durable. Windows does not guarantee that this is
+/// possible, so a failure is ignored. The durability of records does not depend on this call (see
+/// `twin`).
 #[cfg(windows)]
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     use std::os::windows::fs::OpenOptionsExt;

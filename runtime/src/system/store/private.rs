@@ -1,4 +1,4 @@
-//! Files and directories that only their owner can read.
+//! Creates files and directories that only their owner can read.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -6,10 +6,11 @@ use std::{
     path::Path,
 };
 
-/// Creates a directory with its parents, mode 0700, durably; leaves an existing one as it is.
+/// Durably creates a directory and its parents, with mode 0700. An existing directory is left
+/// unchanged.
 ///
 /// # Errors
-/// The operating system refuses.
+/// A directory cannot be created or synced.
 pub fn create_private_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -28,28 +29,28 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
     super::sync_dir(parent)
 }
 
-/// Opens a file of mode 0600 for writing and keeps its content; creates it if it is missing. The
-/// mode matters for locks: whoever can open the file can lock it, and keep the daemon from
-/// starting.
+/// Opens a file of mode 0600 for writing without truncating it, and creates it if it is missing.
+/// The mode matters for lock files, because any user who can open the file can lock it and so
+/// prevent the daemon from starting.
 ///
 /// # Errors
-/// The operating system refuses.
+/// The file cannot be opened, or its mode cannot be set.
 pub fn open_private(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.create(true).truncate(false).write(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let file = options.open(path)?;
-    // An older release may have made it for everybody.
+    // An older release may have created the file with read permission for all users.
     #[cfg(unix)]
     file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
     Ok(file)
 }
 
-/// Replaces a file with one of mode 0600, durably.
+/// Durably replaces a file with a new file of mode 0600.
 ///
 /// # Errors
-/// The operating system refuses.
+/// The file cannot be written or renamed.
 pub fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let mut file = create(&temporary)?;
@@ -60,25 +61,26 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), super::sync_dir)
 }
 
-/// Makes a file of mode 0600 that must not exist yet; nothing is left of it after an error.
+/// Writes a new file of mode 0600. If the write fails, the partial file is removed.
 ///
 /// # Errors
-/// There is one of that name, or the operating system refuses.
+/// The file already exists or cannot be written.
 pub fn write_new_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = create_new(path)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     if written.is_err() {
-        // The file is incomplete; the first error is the one to report.
+        // Remove the incomplete file. Only the write error is reported.
         let _ = fs::remove_file(path);
     }
     written
 }
 
-/// Gives `path` and the folders that lead to it to the owner of the state directory. Root has
-/// written them, and a service that runs as a user of its own must be able to read them.
+/// Gives `path` to the user who owns the state directory. The same is done for the folders between
+/// `path` and the state directory. Root wrote these files, but a service that runs as a dedicated
+/// user must be able to read them.
 ///
 /// # Errors
-/// The operating system refuses.
+/// The owner cannot be read or changed.
 #[cfg(unix)]
 pub fn hand_over(state_dir: &Path, path: &Path) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt, lchown};
@@ -92,18 +94,18 @@ pub fn hand_over(state_dir: &Path, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Elsewhere, whoever may read a directory may read what is put into it.
+/// Does nothing, because on this system files inherit the permissions of their directory.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 #[cfg(not(unix))]
 pub fn hand_over(_state_dir: &Path, _path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Creates or empties a file of mode 0600.
+/// Creates an empty file of mode 0600, replacing any existing file.
 fn create(path: &Path) -> io::Result<File> {
-    // An older file could have wider permissions: begin with a new one.
+    // Remove any existing file first, because it could have wider permissions.
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

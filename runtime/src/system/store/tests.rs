@@ -36,9 +36,9 @@ fn every_flipped_bit_and_every_cut_of_a_record_is_noticed() {
     let _ = fs::remove_file(twin::of(&path));
     let whole = fs::read(&path).expect("reads");
     for position in 0..whole.len() {
-        let mut rotten = whole.clone();
-        rotten[position] ^= 0x10;
-        fs::write(&path, &rotten).expect("writes");
+        let mut corrupt = whole.clone();
+        corrupt[position] ^= 0x10;
+        fs::write(&path, &corrupt).expect("writes");
         assert!(matches!(store.read("a"), Err(StoreError::Damaged(_))), "byte {position}");
         fs::write(&path, &whole[..position]).expect("writes");
         assert!(matches!(store.read("a"), Err(StoreError::Damaged(_))), "cut at {position}");
@@ -46,7 +46,7 @@ fn every_flipped_bit_and_every_cut_of_a_record_is_noticed() {
 }
 
 #[test]
-fn a_damaged_module_record_counts_as_half_copied_and_is_named() {
+fn a_damaged_module_record_counts_as_inconsistent_and_is_reported() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let records = ModuleRecords::open(dir.path()).expect("opens");
     let mut record = ModuleRecord::blank();
@@ -57,10 +57,10 @@ fn a_damaged_module_record_counts_as_half_copied_and_is_named() {
     for file in ["records/module-2.record", "records/module-2.twin"] {
         fs::write(dir.path().join(file), b"rot").expect("writes");
     }
-    let (saved, complaints) = records.load().expect("loads");
+    let (saved, errors) = records.load().expect("loads");
     assert_eq!(saved.modules[&ModuleId(1)], record);
     assert_eq!(saved.modules[&ModuleId(2)].lineage.copy, CopyState::Inconsistent);
-    assert!(complaints.len() == 1 && complaints[0].contains("module-2"), "{complaints:?}");
+    assert!(errors.len() == 1 && errors[0].contains("module-2"), "{errors:?}");
 }
 
 #[test]
@@ -97,14 +97,14 @@ fn secrets_and_records_can_be_read_by_their_owner_only() {
 
 #[cfg(unix)]
 #[test]
-fn nobody_else_can_open_what_keeps_a_second_daemon_out() {
+fn only_the_owner_can_open_the_lock_file() {
     use std::os::unix::fs::PermissionsExt;
     let dir = tempfile::tempdir().expect("a temporary directory");
     let state = dir.path().join("made/by/hand");
     let mode = |path: &Path| fs::metadata(path).expect("is there").permissions().mode() & 0o777;
     drop(StateLock::take(&state).expect("free"));
     assert_eq!(mode(&state), 0o700);
-    // A release before this one made the lock for everybody.
+    // Earlier releases created the lock file with read permission for all users.
     let everybody = fs::Permissions::from_mode(0o644);
     fs::set_permissions(state.join("lock"), everybody).expect("allowed");
     let _lock = StateLock::take(&state).expect("free");
@@ -114,7 +114,7 @@ fn nobody_else_can_open_what_keeps_a_second_daemon_out() {
 
 #[cfg(unix)]
 #[test]
-fn what_a_command_brings_into_a_state_directory_belongs_to_its_owner() {
+fn hand_over_gives_files_to_the_owner_of_the_state_directory() {
     use std::os::unix::fs::{MetadataExt, chown};
     let dir = tempfile::tempdir().expect("a temporary directory");
     let state = dir.path().join("state");
@@ -135,8 +135,8 @@ fn what_a_command_brings_into_a_state_directory_belongs_to_its_owner() {
 #[cfg(target_os = "linux")]
 fn a_record_is_written_although_others_have_filled_the_disk() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mount = |program: &str, words: &[&str]| {
-        let status = std::process::Command::new(program).args(words).arg(dir.path()).status();
+    let mount = |program: &str, arguments: &[&str]| {
+        let status = std::process::Command::new(program).args(arguments).arg(dir.path()).status();
         status.is_ok_and(|status| status.success())
     };
     havre_harness::need::that(mount("mount", &["-t", "tmpfs", "-o", "size=1m", "tmpfs"]), "root");
@@ -151,15 +151,15 @@ fn a_record_is_written_although_others_have_filled_the_disk() {
     assert!(filled.is_err(), "the disk was not full");
     written.expect("there is room for a record");
     assert_eq!(read.expect("reads").as_deref(), Some(&b"two"[..]));
-    assert!(later.expect("writes"), "room is kept again");
+    assert!(later.expect("writes"), "the reserve is created again");
 }
 
 #[test]
 #[cfg(target_os = "linux")]
 fn records_are_written_although_others_take_every_inode_that_becomes_free() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mount = |program: &str, words: &[&str]| {
-        let status = std::process::Command::new(program).args(words).arg(dir.path()).status();
+    let mount = |program: &str, arguments: &[&str]| {
+        let status = std::process::Command::new(program).args(arguments).arg(dir.path()).status();
         status.is_ok_and(|status| status.success())
     };
     let mounted = mount("mount", &["-t", "tmpfs", "-o", "nr_inodes=16", "tmpfs"]);
@@ -179,7 +179,7 @@ fn records_are_written_although_others_take_every_inode_that_becomes_free() {
 }
 
 #[test]
-fn records_are_unproven_from_a_failed_write_until_one_can_be_written_again() {
+fn the_write_check_fails_until_a_record_can_be_written_again() {
     use havre_core::{
         effect::{ModuleRecord, Record},
         ids::ModuleId,
@@ -194,7 +194,7 @@ fn records_are_unproven_from_a_failed_write_until_one_can_be_written_again() {
     let obstacle = dir.path().join("records/module-1.new");
     fs::create_dir(&obstacle).expect("creates");
     records.save(&record).expect_err("the temporary file cannot be made");
-    records.prove(module).expect_err("that is still so");
+    records.prove(module).expect_err("the obstacle is still there");
     records.prove(ModuleId(2)).expect("other modules are not affected");
     fs::remove_dir(obstacle).expect("removes");
     records.prove(module).expect("it works again");

@@ -1,8 +1,8 @@
-//! A record in two files that are overwritten one after the other, for Windows, which promises a
-//! flush to be durable but not a rename.
+//! Stores a record in two files that are overwritten one after the other. This is used on Windows,
+//! which guarantees that a flush is durable but gives no such guarantee for a rename.
 //!
-//! The first file counts if it is whole, and else its twin. Both get every change, so that damage
-//! to one does not bring back an older record.
+//! The main file is used if it is intact. Otherwise its twin is used. Both files receive every
+//! change, so that damage to one of them does not bring back an older record.
 
 use std::{
     fs::{self, File},
@@ -17,11 +17,12 @@ pub(super) fn of(path: &Path) -> PathBuf {
 }
 
 pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    command(path)?.iter().try_for_each(|file| overwrite(file, bytes))
+    write_order(path)?.iter().try_for_each(|file| overwrite(file, bytes))
 }
 
-/// The file that counts comes last: it is touched only when the other one is whole.
-fn command(path: &Path) -> io::Result<[PathBuf; 2]> {
+/// Returns the order in which to write the two files. The file that a reader would use comes last,
+/// so that it is modified only when the other file is intact.
+fn write_order(path: &Path) -> io::Result<[PathBuf; 2]> {
     match when_released(|| fs::read(path)) {
         Ok(bytes) if checked(&bytes).is_some() => Ok([of(path), path.to_owned()]),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -31,7 +32,8 @@ fn command(path: &Path) -> io::Result<[PathBuf; 2]> {
 
 fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if !path.exists() {
-        // Half of a first record would pass for a damaged one.
+        // Create the file atomically, because a partly written first record would look like a
+        // damaged one.
         write_private(path, bytes)?;
     }
     let mut file = when_released(|| File::options().write(true).open(path))?;
@@ -40,7 +42,7 @@ fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Makes both files durable as they are.
+/// Makes the current content of both files durable.
 pub(super) fn flush(path: &Path) -> io::Result<()> {
     for file in [path.to_owned(), of(path)].iter().filter(|file| file.exists()) {
         when_released(|| File::options().write(true).open(file))?.sync_all()?;
@@ -48,12 +50,14 @@ pub(super) fn flush(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The bytes that count; they are damaged only if both files are.
+/// Reads the main file, or its twin if the main file is damaged. The result is damaged only if both
+/// files are.
 pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let read = |file: &Path| when_released(|| fs::read(file));
     let whole = |bytes: Vec<u8>| checked(&bytes).is_some().then_some(bytes);
     let found = whole(read(path)?).or_else(|| whole(read(&of(path)).ok()?));
-    // A writer in another process may have gone from one file to the other meanwhile.
+    // Both files looked damaged. Read the main file again, because each of the two reads may have
+    // overlapped a write by another process.
     found.map_or_else(|| read(path), Ok)
 }
 
@@ -69,7 +73,7 @@ mod tests {
             let mut before = framed(b"the first and longest");
             write(&path, &before).expect("writes");
             for (cut, round) in [cuts % 3, cuts / 3 % 3, cuts / 9].into_iter().zip(0..) {
-                let (new, [one, other]) = (framed(&[round]), command(&path).expect("reads"));
+                let (new, [one, other]) = (framed(&[round]), write_order(&path).expect("reads"));
                 let steps = [(&one, &new[..20]), (&one, &new[..]), (&other, &new[..20])];
                 for (file, bytes) in &steps[..=cut] {
                     fs::write(file, bytes).expect("writes");
@@ -85,10 +89,10 @@ mod tests {
     fn damage_to_either_file_brings_back_no_older_record() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("a.record");
-        for rotten in [path.clone(), of(&path)] {
+        for corrupt in [path.clone(), of(&path)] {
             write(&path, &framed(b"older")).expect("writes");
             write(&path, &framed(b"new")).expect("writes");
-            fs::write(rotten, "rot").expect("writes");
+            fs::write(corrupt, "rot").expect("writes");
             assert_eq!(read(&path).expect("reads"), framed(b"new"));
         }
     }

@@ -1,5 +1,6 @@
-//! The file in which the daemon tells the guard until when each module may serve, and the lock by
-//! which a guard shows that it is at work.
+//! The file through which the daemon passes deadlines to the watchdog. A watchdog also holds a
+//! lock, to show that it is running. A *deadline* is the time until which a module may run its
+//! application on this node.
 
 #[cfg(unix)]
 use std::os::unix::fs::FileExt;
@@ -18,29 +19,30 @@ use havre_core::{ids::ModuleId, time::Instant};
 
 use crate::system::store::open_private;
 
-/// Modules of a node that can be guarded.
+/// The maximum number of modules that the watchdog can supervise.
 const MODULES_MAX: usize = 512;
-/// A deadline that moves by less than this is not written again.
+/// A deadline that is extended by less than this is not written again.
 const STEP: Duration = Duration::from_millis(20);
 const MAGIC: u64 = 0x4755_4152_4456_0001;
 
-/// Until when each module may serve.
+/// For each module, the time until which it may run its application.
 pub type Deadlines = BTreeMap<ModuleId, Instant>;
 
-/// What the guard's file says, for threads of the daemon that must not act after the guard has.
-/// `None` until the first write: the file still says what an earlier run wrote.
+/// A view of the deadlines in the watchdog's file. Some daemon threads consult it, because they
+/// must not act if the watchdog may already have fenced a module. The value is `None` until the
+/// first write, because the file still contains an earlier run's deadlines.
 #[derive(Debug, Clone, Default)]
 pub struct PublishedDeadlines(Arc<Mutex<Option<Deadlines>>>);
 
 impl PublishedDeadlines {
     fn lock(&self) -> MutexGuard<'_, Option<Deadlines>> {
-        // The map is whole between any two statements: a panic elsewhere leaves it usable.
+        // A poisoned lock is safe to use, because the map is valid between any two statements.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Call this before `deadlines` are written, which may take time on a slow disk: meanwhile a
-    /// module may serve only as long as both the old and the new deadlines allow. Returns true if
-    /// the old ones may stay in the file.
+    /// Lowers each published deadline to the earlier of its old and new values. Call this before
+    /// writing `deadlines`, because the write may be slow and either version may be in force
+    /// meanwhile. Returns `true` if the change is too small to need a write.
     fn narrow(&self, deadlines: &Deadlines) -> bool {
         let mut written = self.lock();
         let Some(present) = written.as_mut() else { return false };
@@ -55,15 +57,15 @@ impl PublishedDeadlines {
         false
     }
 
-    /// Whether a module may serve now. It may not if the daemon was stopped for longer than its
-    /// guard waits, whatever the daemon still believes.
+    /// Returns whether a module may run its application now. If the daemon was suspended past the
+    /// deadline, the result is `false`, even though the state machine has not noticed yet.
     pub fn allows(&self, module: ModuleId, clock: fn() -> Instant) -> bool {
         let written = self.lock();
         written.as_ref().and_then(|w| w.get(&module)).is_some_and(|until| clock() < *until)
     }
 }
 
-/// Writes deadlines for the guard to read.
+/// Writes deadlines for the watchdog to read.
 #[derive(Debug)]
 pub(super) struct WatchdogFile {
     file: File,
@@ -72,9 +74,9 @@ pub(super) struct WatchdogFile {
 }
 
 impl WatchdogFile {
-    /// Takes over the file of a state directory for the run named `owner`. Nothing is guarded
-    /// until the first [`publish`](Self::publish), except what an earlier run left, which its own
-    /// guard goes on guarding.
+    /// Opens the file in a state directory for the daemon run `owner`. This run's deadlines are
+    /// enforced from the first [`publish`](Self::publish). Until then, the previous run's watchdog
+    /// keeps enforcing the old deadlines.
     ///
     /// # Errors
     /// The file cannot be created.
@@ -86,10 +88,11 @@ impl WatchdogFile {
         Self { file, owner, written: PublishedDeadlines::default() }
     }
 
-    /// Writes until when each module may serve; a module that is not named serves nothing.
+    /// Writes the deadlines. A module that is not listed does not run its application.
     ///
     /// # Errors
-    /// The file cannot be written. What it said before stands, so the guard errs on the safe side.
+    /// The file cannot be written. The previous deadlines then stay in force, so the watchdog errs
+    /// on the safe side.
     pub(super) fn publish(&mut self, deadlines: &Deadlines) -> io::Result<()> {
         if self.written.narrow(deadlines) {
             return Ok(());
@@ -104,7 +107,8 @@ impl WatchdogFile {
     }
 }
 
-/// Whether the written deadlines may stay: none is later than the new one, or earlier by a `STEP`.
+/// Returns whether the written deadlines can be kept. They must cover the same modules. In
+/// addition, each must equal the new deadline or precede it by less than a `STEP`.
 fn is_close(written: &Deadlines, deadlines: &Deadlines) -> bool {
     written.len() == deadlines.len()
         && deadlines.iter().all(|(module, until)| {
@@ -117,7 +121,7 @@ pub(super) fn path_in(state_dir: &Path) -> PathBuf {
     state_dir.join("guard")
 }
 
-/// A new file that lies on no disk, and the path by which a child of this process can open it.
+/// Creates an in-memory file, and returns it with the path by which a child process can open it.
 /// Sources: memfd_create(2), proc_pid_fd(5).
 #[cfg(target_os = "linux")]
 pub(super) fn in_memory() -> Option<(File, PathBuf)> {
@@ -128,14 +132,16 @@ pub(super) fn in_memory() -> Option<(File, PathBuf)> {
     let make = || -> io::Result<(File, PathBuf)> {
         let file = File::from(memfd_create("havre-guard", MemfdFlags::CLOEXEC)?);
         fchmod(&file, Mode::RUSR | Mode::WUSR)?;
-        // `/proc` may number processes differently than the namespace of this one does.
+        // Resolve `/proc/self`, because `/proc` may belong to a different PID namespace than this
+        // process.
         let process = std::fs::canonicalize("/proc/self")?;
         let path = process.join("fd").join(file.as_raw_fd().to_string());
         File::open(&path)?;
         Ok((file, path))
     };
     let warn = |error: &io::Error| {
-        tracing::warn!(%error, "the guard uses the state directory: do not freeze its disk");
+        tracing::warn!(%error, "cannot keep the watchdog's file in memory, so it is kept in the \
+            state directory: do not freeze the file system of that directory");
     };
     make().inspect_err(warn).ok()
 }
@@ -145,7 +151,8 @@ pub(super) fn in_memory() -> Option<(File, PathBuf)> {
     None
 }
 
-/// Magic, owner, count, entries, sum: all 64-bit words, so that a torn read is noticed.
+/// Encodes the magic number, owner, count, entries and checksum as 64-bit words. The checksum
+/// reveals a torn read.
 fn encode(owner: u64, deadlines: &Deadlines) -> Vec<u8> {
     let mut words = vec![MAGIC, owner, deadlines.len() as u64];
     for (module, until) in deadlines {
@@ -159,7 +166,7 @@ fn sum(words: &[u64]) -> u64 {
     words.iter().fold(0, |sum, word| havre_core::rng::mix(sum ^ *word))
 }
 
-/// The owner and its deadlines; `None` if the bytes are torn.
+/// Decodes the owner and the deadlines. Returns `None` if the bytes are torn or invalid.
 fn decode(bytes: &[u8]) -> Option<(u64, Deadlines)> {
     let words: Vec<u64> = bytes
         .chunks_exact(8)
@@ -185,20 +192,22 @@ pub(super) fn read(file: &File) -> Option<(u64, Deadlines)> {
     let length = file.seek_read(&mut bytes, 0).ok()?;
     let read = decode(&bytes[..length]);
     if read.is_none() {
-        // Torn by a write under way, or not yet written.
+        // The file is being written, or has not been written yet.
         std::thread::sleep(Duration::from_millis(1));
     }
     read
 }
 
-/// What a guard keeps locked. Under Windows a lock on the deadlines would forbid to write them.
+/// Opens the file that a running watchdog keeps locked. Windows needs a separate file, because a
+/// lock on the deadline file would block writes to it.
 pub(super) fn presence(state_dir: &Path) -> io::Result<File> {
     let path = path_in(state_dir);
     if cfg!(windows) { open_private(&path.with_extension("lock")) } else { File::open(path) }
 }
 
-/// What a guard of an earlier run watches and has not ended yet. Without such a guard (the
-/// machine was switched off meanwhile) nothing that it watched runs any more.
+/// Returns the unexpired deadlines that an earlier run's watchdog still enforces. If no such
+/// watchdog is running, for example after a reboot, the result is empty, because the applications
+/// of that run have stopped too.
 pub(super) fn left_by_earlier_run(
     state_dir: &Path,
     clock: fn() -> Instant,
@@ -226,7 +235,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_guard_reads_what_the_daemon_wrote_last() {
+    fn the_watchdog_reads_what_the_daemon_wrote_last() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut writer = WatchdogFile::create(directory.path(), 7).expect("creates");
         let file = File::open(path_in(directory.path())).expect("opens");
@@ -238,7 +247,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn small_moves_are_not_written_and_a_withdrawn_right_is_at_once() {
+    fn small_extensions_are_not_written_but_an_earlier_deadline_is() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut writer = WatchdogFile::create(directory.path(), 7).expect("creates");
         let file = File::open(path_in(directory.path())).expect("opens");
@@ -263,7 +272,7 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn random_bytes_cause_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = decode(&bytes);
         }
 

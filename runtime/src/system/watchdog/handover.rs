@@ -1,8 +1,11 @@
-//! `STATE/guard` as the place where one run of the daemon hands its applications to the next.
+//! Hands running applications over from one daemon to the next, through the file `STATE/guard`.
 //!
-//! The next daemon reads there what is still guarded, and writes its own name there to relieve the
-//! earlier guard. All releases agree on this file, so updates work in both directions. Its disk may
-//! hang, so the daemon writes it and the guard reads it on threads that nobody waits for.
+//! The next daemon reads from this file which modules the old watchdog still supervises. It then
+//! writes its own id into the file, which makes the old watchdog exit. All releases use the same
+//! file format, so both upgrades and downgrades work.
+//!
+//! The file's disk may hang. The daemon therefore writes the file on a background thread, and the
+//! watchdog reads it on one too.
 
 use std::{
     fs::File,
@@ -18,19 +21,20 @@ use tracing::warn;
 
 use super::file::{Deadlines, WatchdogFile, read};
 
-/// Longest time by which a disk that hangs may delay the guard, once.
+/// The longest time for which a hung disk can delay the watchdog. The delay occurs only once for
+/// each hung read.
 const READ_LIMIT: Duration = Duration::from_millis(10);
-/// How long a daemon that ends waits for its last write, so that it cannot follow the first write
-/// of the next daemon.
+/// An exiting daemon waits this long for its last write. That write must not land after the next
+/// daemon's first write.
 const LAST_WRITE_LIMIT: Duration = Duration::from_secs(1);
 
-/// The daemon's side: keeps the file up to date, as fast as its disk allows.
+/// The daemon's side of the handover. It updates the file as fast as the disk allows.
 #[derive(Debug)]
 pub(super) struct HandoverWriter {
     newest: Arc<Mutex<Deadlines>>,
-    /// `None` only while this is dropped.
+    /// Wakes the writer thread. It is `None` only during drop.
     wake: Option<SyncSender<()>>,
-    /// Disconnected when the thread has ended.
+    /// Becomes disconnected when the writer thread has exited.
     ended: Receiver<()>,
 }
 
@@ -45,7 +49,8 @@ impl HandoverWriter {
                 let deadlines = shared.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 let written = file.publish(&deadlines);
                 if let (Err(error), false) = (&written, is_failing) {
-                    warn!(%error, "applications may not survive a restart of the daemon");
+                    warn!(%error, "cannot write the watchdog's file: applications may not survive \
+                        a restart of the daemon");
                 }
                 is_failing = written.is_err();
             }
@@ -54,10 +59,10 @@ impl HandoverWriter {
         Ok(Self { newest, wake: Some(wake), ended })
     }
 
-    /// Has the deadlines written, in place of any that still wait. Returns at once.
+    /// Queues the deadlines for writing, replacing any that are still queued. Does not block.
     pub(super) fn copy(&self, deadlines: &Deadlines) {
         self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone_from(deadlines);
-        // If the channel is full, the thread is going to look anyway.
+        // If the channel is full, the thread already has a wake-up pending.
         self.wake.iter().for_each(|wake| _ = wake.try_send(()));
     }
 }
@@ -69,19 +74,20 @@ impl Drop for HandoverWriter {
     }
 }
 
-/// The guard's side: looks for a successor once the daemon is gone.
+/// The watchdog's side of the handover. Once the daemon has exited, it checks the file for a
+/// successor.
 #[derive(Debug)]
 pub(super) struct HandoverReader {
     ask: SyncSender<()>,
     answers: Receiver<Option<(u64, Deadlines)>>,
-    /// Whether an earlier read has not been answered yet.
+    /// Whether an earlier read has not finished yet.
     is_reading: bool,
-    /// Its lock tells the next daemon that the file may be believed.
+    /// The lock on this file tells the next daemon that the deadlines on disk can be trusted.
     presence: File,
 }
 
 impl HandoverReader {
-    /// `prepare` is called first on the thread that reads.
+    /// Starts the reader thread, which calls `prepare` first.
     pub(super) fn start(file: File, presence: File, prepare: fn()) -> io::Result<Self> {
         let ((ask, asked), (answer, answers)) = (sync_channel(1), channel());
         std::thread::Builder::new().spawn(move || {
@@ -91,8 +97,9 @@ impl HandoverReader {
         Ok(Self { ask, answers, is_reading: false, presence })
     }
 
-    /// Whether the file belongs to another run, whose own guard is at work. False if the disk does
-    /// not answer: no daemon can start on it then. `guarded` is what the daemon said last.
+    /// Returns whether another run of the daemon now owns the file. If so, that run's watchdog has
+    /// taken over. Returns `false` if the disk does not respond, because no daemon can start on
+    /// such a disk. `supervised` contains the daemon's last deadlines.
     pub(super) fn is_relieved(&mut self, owner: u64, supervised: &Deadlines) -> bool {
         let limit = if self.is_reading { Duration::ZERO } else { READ_LIMIT };
         self.is_reading = self.is_reading || self.ask.try_send(()).is_ok();
@@ -100,8 +107,9 @@ impl HandoverReader {
         self.is_reading = false;
         let Some((writer, written)) = answer else { return false };
         if writer == owner && allows_more(&written, supervised) {
-            // The daemon died before it could write that a module must stop earlier. Without the
-            // lock, the next daemon resumes nothing, and cleans up instead.
+            // The daemon shortened or removed a deadline, but died before the change reached the
+            // disk. Release the lock, so that the next daemon cleans up instead of resuming the
+            // modules.
             let _ = self.presence.unlock();
         }
         writer != owner
@@ -121,7 +129,8 @@ mod tests {
     use super::*;
     use crate::system::watchdog::file::{left_by_earlier_run, path_in, presence, tests::deadlines};
 
-    /// A guard of run 7, whose daemon has written these deadlines and is gone.
+    /// Simulates run 7 of a daemon, which writes these deadlines and then exits. Returns the reader
+    /// that its watchdog would use.
     fn left(state_dir: &Path, written: &Deadlines) -> HandoverReader {
         let file = WatchdogFile::create(state_dir, 7).expect("creates");
         HandoverWriter::start(file).expect("a thread").copy(written);
@@ -131,7 +140,7 @@ mod tests {
         HandoverReader::start(file, lock, || {}).expect("a thread")
     }
 
-    /// Asks until a read that began after this call has ended.
+    /// Calls `is_relieved` repeatedly, until no read of the file is in progress any more.
     fn is_relieved(reader: &mut HandoverReader, supervised: &Deadlines) -> bool {
         loop {
             let is_relieved = reader.is_relieved(7, supervised);
@@ -147,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_daemon_finds_what_is_guarded_and_relieves_the_guard() {
+    fn the_next_daemon_finds_the_deadlines_and_relieves_the_watchdog() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (written, supervised) = (deadlines(&[(1, 500)]), deadlines(&[(1, 600)]));
         let mut reader = left(directory.path(), &written);

@@ -1,4 +1,5 @@
-//! The guard's own process: reads the deadlines, and has the operating system end what is late.
+//! The watchdog process. It reads the deadlines that the daemon writes, and fences each module
+//! whose deadline has passed.
 
 use std::{
     collections::BTreeMap,
@@ -28,48 +29,51 @@ use crate::{
     packages::{InstalledModule, ModuleFolders},
 };
 
-/// Longest pause between two readings of the file: bounds how late a first deadline is noticed.
-const LOOK: Duration = Duration::from_millis(50);
-/// Stack of the thread that reads configurations.
+/// The longest interval between two reads of the deadline file. A new deadline is noticed within
+/// this time.
+const CHECK_PERIOD: Duration = Duration::from_millis(50);
+/// The stack size of the thread that reads configurations.
 const STACK_BYTES: usize = 1 << 20;
 
-/// What is ended when a module's deadline passes.
+/// The operations that fence one module when its deadline passes.
 pub trait WatchdogModule: Sized + Send + Sync + 'static {
-    /// The daemon's clock.
+    /// The clock that the daemon uses for deadlines.
     const CLOCK: fn() -> Instant;
 
-    /// Lets the calling thread run before those of applications.
+    /// Raises the calling thread's priority above that of applications.
     fn raise_thread();
 
     fn of(state_dir: &Path, module: InstalledModule) -> io::Result<Self>;
 
-    /// Must be quick: other modules wait for it.
+    /// Removes the module's virtual IP addresses. Must be fast, because other modules wait for it.
     fn remove_addresses(&self);
 
-    /// Ends the application and its access to the data. May take long.
+    /// Kills the application and cuts off its access to the data. May be slow.
     fn end(&self);
 }
 
 type WatchdogModules<G> = BTreeMap<ModuleId, Arc<G>>;
 
-/// Set once the daemon has closed its end of the pipe.
+/// Becomes true when the daemon has closed its end of the pipe.
 static DAEMON_GONE: AtomicBool = AtomicBool::new(false);
 
-/// Runs the guard process: `havre guard STATE-DIR OWNER [DEADLINES]`, started by the daemon only.
-/// Without `DEADLINES`, they are read from the state directory.
+/// Runs the watchdog process, `havre guard STATE-DIR OWNER [DEADLINES]`, which only the daemon
+/// starts. `DEADLINES` is the path of the deadline file. By default, the file in the state
+/// directory is used.
 ///
 /// # Errors
-/// The arguments are wrong, or the configuration cannot be read.
+/// The arguments are invalid, or the configuration cannot be read.
 pub fn run<G: WatchdogModule>(arguments: &[OsString]) -> Result<()> {
     let [state_dir, owner, deadlines @ ..] = arguments else {
-        bail!("guard: started by the daemon only")
+        bail!("watchdog: only the daemon may start this command")
     };
     let state_dir = Path::new(state_dir);
-    let owner = owner.to_str().and_then(|o| o.parse().ok()).context("guard: no owner")?;
+    let owner =
+        owner.to_str().and_then(|o| o.parse().ok()).context("watchdog: invalid owner argument")?;
     let deadlines = deadlines.first().map_or_else(|| path_in(state_dir), PathBuf::from);
     let at = state_dir.to_owned();
     let load = move || supervised(&at);
-    keep::<G>(state_dir, &deadlines, owner, load).context("guard")
+    supervise::<G>(state_dir, &deadlines, owner, load).context("watchdog")
 }
 
 fn supervised<G: WatchdogModule>(state_dir: &Path) -> Result<WatchdogModules<G>> {
@@ -78,12 +82,12 @@ fn supervised<G: WatchdogModule>(state_dir: &Path) -> Result<WatchdogModules<G>>
     modules.into_iter().map(|(id, module)| Ok((id, Arc::new(G::of(state_dir, module)?)))).collect()
 }
 
-/// Guards the modules of one run of the daemon; returns when that run needs no guard any more.
+/// Supervises the modules of one daemon run, and returns when that run no longer needs a watchdog.
 /// `load` reads the modules.
 ///
 /// # Errors
-/// The file of deadlines cannot be opened, or the modules cannot be read.
-fn keep<G: WatchdogModule>(
+/// The deadline file cannot be opened, or the modules cannot be read.
+fn supervise<G: WatchdogModule>(
     state_dir: &Path,
     deadlines: &Path,
     owner: u64,
@@ -93,7 +97,7 @@ fn keep<G: WatchdogModule>(
     let known = Arc::clone(&modules);
     G::raise_thread();
     let file = File::open(deadlines)?;
-    // Held for as long as this guard is at work: see `left_by_earlier_run`.
+    // This lock is held for as long as this watchdog runs. See `left_by_earlier_run`.
     let presence = presence(state_dir)?;
     presence.lock_shared()?;
     let on_disk = File::open(path_in(state_dir))?;
@@ -112,12 +116,12 @@ fn keep<G: WatchdogModule>(
         }
         DAEMON_GONE.store(true, Ordering::Release);
     })?;
-    // Returns when every application that is being ended has ended.
+    // The scope returns only when all fencing threads have finished.
     std::thread::scope(|threads| watch(&file, &mut handover, owner, &modules, threads));
     Ok(())
 }
 
-/// Reads the file at each deadline, and ends what has passed its own.
+/// Reads the file at each deadline, and fences the modules whose deadline has passed.
 fn watch<'scope, G: WatchdogModule>(
     file: &File,
     handover: &mut HandoverReader,
@@ -128,31 +132,33 @@ fn watch<'scope, G: WatchdogModule>(
     let mut ended = Deadlines::new();
     loop {
         let gone = DAEMON_GONE.load(Ordering::Acquire);
-        // The clock is read before the file: a guard that was stopped in between would otherwise
-        // take deadlines for passed that have been renewed.
+        // Read the clock before the file. Otherwise, a watchdog that is suspended between the two
+        // reads would treat deadlines as expired although they have been renewed.
         let now = G::CLOCK();
         let (writer, deadlines) = match read(file) {
             Some(found) => found,
-            // The daemon ended before its first write, so the earlier guard was never relieved.
+            // The daemon exited before its first write, so the previous watchdog is still in
+            // charge.
             None if gone && file.metadata().is_ok_and(|about| about.len() == 0) => return,
             None => continue,
         };
         if gone && (writer != owner || handover.is_relieved(owner, &deadlines)) {
-            // The state directory belongs to another run. A later one has its own guard; so has an
-            // earlier one, whose guard is still at work.
+            // An earlier or later run of the daemon owns the state directory, and that run has its
+            // own watchdog.
             return;
         }
         if writer != owner {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(CHECK_PERIOD);
             continue;
         }
         let expired = {
             let modules = modules.lock().unwrap_or_else(PoisonError::into_inner);
             expire(now, &deadlines, &mut ended, &modules)
         };
-        // The addresses of all modules first: an application may take seconds to die.
+        // Remove the addresses of all modules first, because an application may take seconds to
+        // exit.
         expired.iter().for_each(|supervised| supervised.remove_addresses());
-        end_apart(threads, expired, |supervised| {
+        fence_in_parallel(threads, expired, |supervised| {
             G::raise_thread();
             supervised.end();
         });
@@ -165,10 +171,10 @@ fn watch<'scope, G: WatchdogModule>(
 
 fn pause(now: Instant, deadlines: &Deadlines, ended: &Deadlines) -> Duration {
     let open = deadlines.iter().filter(|(module, until)| ended.get(module) != Some(until));
-    open.map(|(_, until)| until.since(now)).min().unwrap_or(LOOK).min(LOOK)
+    open.map(|(_, until)| until.since(now)).min().unwrap_or(CHECK_PERIOD).min(CHECK_PERIOD)
 }
 
-/// Finds what has passed its deadline and must be ended, once per deadline.
+/// Returns the modules whose deadline has passed. Each deadline is returned only once.
 fn expire<G>(
     now: Instant,
     deadlines: &Deadlines,
@@ -181,7 +187,7 @@ fn expire<G>(
         if *until <= now && !ended.contains_key(module) {
             ended.insert(*module, *until);
             if let Some(supervised) = modules.get(module) {
-                error!(%module, "the daemon is silent: its service here is ended");
+                error!(%module, "the daemon is not responding: fencing the module");
                 expired.push(Arc::clone(supervised));
             }
         }
@@ -189,9 +195,9 @@ fn expire<G>(
     expired
 }
 
-/// Ends each module in a thread of its own: one whose application cannot die must hold up neither
-/// the others nor the next look at the deadlines.
-fn end_apart<'scope, G: Send + Sync + 'scope>(
+/// Fences each module on its own thread. An application that cannot be killed therefore delays
+/// neither the other modules nor the next check of the deadlines.
+fn fence_in_parallel<'scope, G: Send + Sync + 'scope>(
     threads: &'scope Scope<'scope, '_>,
     expired: Vec<Arc<G>>,
     end: impl Fn(&G) + Copy + Send + 'scope,
@@ -200,7 +206,7 @@ fn end_apart<'scope, G: Send + Sync + 'scope>(
         let own = Arc::clone(&supervised);
         let work = move || end(&own);
         if let Err(error) = std::thread::Builder::new().spawn_scoped(threads, work) {
-            warn!(%error, "no thread to end a module with");
+            warn!(%error, "cannot start a thread to fence a module");
             end(&supervised);
         }
     }
@@ -219,7 +225,7 @@ mod tests {
         let first = deadlines(&[(1, 900), (2, 1_100)]);
         expire(now, &first, &mut ended, &none);
         assert_eq!(ended, deadlines(&[(1, 900)]));
-        assert_eq!(pause(now, &first, &ended), LOOK);
+        assert_eq!(pause(now, &first, &ended), CHECK_PERIOD);
         let renewed = deadlines(&[(1, 1_030), (2, 1_100)]);
         expire(now, &renewed, &mut ended, &none);
         assert!(ended.is_empty());
@@ -230,15 +236,15 @@ mod tests {
     fn an_application_that_does_not_die_holds_up_no_other() {
         let module = || Arc::new(());
         let (begun, limit) = (std::sync::Barrier::new(2), Duration::from_secs(10));
-        let (tell, told) = std::sync::mpsc::channel();
-        let (begun, tell) = (&begun, &Mutex::new(tell));
+        let (finished, has_finished) = std::sync::mpsc::channel();
+        let (begun, finished) = (&begun, &Mutex::new(finished));
         std::thread::scope(|threads| {
-            // Neither ends before the other has begun.
-            end_apart(threads, vec![module(), module()], move |_| {
+            // Neither thread finishes until the other has started.
+            fence_in_parallel(threads, vec![module(), module()], move |_| {
                 begun.wait();
-                let _ = tell.lock().expect("never poisoned").send(());
+                let _ = finished.lock().expect("never poisoned").send(());
             });
-            assert_eq!([(); 2].map(|()| told.recv_timeout(limit)), [Ok(()); 2]);
+            assert_eq!([(); 2].map(|()| has_finished.recv_timeout(limit)), [Ok(()); 2]);
         });
     }
 }

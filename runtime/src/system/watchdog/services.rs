@@ -1,11 +1,12 @@
-//! Which services of the operating system belong to a module.
+//! Determines which operating system services belong to a module.
 
 use havre_core::config::module::ModuleConfig;
 
-/// Variable in which a module names its services, by convention.
+/// The variable in which a module lists its services, by convention.
 const SERVICES: &str = "SERVICES";
 
-/// The services that a module's checkers watch, and those that its variable `SERVICES` names.
+/// Returns the services that a module's checkers watch, and those that its `SERVICES` variable
+/// lists.
 pub fn services_of(config: &ModuleConfig) -> Vec<String> {
     let watched = config.checks.errd.iter().flat_map(|errd| &errd.procs);
     let watched = watched.filter(|watched| watched.service).map(|watched| watched.name.as_str());
@@ -18,7 +19,7 @@ pub fn services_of(config: &ModuleConfig) -> Vec<String> {
     services
 }
 
-/// The services that a module's scripts start, as its variable `SERVICES` names them.
+/// Returns the services that a module's scripts start, according to its `SERVICES` variable.
 pub fn started_services<'a>(
     variables: impl IntoIterator<Item = &'a (String, String)>,
 ) -> Vec<String> {

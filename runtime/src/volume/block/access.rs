@@ -1,8 +1,10 @@
-//! How an initiator reaches the disks of a module while this node serves them.
+//! The address and credentials with which an iSCSI initiator reaches a module's disks while this
+//! node serves them.
 //!
-//! The secret is drawn anew whenever the node becomes primary. So an initiator that is left from an
-//! earlier time cannot write its stale cache over what the other node has written since. Only a
-//! daemon that resumes after its own death keeps the secret.
+//! A new secret is generated whenever the node becomes primary. An initiator may be left over from
+//! an earlier period as primary. It cannot log in with the old secret, so it cannot write its stale
+//! cache over the other node's newer data. The secret is reused only when a daemon resumes serving
+//! after a crash.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -16,46 +18,52 @@ use super::BlockSettings;
 use crate::{network::cluster::random, system::store::Store};
 
 const RECORD: &str = "access";
-/// Windows' initiator takes 12 to 16 characters.
+/// The length of the secret. The Windows initiator accepts 12 to 16 characters.
 const SECRET_BYTES: usize = 16;
-/// Safe in a URL and in a command file.
+/// The characters of a secret. They need no escaping in a URL or a command file.
 const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Has no `Debug`, which would show the secret.
+/// The connection details for an initiator. The type does not implement `Debug`, because that would
+/// reveal the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskAccess {
     pub portal: SocketAddr,
-    /// The iSCSI name; the same on both nodes.
+    /// The iSCSI name of the target, which is the same on both nodes.
     pub target: String,
-    /// For CHAP.
+    /// The CHAP user name.
     pub user: String,
     pub secret: String,
-    /// Bytes of each disk, by logical unit number.
+    /// The size of each disk in bytes, indexed by logical unit number.
     pub sizes: Vec<u64>,
 }
 
 impl DiskAccess {
-    /// `notes`: see [`BlockSettings::notes`]. `None`: the disks are not served here.
+    /// Reads the published details from the folder [`BlockSettings::notes`]. Returns `None` if this
+    /// node does not serve the disks.
     pub fn read(notes: &Path) -> Result<Option<Self>> {
         let text = Store::open(notes)?.read(RECORD)?;
         Ok(text.map(|text| serde_json::from_slice(&text)).transpose()?)
     }
 
     pub fn target_of(settings: &BlockSettings) -> String {
-        // Names have neither capitals nor underscores (RFC 7143, 4.2.7.2); the number keeps apart
-        // the modules that differ only in those.
+        // iSCSI names allow neither capitals nor underscores (RFC 7143, 4.2.7.2). The module's
+        // number distinguishes modules whose names differ only in those characters.
         let name = settings.name.to_ascii_lowercase().replace('_', "-");
         format!("iqn.2026-12.localhost.havre:{}.{name}", settings.module.0)
     }
 
-    /// As libiscsi and QEMU take it.
+    /// Returns the URL of a disk in the form that libiscsi and QEMU accept.
     pub fn url(&self, disk: u8) -> String {
         let Self { portal, target, user, secret, .. } = self;
         format!("iscsi://{user}%{secret}@{portal}/{target}/{disk}")
     }
 
-    /// That of an earlier daemon which was serving, or else a new one.
-    pub(super) fn kept_or_drawn(settings: &BlockSettings, sizes: Vec<u64>) -> Result<Self> {
+    /// Builds the connection details. If an earlier daemon was serving the disks, its secret is
+    /// reused. Otherwise a new secret is generated.
+    pub(super) fn with_reused_or_new_secret(
+        settings: &BlockSettings,
+        sizes: Vec<u64>,
+    ) -> Result<Self> {
         let letter = |byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()]);
         let secret = match Self::read(&settings.notes) {
             Ok(Some(kept)) => kept.secret,
@@ -69,7 +77,7 @@ impl DiskAccess {
         Ok(Store::open(notes)?.write(RECORD, &serde_json::to_vec(self)?)?)
     }
 
-    /// Notes that the disks are no longer served here.
+    /// Removes the published details, because this node no longer serves the disks.
     pub fn withdraw(notes: &Path) -> Result<()> {
         Ok(Store::open(notes)?.remove(RECORD)?)
     }

@@ -1,4 +1,5 @@
-//! The images of a module, opened for a role: which copy they are, and their marks as one set.
+//! Opens the disk images of a module for a role. It checks that each image is the copy that this
+//! node used last, and presents the dirty regions of all images as one set.
 
 use std::{io, path::Path};
 
@@ -12,15 +13,16 @@ use havre_replication::blocks::{BlockDisks, BlockGeometry, DiskShape, dirty_regi
 use super::{
     BlockSettings, DISKS_MAX, DiskExtent, DiskImage,
     image::DirtyPart,
-    label::{ImageNotes, ImageUse, foreign_in_words},
+    label::{ImageNotes, ImageUse, describe_foreign},
     quarantine::{self, ImageQuarantine},
 };
 use crate::system::store::Store;
 
-/// What lies at the place of an image.
+/// The result of looking for an image at its configured path.
 struct FoundImage {
     image: Option<DiskImage>,
-    /// Why it is not the copy that this node's record tells of.
+    /// Why the image is not the copy that this node's record describes. It is `None` if the image
+    /// matches the record.
     foreign: Option<String>,
 }
 
@@ -30,7 +32,8 @@ pub(super) struct ModuleDisks {
 }
 
 impl ModuleDisks {
-    /// `Some`: the images can be used, and are another copy than the record tells of.
+    /// Checks that the images can be used. If an image does not match this node's record, returns
+    /// the reason.
     pub(super) fn look(settings: &BlockSettings) -> Result<Option<String>> {
         let disks = Self::none(settings)?;
         let mut foreign = Vec::new();
@@ -57,14 +60,15 @@ impl ModuleDisks {
         Ok(disks)
     }
 
-    /// An image that is missing is made; its size comes from the source.
+    /// Opens the images for the target role. A missing image is created empty, and later gets its
+    /// size from the source.
     pub(super) fn to_follow(
         settings: &BlockSettings,
         generation: Generation,
-        aside: Option<Generation>,
+        quarantine_as: Option<Generation>,
     ) -> Result<Self> {
         let mut disks = Self::none(settings)?;
-        let quarantine = ImageQuarantine::new(settings, generation, aside);
+        let quarantine = ImageQuarantine::new(settings, generation, quarantine_as);
         let mut due = Vec::new();
         for path in &settings.images {
             due.extend(disks.holds_unreplicated(settings, path, &quarantine)?.then_some(path));
@@ -79,21 +83,22 @@ impl ModuleDisks {
         Ok(disks)
     }
 
-    /// Whether a resync could destroy data in this image that the primary never had.
+    /// Returns whether a resync could destroy data in this image that the primary never had.
     fn holds_unreplicated(
         &self,
         settings: &BlockSettings,
         path: &Path,
         quarantine: &ImageQuarantine,
     ) -> Result<bool> {
-        // In these cases even a damaged image is kept.
+        // In these cases the image is quarantined even if it is damaged.
         if self.notes.was_left_out(path)? || quarantine.is_due(path, false) {
             return Ok(path.try_exists()?);
         }
         let FoundImage { image, foreign } = self.find(settings, path)?;
         let Some(image) = image.filter(|image| image.size() > 0) else { return Ok(false) };
         let marked = image.marked();
-        // An image that never had a peer is not overwritten: `take_shape` refuses the primary's.
+        // An image that never had a peer needs no quarantine, because `take_shape` refuses to
+        // overwrite it with the primary's disk.
         let is_apart = marked.contains(&None)
             && self.notes.judge(path, Some(&image))? == CopyIdentity::Unlabelled;
         let has_changes = !marked.is_empty() && !is_apart && self.notes.has_own_dirty_regions();
@@ -113,21 +118,26 @@ impl ModuleDisks {
             Ok(image) => Some(image),
             Err(error) => match error.kind() {
                 io::ErrorKind::NotFound => None,
-                io::ErrorKind::ResourceBusy => bail!("{place} is in use: end the other program"),
+                io::ErrorKind::ResourceBusy => bail!("{place} is in use: stop the other program"),
                 io::ErrorKind::InvalidData => {
-                    bail!("{place}: {error}; move it away, and this node gets the other's disk")
+                    bail!(
+                        "{place}: {error}; move the file away, and this node will copy the \
+                        other node's disk"
+                    )
                 }
                 _ => bail!("{place}: {error}"),
             },
         };
-        let mut foreign = foreign_in_words(path, self.notes.judge(path, image.as_ref())?);
+        let mut foreign = describe_foreign(path, self.notes.judge(path, image.as_ref())?);
         if self.notes.was_left_out(path)? {
-            let text = "was left out of the module for a time: either node's may be the newer";
+            let text =
+                "was left out of the module for a time, so either node's copy may be the newer one";
             foreign = image.as_ref().map(|_| format!("{place} {text}"));
         }
         ensure!(
             foreign.is_none() || path.parent().is_some_and(Path::is_dir),
-            "{place} is gone with its folder: mount its file system, or make the folder anew"
+            "{place} and its folder are missing: mount the file system that holds them, or create \
+             the folder again"
         );
         Ok(FoundImage { image, foreign })
     }
@@ -153,7 +163,8 @@ impl ModuleDisks {
     }
 
     pub(super) fn renew_labels(&self, state: ImageUse) -> io::Result<()> {
-        // A new label would make a foreign image pass for this one.
+        // Check first, because writing a new label would make a replaced image look like the
+        // original.
         self.check_in_place()?;
         self.images.iter().try_for_each(|image| self.notes.renew(image, state))
     }

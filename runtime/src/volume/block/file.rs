@@ -1,40 +1,44 @@
-//! What a block volume asks of the operating system.
+//! The file operations that each operating system provides for a block volume.
 
 use std::{io, path::Path};
 
-/// Opens a file that exists, for this process alone: [`io::ErrorKind::ResourceBusy`] if another
-/// has it.
+/// Opens an existing file for exclusive use by this process. Fails with
+/// [`io::ErrorKind::ResourceBusy`] if another process has the file open.
 pub type ImageOpener = fn(&Path) -> io::Result<Box<dyn ImageFile>>;
 
-/// A file with holes that is read and written past the system's cache, by several threads at once.
+/// A sparse file whose reads and writes bypass the operating system's cache. Several threads use it
+/// at the same time.
 ///
-/// Offsets, lengths and the addresses of buffers are multiples of [`super::BLOCK_BYTES`].
+/// Offsets, lengths and buffer addresses are multiples of [`super::BLOCK_BYTES`].
 pub trait ImageFile: Send + Sync {
     /// Fills the whole buffer.
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Writes all bytes; after an error, any part of them.
+    /// Writes all bytes. After an error, any part of them may have been written.
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Makes a hole. [`io::ErrorKind::Unsupported`]: the caller writes zeros.
+    /// Punches a hole. If this fails with [`io::ErrorKind::Unsupported`], the caller writes zeros
+    /// instead.
     fn punch(&self, offset: u64, len: u64) -> io::Result<()>;
 
-    /// Whether the stretch is surely one hole.
+    /// Returns whether the whole range is known to be a hole.
     fn is_hole(&self, offset: u64, len: u64) -> bool;
 
-    /// Makes all completed changes durable, holes and length included.
+    /// Makes all completed changes durable, including holes and the file's length.
     fn flush(&self) -> io::Result<()>;
 
     fn bytes(&self) -> io::Result<u64>;
 
-    /// Adds a hole at the end.
+    /// Extends the file with a hole.
     fn extend_to(&self, bytes: u64) -> io::Result<()>;
 
-    /// Whether the path still leads to it. Windows lets nobody remove a file that is open.
+    /// Returns whether `path` still refers to this file. The default suits Windows, where an open
+    /// file cannot be removed.
     fn is_at(&self, _path: &Path) -> bool {
         true
     }
 
-    /// A number that outlives reboots and renames, and that a copy of the file does not have.
+    /// Returns a number that identifies the file. The number survives reboots and renames, and a
+    /// copy of the file has a different number.
     fn identity(&self) -> io::Result<u64>;
 }

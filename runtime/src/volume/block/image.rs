@@ -1,12 +1,14 @@
-//! The file of one virtual disk: label, marks, and the disk's bytes.
+//! The image file of one virtual disk. It holds a label that identifies this copy, a bitmap of
+//! dirty regions (which may differ from the peer's copy), and the disk's data.
 //!
 //! ```text
 //! 0      "havre-disk 1\n\0\0\0", size, origin, copy, edition (u64 LE), BLAKE3 of those 48 bytes
-//! 4 KiB  one bit for the whole disk, then one for each region, lowest bit first; 0: marked
+//! 4 KiB  one bit for the whole disk, then one for each region, lowest bit first; 0 means dirty
 //! 1 MiB  the disk
 //! ```
-//! The label lies in one sector, and each bit stands for itself, so a torn write does no harm.
-//! A sector that was lost reads as marked. The header has no holes, so a full disk can be marked.
+//! A torn write does no harm, because the label fits in one sector and the bits are independent of
+//! each other. A lost sector reads as zeros, so its regions count as dirty. The header has no
+//! holes, so regions can be marked as dirty even when the file system is full.
 
 use std::{
     fs, io,
@@ -31,7 +33,7 @@ const LABEL_BYTES: usize = 48;
 const BITMAP_AT: u64 = BLOCK_BYTES as u64;
 const BITMAP_BYTES: usize = (DISK_BYTES_MAX / REGION_BYTES / 8) as usize + BLOCK_BYTES;
 
-/// A region, or `None` for the whole disk.
+/// A region number, or `None` for the whole disk.
 pub(super) type DirtyPart = Option<u64>;
 
 pub struct DiskImage {
@@ -39,15 +41,17 @@ pub struct DiskImage {
     file: Box<dyn ImageFile>,
     size: AtomicU64,
     origin: AtomicU64,
-    /// The system reports the loss of its cache to one flush only. Held during a flush, so that
-    /// another cannot succeed before that report is noted.
+    /// Whether a flush has failed. If cached data is lost, the operating system reports the error
+    /// only to one flush. The lock is held during each flush, so that no other flush can succeed
+    /// before the failure is recorded.
     flush_failed: Mutex<bool>,
     label: Mutex<(CopyLabel, BlockBuffer)>,
     dirty_regions: Mutex<BlockBuffer>,
 }
 
 impl DiskImage {
-    /// Makes the image of a disk of zeros, all marked. A power cut leaves it whole or absent.
+    /// Creates the image of a zero-filled disk, and marks the whole disk as dirty. After a power
+    /// cut, the image is either complete or absent.
     pub fn create(open: ImageOpener, path: &Path, size: u64) -> io::Result<Self> {
         let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         store::create_private_dir(folder)?;
@@ -66,7 +70,7 @@ impl DiskImage {
         let image = Self::blank(path, open(path)?);
         image.file.extend_to(HEADER_BYTES)?;
         image.file.write(&lock(&image.dirty_regions), BITMAP_AT)?;
-        image.origin.store(drawn()?, Ordering::SeqCst);
+        image.origin.store(random_id()?, Ordering::SeqCst);
         image.grow(size)?;
         image.relabel()
     }
@@ -83,11 +87,12 @@ impl DiskImage {
         }
     }
 
-    /// [`io::ErrorKind::InvalidData`]: the file is no image, or only the beginning of one.
+    /// Opens an image. Fails with [`io::ErrorKind::InvalidData`] if the file is not an image or is
+    /// truncated.
     pub fn open(open: ImageOpener, path: &Path) -> io::Result<Self> {
         let image = Self::blank(path, open(path)?);
         let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
-        let foreign = || invalid("it is no disk image of Havre, or its header is damaged");
+        let foreign = || invalid("the file is not a Havre disk image, or its header is damaged");
         let present = image.file.bytes()?.checked_sub(HEADER_BYTES).ok_or_else(foreign)?;
         let size = {
             let (label, block) = &mut *lock(&image.label);
@@ -98,11 +103,14 @@ impl DiskImage {
             size
         };
         if size > present.min(DISK_BYTES_MAX) {
-            return Err(invalid(&format!("it is cut short, to {present} of {size} bytes")));
+            return Err(invalid(&format!(
+                "the file is cut short: it holds {present} of the disk's {size} bytes"
+            )));
         }
         image.size.store(size, Ordering::SeqCst);
         image.file.read(&mut lock(&image.dirty_regions), BITMAP_AT)?;
-        // What a killed daemon wrote was read like anything else, and may not be durable yet.
+        // The data that was just read may not be durable yet, because the daemon that wrote it may
+        // have been killed.
         image.flush()?;
         Ok(image)
     }
@@ -111,12 +119,14 @@ impl DiskImage {
         &self.path
     }
 
-    /// Of the disk, in bytes; 0 in a secondary's image that has not met its primary yet.
+    /// Returns the size of the disk in bytes. It is 0 for a secondary's image that has never been
+    /// synchronised with its primary.
     pub fn size(&self) -> u64 {
         self.size.load(Ordering::SeqCst)
     }
 
-    /// Makes the disk larger, and marks its end: comparing that tells the peer the new size.
+    /// Enlarges the disk and marks its last region as dirty. The peer learns the new size when that
+    /// region is compared.
     pub fn enlarge(&self, size: u64) -> io::Result<()> {
         self.mark([Some(size.clamp(1, DISK_BYTES_MAX).div_ceil(REGION_BYTES) - 1)])?;
         self.grow(size)
@@ -126,7 +136,8 @@ impl DiskImage {
         DiskShape { size: self.size(), origin: self.origin.load(Ordering::SeqCst) }
     }
 
-    /// Prepares to be a copy of the primary's disk, unless that would destroy another or cut it.
+    /// Adopts the origin and size of the primary's disk. Fails if that would overwrite an unrelated
+    /// disk or shrink this disk.
     pub(super) fn take_shape(&self, primary: DiskShape) -> io::Result<()> {
         if self.size() == 0 {
             self.origin.store(primary.origin, Ordering::SeqCst);
@@ -134,20 +145,21 @@ impl DiskImage {
         let [here, there] = [self.size(), primary.size].map(|bytes| bytes.div_ceil(1 << 20));
         if self.shape().origin != primary.origin {
             return Err(io::Error::other(
-                "the primary's disk was made apart from this one, which is not overwritten: move \
-                 away the image that you do not want",
+                "this disk and the primary's disk were created separately, so this disk is not \
+                 overwritten: move away the image that you do not want",
             ));
         }
         if self.size() > primary.size {
             return Err(io::Error::other(format!(
-                "its disk has {here} MiB and the primary's {there} MiB, and a disk is never cut: \
-                 move this image away, or run `havre volume grow --size {here}M` on the primary"
+                "this disk has {here} MiB but the primary's disk has {there} MiB, and a disk is \
+                 never shrunk: move this image away, or run `havre volume grow --size {here}M` \
+                 on the primary"
             )));
         }
         self.grow(primary.size)
     }
 
-    /// Does nothing if the disk has that size already, or more.
+    /// Grows the disk to `size`. Does nothing if the disk is already at least that large.
     fn grow(&self, size: u64) -> io::Result<()> {
         let (label, block) = &mut *lock(&self.label);
         if size > DISK_BYTES_MAX || !size.is_multiple_of(BLOCK_BYTES as u64) {
@@ -155,9 +167,9 @@ impl DiskImage {
         }
         if size > self.size() {
             self.file.extend_to(HEADER_BYTES + size).map_err(|error| match error.kind() {
-                io::ErrorKind::FileTooLarge => {
-                    io::Error::other("no file there can be that large: choose a smaller --size")
-                }
+                io::ErrorKind::FileTooLarge => io::Error::other(
+                    "the file system does not allow a file that large: choose a smaller --size",
+                ),
                 _ => error,
             })?;
             self.flush()?;
@@ -175,14 +187,14 @@ impl DiskImage {
         self.file.identity()
     }
 
-    /// Makes it another copy, of which nothing is known.
+    /// Gives the image a new copy identity and marks the whole disk as dirty.
     pub(super) fn relabel(&self) -> io::Result<()> {
         self.mark([None])?;
-        lock(&self.label).0.copy = drawn()?;
+        lock(&self.label).0.copy = random_id()?;
         self.next_edition().map(drop)
     }
 
-    /// Fails if somebody has removed the file, or copied another over it.
+    /// Fails if another process has removed the file or copied another file over it.
     pub(super) fn check_in_place(&self) -> io::Result<()> {
         let (label, block) = &mut *lock(&self.label);
         self.file.read(block, 0)?;
@@ -219,7 +231,7 @@ impl DiskImage {
         marked.map(|bit| bit.checked_sub(1)).collect()
     }
 
-    /// Durable when it returns.
+    /// Marks parts of the disk as dirty. The change is durable when this returns.
     pub(super) fn mark(&self, parts: impl IntoIterator<Item = DirtyPart>) -> io::Result<()> {
         if self.change_dirty_regions(parts, |byte, bit| byte & !bit)? {
             self.flush()
@@ -228,12 +240,13 @@ impl DiskImage {
         }
     }
 
-    /// Durable with the next flush.
+    /// Marks parts of the disk as clean. The change becomes durable with the next flush.
     pub(super) fn unmark(&self, parts: impl IntoIterator<Item = DirtyPart>) -> io::Result<()> {
         self.change_dirty_regions(parts, |byte, bit| byte | bit).map(drop)
     }
 
-    /// Returns whether there were any.
+    /// Updates the bits of `parts` and writes the changed blocks of the bitmap. Returns `false` if
+    /// `parts` is empty.
     fn change_dirty_regions(
         &self,
         parts: impl IntoIterator<Item = DirtyPart>,
@@ -277,14 +290,16 @@ impl DiskImage {
         self.position(extent).is_ok_and(|start| self.file.is_hole(start, extent.len.into()))
     }
 
-    /// The first [`ENUMERATE_MAX`] regions from `first` on that may hold data.
+    /// Returns the regions that may hold data, starting at `first`. The list has at most
+    /// [`ENUMERATE_MAX`] entries.
     pub(super) fn regions_with_data(&self, first: u64) -> Vec<u64> {
         let mut found = Vec::new();
         self.find_data(first..self.size().div_ceil(REGION_BYTES), &mut found);
         found
     }
 
-    /// From `offset` up to the result there is only a hole.
+    /// Skips the hole that begins at `offset`, and returns the offset at which data may continue.
+    /// Returns `u64::MAX` if the hole reaches the end of the disk.
     pub(super) fn next_data(&self, offset: u64) -> u64 {
         let (mut end, mut step) = (offset, REGION_BYTES);
         while step >= REGION_BYTES && end < self.size() {
@@ -330,11 +345,11 @@ impl DiskImage {
     }
 }
 
-fn drawn() -> io::Result<u64> {
+fn random_id() -> io::Result<u64> {
     Ok(u64::from_le_bytes(random().map_err(io::Error::other)?) | 1)
 }
 
-/// Size, origin, copy and edition of a label that is whole.
+/// Parses a label into size, origin, copy and edition. Returns `None` if the label is damaged.
 fn numbers_of(block: &[u8]) -> Option<[u64; 4]> {
     let (text, rest) = block.split_at(LABEL_BYTES);
     let numbers: [[u8; 8]; 4] = text.strip_prefix(MAGIC)?.as_chunks().0.try_into().ok()?;

@@ -1,5 +1,6 @@
-//! This node's notes of the labels of its images, by which a replaced or restored image is
-//! recognised. The rules are those of `havre_core::replication::label`.
+//! This node's notes about the labels of its disk images. A *label* identifies one copy of a disk,
+//! and a *note* records the label that this node wrote last. Comparing the two reveals an image
+//! that was replaced or restored. `havre_core::replication::label` defines the rules.
 
 use std::{
     io,
@@ -13,15 +14,17 @@ use super::DiskImage;
 use crate::system::store::Store;
 
 const PREFIX: &str = "image-";
-/// This record exists while the marks in the images are the primary's, and not this node's own.
+/// The name of a marker record. While it exists, the dirty regions in the images are copies of the
+/// primary's, and do not describe this node's own changes.
 const FOLLOWER: &str = "marks-of-primary";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ImageUse {
     InUse,
-    /// It may be moved to another disk.
+    /// The image was closed cleanly, so it may be moved to another disk.
     AtRest,
-    /// The module ran without it, so the record says nothing about how new it is.
+    /// The module has run without this image. The module's record therefore does not say how recent
+    /// the image is.
     LeftOut,
 }
 
@@ -59,20 +62,23 @@ impl ImageNotes {
         !matches!(self.0.read(FOLLOWER), Ok(Some(_)))
     }
 
-    /// The source holds this node's marks, and later ones are the source's.
+    /// Records that the source has taken over this node's dirty regions, and that all later dirty
+    /// regions are the source's.
     pub(super) fn dirty_regions_handed_over(&self) {
         if self.has_own_dirty_regions()
             && let Err(error) = self.0.write(FOLLOWER, &[])
         {
-            tracing::warn!(%error, "a forced primary may quarantine these images needlessly");
+            tracing::warn!(%error, "cannot record that this node is a secondary: after a forced \
+                start of a primary, these images may be quarantined needlessly");
         }
     }
 
-    /// This node is about to change its images itself.
+    /// Records that this node is about to make its own changes to the images.
     pub(super) fn own_dirty_regions_begin(&self) -> io::Result<()> {
         match self.0.read(FOLLOWER) {
             Ok(None) => Ok(()),
-            // A record that cannot be read now may be readable when a quarantine is decided.
+            // Remove the record even if it cannot be read now. It may become readable again, and
+            // would then mislead the decision whether to quarantine the images.
             _ => self.0.remove(FOLLOWER).map_err(io::Error::other),
         }
     }
@@ -86,7 +92,8 @@ impl ImageNotes {
         Ok(self.read(&name_of(path))?.is_some_and(|note| note.state == ImageUse::LeftOut))
     }
 
-    /// Notes that the module runs without any other image that it once had.
+    /// Marks an image's note as [`ImageUse::LeftOut`] if the image is not in `paths`, because the
+    /// module now runs without that image.
     pub(super) fn leave_out_others(&self, paths: &[PathBuf]) -> io::Result<()> {
         for name in self.0.names().map_err(io::Error::other)? {
             if name.starts_with(PREFIX)
@@ -100,8 +107,9 @@ impl ImageNotes {
         Ok(())
     }
 
-    /// Writes the next edition of the label, then its note. Only the image's failure is an error:
-    /// an older note does no harm, and a takeover must not fail for a full system disk.
+    /// Writes the next edition of the label, and then the note. Only a failure to write the label
+    /// is an error. An outdated note does no harm, and a failover must not fail when the system
+    /// disk is full.
     pub(super) fn renew(&self, image: &DiskImage, state: ImageUse) -> io::Result<()> {
         let CopyLabel { copy, edition } = image.next_edition()?;
         let note = serde_json::to_vec(&ImageNote {
@@ -112,7 +120,8 @@ impl ImageNotes {
             mount: mount_point(image.path()),
         })?;
         if let Err(error) = self.0.write(&name_of(image.path()), &note) {
-            tracing::warn!(%error, "an image that is put back from a backup may go unnoticed");
+            tracing::warn!(%error, "cannot record the image's label: an image that is restored \
+                from a backup may go unnoticed");
         }
         Ok(())
     }
@@ -125,7 +134,8 @@ fn mount_point(path: &Path) -> Option<PathBuf> {
     folder.ancestors().take_while(|at| device(at) == device(&folder)).last().map(Path::to_owned)
 }
 
-/// A drive that is missing takes the folder with it.
+/// Windows needs no mount point, because the image's folder is missing whenever its drive is
+/// missing.
 #[cfg(windows)]
 fn mount_point(_: &Path) -> Option<PathBuf> {
     None
@@ -135,12 +145,15 @@ fn name_of(path: &Path) -> String {
     format!("{PREFIX}{}", &blake3::hash(path.as_os_str().as_encoded_bytes()).to_hex()[..16])
 }
 
-/// `None`: it is the copy that this node's record tells of.
-pub(super) fn foreign_in_words(path: &Path, identity: CopyIdentity) -> Option<String> {
+/// Explains why an image is not the copy that this node's record describes. Returns `None` if the
+/// image matches the record.
+pub(super) fn describe_foreign(path: &Path, identity: CopyIdentity) -> Option<String> {
     let what = match identity {
         CopyIdentity::Known | CopyIdentity::Unlabelled => return None,
-        CopyIdentity::Other => "is another image than the one that was here last",
-        CopyIdentity::Older => "is older than what was here last: was it put back from a backup?",
+        CopyIdentity::Other => "is not the image that this node used last",
+        CopyIdentity::Older => {
+            "is older than the image that this node used last: was it restored from a backup?"
+        }
         CopyIdentity::Moved => "was copied while it was in use",
         CopyIdentity::Missing => "is gone",
     };
@@ -152,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_become_this_nodes_own_even_if_the_note_of_their_owner_cannot_be_read() {
+    fn dirty_regions_become_this_nodes_own_even_if_the_follower_record_is_unreadable() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let notes = ImageNotes(Store::open(folder.path()).expect("opens"));
         notes.dirty_regions_handed_over();

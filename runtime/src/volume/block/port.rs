@@ -1,9 +1,10 @@
-//! The iSCSI port of a block volume, which no other program may get.
+//! Reserves the iSCSI port of a block volume, so that no other program can take it.
 //!
-//! Any local user may listen on a port above 1023. That would make the next failover fail, or lead
-//! a running initiator to that user's program. So both nodes open the port when the module starts
-//! and keep it through every change of role, until the volume ends. While the disks are served, a
-//! [`PortKeeper`] holds it too, so that it stays taken while the daemon restarts.
+//! Any local user may listen on a port above 1023. If a user took the port, the next failover would
+//! fail, or a running initiator would connect to that user's program. Both nodes therefore open the
+//! port when the module starts, and hold it through every change of role until the volume ends.
+//! While the disks are served, a [`PortKeeper`] also holds the port, so that it stays reserved
+//! while the daemon restarts.
 
 use std::{
     fmt::Debug,
@@ -18,17 +19,17 @@ use havre_core::time::Instant;
 use super::BlockSettings;
 use crate::volume::link::port_in_words;
 
-/// How often connections are closed while no disk is served.
+/// While no disk is served, incoming connections are closed at this interval.
 const REFUSE_PERIOD: Duration = Duration::from_millis(100);
-/// Connections that are closed in one go.
+/// The maximum number of connections that are closed at a time.
 const REFUSED_MAX: usize = 256;
 
-/// Another process that keeps one listening socket open while there is no daemon.
+/// Another process that holds a listening socket open while no daemon is running.
 pub trait PortKeeper: Debug + Send + Sync {
-    /// Keeps `listener` in place of any earlier one.
+    /// Stores `listener`, which replaces any earlier socket.
     fn keep(&self, listener: &TcpListener);
 
-    /// The socket that is kept. It stays kept.
+    /// Returns a duplicate of the stored socket.
     fn fetch(&self) -> Option<TcpListener>;
 
     fn release(&self);
@@ -49,7 +50,7 @@ impl IscsiPort {
         Self { address, listener: None, keeper, refuse_at: Instant::ZERO }
     }
 
-    /// Opens the port, unless it is open. The error names the port and says what to do.
+    /// Opens the port if it is not open yet. An error names the port and says what to do.
     pub(super) fn open(&mut self) -> Result<&TcpListener> {
         self.adopt();
         let listener = match self.listener.take() {
@@ -61,14 +62,16 @@ impl IscsiPort {
         Ok(self.listener.insert(listener))
     }
 
-    /// The socket for a source, which outlives this daemon until [`withdraw`](Self::withdraw).
+    /// Returns the listening socket for a source. The keeper holds the socket until
+    /// [`withdraw`](Self::withdraw) is called, even if this daemon exits.
     pub(super) fn serve(&mut self) -> Result<TcpListener> {
         let listener = self.open()?.try_clone()?;
         self.keeper.iter().for_each(|keeper| keeper.keep(&listener));
         Ok(listener)
     }
 
-    /// Notes that no disk is served any more. The port stays open, but only in this daemon.
+    /// Makes the keeper release the socket, because no disk is served any more. This daemon keeps
+    /// the port open.
     pub(super) fn withdraw(&mut self) {
         self.adopt();
         self.keeper.iter().for_each(|keeper| keeper.release());
@@ -82,7 +85,8 @@ impl IscsiPort {
         }
     }
 
-    /// Takes over the socket of an earlier daemon, unless another port was configured since.
+    /// Takes over the socket of an earlier daemon, unless the configured port has changed in the
+    /// meantime.
     fn adopt(&mut self) {
         if self.listener.is_none() {
             let kept = self.keeper.as_ref().and_then(|keeper| keeper.fetch());

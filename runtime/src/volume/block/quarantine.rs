@@ -1,6 +1,7 @@
 //! Quarantines the image of a virtual disk before a resync overwrites data that Havre did not
-//! replicate. Single blocks are of little use, so the whole image is renamed. Only the regions
-//! in which a verification has found a difference are saved singly.
+//! replicate. The whole image is renamed, because individual blocks are of little use. There is one
+//! exception: if a verification has found a difference in a region, that region is saved on its
+//! own.
 
 use std::{
     fs, io,
@@ -23,19 +24,21 @@ use crate::{
     },
 };
 
-/// The folder beside an image that holds the quarantine folders.
+/// The name of the folder that holds the quarantine folders. It is next to the image.
 const DIVERGED: &str = "diverged";
 
-/// The quarantine before one attempt at a resync.
+/// Decides which images to quarantine before one resync attempt, and moves them.
 pub(super) struct ImageQuarantine {
     records: QuarantineRecords,
     module: String,
     name: String,
-    /// This node gives up a history of its own: there was a split brain.
+    /// Whether this node gives up its own history after a split brain.
     is_split: bool,
-    /// It is an initial sync or the primary was forced, and no earlier attempt has dealt with that.
+    /// Whether this is an initial sync, or the primary was forced. It is false if an earlier
+    /// attempt has already quarantined the images for that reason.
     is_forced: bool,
-    /// A verification has found more differences than it lists, and no attempt has dealt with that.
+    /// Whether a verification has found more differences than it can list. It is false if an
+    /// earlier attempt has already quarantined the images for that reason.
     is_damaged: bool,
 }
 
@@ -57,17 +60,18 @@ impl ImageQuarantine {
         }
     }
 
-    /// Whether the history of the two copies demands that this image is quarantined.
-    /// `has_changes`: it has dirty regions, which the primary never received.
+    /// Returns whether the history of the two copies requires this image to be quarantined.
+    /// `has_changes` says whether the image has changes that the primary never received.
     pub(super) fn is_due(&self, path: &Path, has_changes: bool) -> bool {
-        // After a split brain the name is that of the lost generation, which is kept only once.
+        // After a split brain, the folder is named after the generation that this node gave up.
+        // That generation's image is quarantined only once.
         self.is_split && !kept_at(path, &self.name).exists()
             || self.is_forced && has_changes
             || self.is_damaged
     }
 
-    /// Renames the images. Fails with a question, before any is renamed, if that would leave too
-    /// little room for the primary's disks.
+    /// Moves the images into the quarantine. If that would leave too little space for the primary's
+    /// disks, no image is moved, and the error asks the administrator to decide.
     pub(super) fn carry_out(&self, images: &[&PathBuf]) -> Result<()> {
         let consent = self.records.consent();
         if consent.is_none()
@@ -84,7 +88,8 @@ impl ImageQuarantine {
             images.iter().try_for_each(|path| self.rename(path))?;
         }
         if self.is_forced || self.is_damaged {
-            // What a later attempt finds here is partly the primary's data.
+            // Record that the quarantine is done. If the resync is attempted again, the images will
+            // partly hold the primary's data, and must not be quarantined again.
             let duty = QuarantineDuty { covers_history: true, ..Default::default() };
             self.records.save_duty(&duty)?;
         } else if self.records.duty().ok().flatten().is_some_and(|duty| duty.question.is_some()) {
@@ -108,15 +113,16 @@ impl ImageQuarantine {
     }
 }
 
-/// The resync is complete, or this node's images are the reference from now on.
+/// Removes the record of an ongoing quarantine. Call this when the resync is complete, or when this
+/// node's images become the reference copy.
 pub(super) fn end_duty(notes: &Path) {
     if let Err(error) = QuarantineRecords::at(notes).end_duty() {
         tracing::warn!(%error, "the record of a finished quarantine cannot be removed");
     }
 }
 
-/// Keeps the bytes of one region, before a resync overwrites them, as `IMAGE.OFFSET`. An earlier
-/// version in that folder stays.
+/// Saves one region as the file `IMAGE.OFFSET` before a resync overwrites it. If that file already
+/// exists in the quarantine folder, it is not replaced.
 pub(super) fn save_region(image: &Path, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
     let kept = kept_at(image, name).with_added_extension(offset.to_string());
     let folder = kept.parent().ok_or(io::ErrorKind::InvalidInput)?;
@@ -131,7 +137,8 @@ fn kept_at(image: &Path, name: &str) -> PathBuf {
     image.with_file_name(DIVERGED).join(name).join(image.file_name().unwrap_or_default())
 }
 
-/// The primary's copy of the same disk is assumed to need as much room as this one.
+/// If quarantining the image would leave too little space, returns the question to ask the
+/// administrator. The primary's copy is assumed to need as much space as this image.
 fn question_about(image: &Path) -> Option<QuarantineQuestion> {
     let (bytes, free_bytes) = used_and_free(image)?;
     let replaced = CopySize { files: 1, bytes, is_partial: false };
@@ -155,13 +162,14 @@ fn used_and_free(image: &Path) -> Option<(u64, u64)> {
     Some((blocks.saturating_mul(512), room.f_bavail.saturating_mul(room.f_frsize)))
 }
 
-/// This crate cannot ask Windows for the free space.
+/// Returns `None`, because this crate cannot query the free space on Windows.
 #[cfg(windows)]
 fn used_and_free(_: &Path) -> Option<(u64, u64)> {
     None
 }
 
-/// The quarantine folders of the images that nobody has acknowledged.
+/// Returns the quarantine folders of the images, except those that an administrator has
+/// acknowledged.
 pub(super) fn unacknowledged(settings: &BlockSettings) -> Vec<QuarantinedFiles> {
     let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
     let folders = settings.images.iter().flat_map(|path| entries(path.with_file_name(DIVERGED)));

@@ -1,4 +1,5 @@
-//! Opens and closes the images of a block volume for its roles, and drives the present one.
+//! Switches a block volume between its roles (idle, source and target), opens and closes the images
+//! for each role, and runs the current role.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,13 +25,14 @@ use super::{
 };
 use crate::volume::room;
 
-/// Longest sleep: `poll` does not count the time for which the machine sleeps.
+/// The maximum duration of one sleep. It is limited because `poll` does not count the time during
+/// which the machine is suspended.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct BlockRoles {
     settings: BlockSettings,
     waker: Arc<LoopWaker>,
-    event: UnboundedSender<VolumeEvent>,
+    events: UnboundedSender<VolumeEvent>,
     roles: DataPathRoles<ServedSource, ServedTarget, oneshot::Sender<Outcome>>,
     port: IscsiPort,
 }
@@ -45,17 +47,20 @@ impl DataPathDriver for BlockRoles {
     }
 
     fn change_role(&mut self, request: &VolumeRequest) -> Option<Outcome> {
-        Some(self.change(request).unwrap_or_else(|error| Outcome::Failed(self.in_words(&error))))
+        Some(
+            self.change(request)
+                .unwrap_or_else(|error| Outcome::Failed(self.describe_error(&error))),
+        )
     }
 
     fn answer(&mut self, asker: Self::Asker, outcome: Outcome) {
-        // Whoever asked may have gone away.
+        // The caller may no longer be waiting for the reply.
         let _ = asker.send(outcome);
     }
 
     fn report(&mut self, event: VolumeEvent) {
-        // Nobody listens only while the daemon ends.
-        let _ = self.event.send(event);
+        // Sending fails only while the daemon is shutting down.
+        let _ = self.events.send(event);
     }
 }
 
@@ -69,13 +74,13 @@ impl BlockRoles {
     pub(super) fn new(
         settings: BlockSettings,
         waker: Arc<LoopWaker>,
-        event: UnboundedSender<VolumeEvent>,
+        events: UnboundedSender<VolumeEvent>,
     ) -> Self {
         let roles = DataPathRoles::default();
-        Self { port: IscsiPort::new(&settings), settings, waker, event, roles }
+        Self { port: IscsiPort::new(&settings), settings, waker, events, roles }
     }
 
-    /// Reads the clock, and tells the role.
+    /// Reads the clock and passes the time to the current role.
     pub(super) fn now(&mut self) -> Instant {
         let now = (self.settings.system.clock)();
         match &mut self.roles.role {
@@ -86,8 +91,9 @@ impl BlockRoles {
         now
     }
 
-    /// Adds the cause if a file could not be made because there are no inodes left.
-    fn in_words(&self, error: &anyhow::Error) -> String {
+    /// Formats an error. If a file could not be created because the file system has run out of
+    /// inodes, the message says so.
+    fn describe_error(&self, error: &anyhow::Error) -> String {
         let mut causes = error.chain().filter_map(|cause| cause.downcast_ref());
         let mut places = self.settings.images.iter().chain([&self.settings.notes]);
         match causes.any(is_full).then(|| places.find(|place| room::is_out_of_inodes(place))) {
@@ -97,7 +103,8 @@ impl BlockRoles {
     }
 
     fn change(&mut self, request: &VolumeRequest) -> Result<Outcome> {
-        // Only a source that follows an earlier daemon at once keeps the initiators' secret.
+        // Discard the secret with which iSCSI initiators log in. It is reused in only one case:
+        // this daemon starts as a source directly after an earlier daemon.
         if !matches!((request, &self.roles.role), (VolumeRequest::Serve { .. }, DataPathRole::Idle))
         {
             self.end_role();
@@ -106,7 +113,7 @@ impl BlockRoles {
         }
         match *request {
             VolumeRequest::Prepare => {
-                self.tell_kept();
+                self.report_quarantined();
                 self.port.open()?;
                 let foreign = ModuleDisks::look(&self.settings)?;
                 return Ok(foreign.map_or(Outcome::Done, Outcome::Foreign));
@@ -118,10 +125,11 @@ impl BlockRoles {
                 self.roles.role = DataPathRole::Source(Box::new(source));
             }
             VolumeRequest::Follow { generation, quarantine_as, full, .. } => {
-                // Without the port this node could not take over, so it must not look ready to.
+                // This node could not take over without the port, so it must not appear ready to
+                // take over.
                 self.port.open()?;
                 let target = target::start(&self.settings, generation, quarantine_as, &self.waker);
-                self.tell_kept();
+                self.report_quarantined();
                 let target = target?;
                 if full {
                     target.host.workers.disks().mark(&[DirtyRegionId::EVERYTHING])?;
@@ -141,11 +149,11 @@ impl BlockRoles {
         }
     }
 
-    fn tell_kept(&mut self) {
+    fn report_quarantined(&mut self) {
         self.report(VolumeEvent::QuarantinedFiles(quarantine::unacknowledged(&self.settings)));
     }
 
-    /// Does what can be done now; says whether it did anything.
+    /// Does all work that is possible without blocking. Returns whether there was any.
     pub(super) fn turn(&mut self, now: Instant) -> bool {
         let active = match &mut self.roles.role {
             DataPathRole::Idle => false,
@@ -166,7 +174,8 @@ impl BlockRoles {
                 let limit = limit(earliest(source.deadline(), Some(source.host.deadline())));
                 self.waker.sleep(source.host.before_sleep(), limit);
             }
-            // Without room, only the end of a job wakes the loop.
+            // If the target has no free buffer, the socket is not polled. The loop is then woken
+            // when a job ends.
             DataPathRole::Target(target) => {
                 let peer = Some(&target.host.peer).filter(|_| target.has_room());
                 let deadline = earliest(target.deadline(), peer.and_then(|peer| peer.deadline()));

@@ -1,4 +1,4 @@
-//! The settings of a block volume, and where its files are.
+//! The settings of a block volume, and the paths of its files.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -17,12 +17,12 @@ use crate::{packages::InstalledModule, volume::link::PeerLink};
 
 pub const IMAGE_NAME: &str = "disk.img";
 
-/// What the operating system brings.
+/// The functions that the operating system provides.
 #[derive(Debug, Clone, Copy)]
 pub struct BlockSystem {
     pub open: ImageOpener,
     pub clock: fn() -> Instant,
-    /// The free space in a folder; `None` if it is not known.
+    /// Returns the free space in a folder, or `None` if it is unknown.
     pub free_bytes: fn(&Path) -> Option<u64>,
 }
 
@@ -30,23 +30,27 @@ pub struct BlockSystem {
 pub struct BlockSettings {
     pub module: ModuleId,
     pub name: String,
-    /// Digest of the module's configuration; volumes with different ones do not cooperate.
+    /// A digest of the module's configuration. Two volumes with different signatures refuse to
+    /// replicate.
     pub signature: u64,
     pub rfs: RfsConfig,
-    /// In the order of their logical unit numbers.
+    /// The paths of the images, in the order of their logical unit numbers.
     pub images: Vec<PathBuf>,
-    /// Folder for the notes of labels and the initiator's secret: private, not replicated.
+    /// The volume's state directory. It holds the expected labels and the initiator's secret. It is
+    /// private and not replicated.
     pub notes: PathBuf,
-    /// On 127.0.0.1; 0: any that is free.
+    /// The iSCSI port on 127.0.0.1. The value 0 selects any free port.
     pub iscsi_port: u16,
-    /// `None`: the port is free while the daemon restarts.
+    /// The process that reserves the port while the daemon restarts. If this is `None`, the port is
+    /// free during a restart.
     pub port_keeper: Option<Arc<dyn PortKeeper>>,
     pub link: PeerLink,
     pub system: BlockSystem,
 }
 
 impl BlockSettings {
-    /// `None`: the module has no virtual disks on this system.
+    /// Returns the settings of a module, or `None` if the module has no virtual disks on this
+    /// operating system.
     pub fn of(
         state_dir: &Path,
         module: &InstalledModule,
@@ -67,8 +71,9 @@ impl BlockSettings {
         })
     }
 
-    /// One image outside any module, for [`BlockVolume::serve_alone`](super::BlockVolume).
-    /// `notes` must not be a module's: its daemon would take this image for the one it knows.
+    /// Returns the settings with which [`BlockVolume::serve_alone`](super::BlockVolume) serves one
+    /// image that belongs to no module. `notes` must not be a module's folder, because the module's
+    /// daemon would then mistake this image for the module's own copy.
     pub fn lone(name: &str, image: &Path, notes: &Path, system: BlockSystem) -> Self {
         let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         Self {
@@ -90,7 +95,10 @@ impl BlockSettings {
             ReplicatedKind::Block => "create --size SIZE",
             ReplicatedKind::Directory => "adopt",
         };
-        format!("if the other node has none either, run `havre volume {command} -m {}`", self.name)
+        format!(
+            "if the other node has no disk either, run `havre volume {command} -m {}`",
+            self.name
+        )
     }
 
     pub fn notes_of(state_dir: &Path, module: &str) -> PathBuf {
@@ -98,12 +106,14 @@ impl BlockSettings {
     }
 }
 
-/// The image of each `<replicated>`; none if they are directories on Linux.
+/// Returns the image path of each `<replicated>` element. The list is empty for replicated
+/// directories on Linux.
 pub fn image_paths(config: &ModuleConfig) -> Vec<PathBuf> {
     let Some(rfs) = &config.rfs else { return Vec::new() };
     let folder = |ReplicatedConfig { dir, .. }: &ReplicatedConfig| match rfs.disk.kind {
         ReplicatedKind::Block => Some(dir.clone()),
-        // The disk is mounted at the directory, so its image lies beside it.
+        // The virtual disk is mounted on the directory, so its image cannot be inside. It is stored
+        // next to the directory.
         ReplicatedKind::Directory => cfg!(windows).then(|| dir.with_added_extension("havre")),
     };
     rfs.directories.iter().filter_map(folder).map(|folder| folder.join(IMAGE_NAME)).collect()

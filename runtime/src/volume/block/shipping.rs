@@ -1,4 +1,5 @@
-//! The frames that the target has not received yet, in memory that is taken at the start.
+//! The retransmit buffer of a block volume. It holds the frames that the target (the secondary) has
+//! not received yet. Its memory is allocated in advance.
 
 use std::{collections::VecDeque, io};
 
@@ -12,14 +13,17 @@ use havre_core::{
 
 use crate::volume::{block::TRANSFER_BYTES_MAX, stream::StreamConnection};
 
-/// The window, the headers of its frames, and the reads of a copy that began while it had room.
+/// The size of the buffer. It must hold the window, which is the data that may be in transit to the
+/// target. It also holds the headers of those frames, and the data of resync reads that began
+/// before the window was full.
 const KEPT_BYTES_MAX: usize = WINDOW_BYTES_MAX as usize + (3 << 20);
 
 pub(super) struct KeptFrames {
     bytes: VecDeque<u8>,
-    /// Number and length of each.
+    /// The sequence number and length of each frame.
     frames: VecDeque<(Seq, usize)>,
-    /// How many frames, and how many bytes, the present connection has been given.
+    /// The number of frames and the number of bytes that have been passed to the current
+    /// connection.
     given: (usize, usize),
     header: Vec<u8>,
 }
@@ -49,13 +53,14 @@ impl KeptFrames {
         }
     }
 
-    /// A new connection gets all frames after this one.
+    /// Prepares to send all frames after `after` on a new connection.
     pub(super) fn rewind(&mut self, after: Seq) {
         self.release(after);
         self.given = (0, 0);
     }
 
-    /// Sends what the socket takes now. Other messages may follow: only whole frames are given.
+    /// Sends as much as the socket accepts now. Only whole frames are passed to the connection, so
+    /// that other messages can be sent between them.
     pub(super) fn send(&mut self, connection: &mut StreamConnection) -> io::Result<()> {
         connection.flush()?;
         while self.given.0 < self.frames.len() && !connection.wants_write() {

@@ -1,4 +1,4 @@
-//! The sockets and threads of a block volume that is source.
+//! The sockets and threads of a block volume in the source role, which is its role on the primary.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ pub(super) struct SourceHost {
     pub(super) workers: DiskWorkers,
 }
 
-/// Opens the images, and lets initiators in.
+/// Opens the images and starts to accept initiators.
 pub(super) fn start(
     settings: &BlockSettings,
     generation: Generation,
@@ -59,7 +59,7 @@ pub(super) fn start(
 ) -> Result<ServedSource> {
     let workers = DiskWorkers::start(ModuleDisks::to_serve(settings, generation)?, waker)?;
     let sizes = workers.disks().images().iter().map(DiskImage::size).collect();
-    let mut access = DiskAccess::kept_or_drawn(settings, sizes)?;
+    let mut access = DiskAccess::with_reused_or_new_secret(settings, sizes)?;
     let listener = port.serve()?;
     access.portal = listener.local_addr()?;
     let portal = IscsiPortal::new(listener, &access)?;
@@ -80,7 +80,7 @@ pub(super) fn start(
     Ok(BlockSource::new(machine, host, JobQueue::new(EDITION_PERIOD), (settings.system.clock)()))
 }
 
-/// Does what can be done now; says whether it did anything.
+/// Does all work that is possible without blocking. Returns whether there was any.
 pub(super) fn turn(source: &mut ServedSource, now: Instant) -> bool {
     let mut active = take_peer(source) | source.host.portal.receive(now);
     source.handle_timeout(now);
@@ -90,7 +90,8 @@ pub(super) fn turn(source: &mut ServedSource, now: Instant) -> bool {
     }
     source.go_on_copying();
     active |= go_on_verifying(source);
-    // Before a job that the loop does itself: peer and initiator must not wait for that.
+    // Send before calling `dispatch`, which may run a disk job on this thread. The peer and the
+    // initiator must not wait for that job.
     active |= flush_peer(source) | source.host.portal.send();
     source.host.workers.dispatch(&mut source.jobs, now);
     while let Some((job, result)) = source.host.workers.take_done() {
@@ -157,7 +158,8 @@ fn go_on_verifying(source: &mut ServedSource) -> bool {
 }
 
 impl SourceHost {
-    /// What to wait for. Whoever knocks at the data port meanwhile is looked at in the next turn.
+    /// Returns the sockets to poll. A new connection to the replication port is handled in the next
+    /// iteration.
     pub(super) fn before_sleep(&mut self) -> impl Iterator<Item = PollFd<'_>> {
         self.peer.look();
         self.portal.awaited().chain(self.peer.awaited())

@@ -1,4 +1,4 @@
-//! The socket and threads of a block volume that is target.
+//! The socket and threads of a block volume in the target role, which is its role on the secondary.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -35,10 +35,10 @@ pub(super) type ServedTarget = BlockTarget<TargetHost>;
 pub(super) struct TargetHost {
     pub(super) peer: SourceConnection,
     verification: TargetVerification,
-    /// Questions that wait until no write of their block is under way.
+    /// The verification requests that are waiting for the writes to their block to finish.
     held: BTreeMap<Seq, ExactQuestion>,
     pub(super) workers: DiskWorkers,
-    /// The state directory of the volume, until the first resync is complete.
+    /// The state directory of the volume. It becomes `None` when the first resync is complete.
     notes: Option<PathBuf>,
 }
 
@@ -68,7 +68,7 @@ pub(super) fn start(
     Ok(target)
 }
 
-/// Does what can be done now; says whether it did anything.
+/// Does all work that is possible without blocking. Returns whether there was any.
 pub(super) fn turn(target: &mut ServedTarget, now: Instant) -> bool {
     target.handle_timeout(now);
     while let Some(answer) = target.host.verification.next_answer() {
@@ -88,7 +88,7 @@ pub(super) fn turn(target: &mut ServedTarget, now: Instant) -> bool {
     active | target.report_applied()
 }
 
-/// Takes and acknowledges what has arrived; says whether anything had.
+/// Handles and acknowledges the messages that have arrived. Returns whether there were any.
 fn exchange(target: &mut ServedTarget) -> Result<bool, ReplicationError> {
     let mut active = take_frames(target)?;
     if target.has_room() {

@@ -1,4 +1,5 @@
-//! Two block volumes in one process, with real sockets and threads, on disks in memory.
+//! Tests of two block volumes in one process, with real sockets and threads and with disks in
+//! memory.
 
 mod disk;
 mod holes;
@@ -36,7 +37,8 @@ fn blocks_of(word: u64, count: u64) -> Vec<u8> {
     word.to_le_bytes().repeat((count * BLOCK / 8) as usize)
 }
 
-/// Writes and frees around the borders of regions, where other such threads do too.
+/// Writes and frees random blocks around region boundaries. Several threads do this to the same
+/// blocks.
 fn scribble(mut disk: IscsiInitiator, mut rng: Rng, stop: &AtomicBool) -> io::Result<()> {
     while !stop.load(SeqCst) {
         let border = (1 + rng.below(disk.size() / REGION_BYTES)) * REGION_BYTES;
@@ -50,7 +52,8 @@ fn scribble(mut disk: IscsiInitiator, mut rng: Rng, stop: &AtomicBool) -> io::Re
     Ok(())
 }
 
-/// Counts up in the first block, and notes what was acknowledged as safe.
+/// Repeatedly writes an increasing counter to the first block, and stores the last value that was
+/// acknowledged as safe.
 fn count(mut disk: IscsiInitiator, safe: &AtomicU64, stop: &AtomicBool) -> io::Result<()> {
     while !stop.load(SeqCst) {
         let next = safe.load(SeqCst) + 1;
@@ -63,7 +66,8 @@ fn count(mut disk: IscsiInitiator, safe: &AtomicU64, stop: &AtomicBool) -> io::R
     Ok(())
 }
 
-/// The other node returns under load; then the primary loses power, or both do, or they swap.
+/// In each round the secondary resynchronises under load. Then the primary loses power, or both
+/// nodes lose power, or there is a switchover.
 fn survive_power_cuts(contract: BarrierAcknowledgement) {
     let (mut nodes, mut rng, safe) = (pair(contract), Rng::new(7), AtomicU64::new(0));
     for round in 1..=12 {
@@ -105,13 +109,13 @@ fn no_safe_write_is_lost_when_both_lose_power_under_async_none() {
 }
 
 #[test]
-fn what_a_lone_primary_wrote_before_its_power_cut_is_copied_and_nothing_else() {
+fn only_the_writes_of_a_standalone_primary_are_copied_after_its_power_cut() {
     let [mut source, mut target] = pair(Received);
     source.initiator(1).write(0, &blocks_of(1, 64)).expect("a write");
     assert_eq!(target.catch_up(1), 64 * BLOCK);
     assert_equal(&source, &target);
     let image = DiskImage::open(disk::open, &source.settings.images[1]).expect("an image");
-    assert_eq!(image.marked(), [], "a clean end leaves no marks");
+    assert_eq!(image.marked(), [], "a clean shutdown leaves no dirty regions");
     for region in 0..12 {
         source.serve(2);
         source.initiator(1).write(region * REGION_BYTES, &blocks_of(2, 16)).expect("a write");
@@ -123,7 +127,7 @@ fn what_a_lone_primary_wrote_before_its_power_cut_is_copied_and_nothing_else() {
 }
 
 #[test]
-fn a_flush_waits_for_the_order_to_go_on_alone_and_fails_at_a_fence() {
+fn a_flush_waits_for_the_standalone_command_and_fails_at_a_fence() {
     for command in [VolumeRequest::Standalone { generation: generation(2) }, VolumeRequest::Fence] {
         let [mut source, mut target] = pair(Received);
         target.catch_up(1);
@@ -133,10 +137,10 @@ fn a_flush_waits_for_the_order_to_go_on_alone_and_fails_at_a_fence() {
         let write = thread::spawn(move || disk.write_through(0, &blocks_of(9, 1)));
         until("the local write", || first_word(&source, 0, 0) == 9);
         assert!(!write.is_finished());
-        let goes_on = command != VolumeRequest::Fence;
+        let continues = command != VolumeRequest::Fence;
         source.command(command);
-        assert_eq!(write.join().expect("it ends").is_ok(), goes_on);
-        assert_eq!(reader.read(0, &mut [0; BLOCK_BYTES]).is_ok(), goes_on);
+        assert_eq!(write.join().expect("it ends").is_ok(), continues);
+        assert_eq!(reader.read(0, &mut [0; BLOCK_BYTES]).is_ok(), continues);
     }
 }
 
@@ -154,7 +158,7 @@ fn the_secret_outlives_the_daemon_but_not_the_role() {
 }
 
 #[test]
-fn a_full_disk_on_either_side_is_named_and_leaves_the_copies_equal() {
+fn a_full_disk_on_either_side_is_reported_and_leaves_the_copies_equal() {
     let [mut source, mut target] = pair(Received);
     target.catch_up(1);
     let mut disk = source.initiator(0);
@@ -165,7 +169,7 @@ fn a_full_disk_on_either_side_is_named_and_leaves_the_copies_equal() {
     source.hear("no room for");
     assert!(disk.write(1 << 20, &blocks_of(2, 2)).is_err(), "a hole stays");
     disk.write_through(0, &blocks_of(2, 1)).expect("it needs no room");
-    assert_eq!(source.event(), [], "the target stays in sync");
+    assert_eq!(source.pending_events(), [], "the target stays in sync");
     source.disks()[0].state().is_full = false;
     target.disks()[1].state().is_full = true;
     source.initiator(1).write(0, &blocks_of(3, 1)).expect("a write");
@@ -177,7 +181,7 @@ fn a_full_disk_on_either_side_is_named_and_leaves_the_copies_equal() {
 }
 
 #[test]
-fn a_disk_grows_with_the_primarys_and_is_never_cut() {
+fn a_disk_grows_with_the_primarys_and_never_shrinks() {
     let [source, mut target] = pair(Received);
     let enlarge = |node: &TestNode, size| {
         let image = DiskImage::open(disk::open, &node.settings.images[0]);
@@ -192,7 +196,7 @@ fn a_disk_grows_with_the_primarys_and_is_never_cut() {
     enlarge(&target, 40 << 20);
     source.serve(3);
     target.follow(3, None);
-    target.hear("its disk has 40 MiB and the primary's 20 MiB");
+    target.hear("this disk has 40 MiB but the primary's disk has 20 MiB");
 }
 
 #[test]
@@ -223,8 +227,8 @@ fn a_backup_of_an_idle_disk_is_recognised_after_one_write_and_a_power_cut() {
     for (node, backup) in [&mut source, &mut target].into_iter().zip(backups) {
         node.reboot(&mut Rng::new(1));
         *node.disks()[0].state() = backup;
-        let said = node.try_command(VolumeRequest::Prepare);
-        assert!(said.is_err_and(|text| text.contains("from a backup")));
+        let result = node.try_command(VolumeRequest::Prepare);
+        assert!(result.is_err_and(|text| text.contains("from a backup")));
     }
 }
 
@@ -247,7 +251,7 @@ fn the_loser_of_a_split_brain_keeps_its_image() {
 }
 
 #[test]
-fn the_target_has_the_marks_of_the_last_writes_in_its_own_image() {
+fn the_target_stores_the_dirty_regions_of_the_last_writes_in_its_image() {
     let [source, mut target] = pair(Received);
     target.catch_up(1);
     source.initiator(0).write_through(0, &blocks_of(4, 1)).expect("a write");
@@ -261,7 +265,7 @@ fn the_target_has_the_marks_of_the_last_writes_in_its_own_image() {
 fn a_forced_primary_quarantines_only_an_image_with_changes_that_it_never_had() {
     let [source, mut target] = pair(Received);
     target.catch_up(1);
-    // The target keeps the source's mark of this write.
+    // This write makes a region dirty on the source, and the target stores that dirty region too.
     source.initiator(0).write_through(0, &blocks_of(4, 1)).expect("a write");
     let diverged = target.settings.images[0].with_file_name("diverged");
     let follow_forced = |target: &mut TestNode, number| {
@@ -281,12 +285,12 @@ fn a_forced_primary_quarantines_only_an_image_with_changes_that_it_never_had() {
 }
 
 #[test]
-fn what_keeps_a_disk_from_being_served_is_named() {
+fn the_reason_why_a_disk_cannot_be_served_is_reported() {
     let [mut source, target] = pair(Received);
     let refuses = |node: &TestNode, words: &str| {
-        let said =
+        let result =
             node.try_command(VolumeRequest::Serve { generation: generation(2), held: false });
-        assert!(said.as_ref().is_err_and(|text| text.contains(words)), "{said:?}");
+        assert!(result.as_ref().is_err_and(|text| text.contains(words)), "{result:?}");
     };
     refuses(&target, "run `havre volume");
     let portal = source.access().portal;
@@ -313,8 +317,8 @@ fn the_iscsi_port_is_held_in_every_role_and_a_node_without_it_does_not_follow() 
     };
     let words = format!("TCP port {} is in use", target.settings.iscsi_port);
     for request in [VolumeRequest::Prepare, follow] {
-        let said = target.try_command(request);
-        assert!(said.as_ref().is_err_and(|text| text.contains(&words)), "{said:?}");
+        let result = target.try_command(request);
+        assert!(result.as_ref().is_err_and(|text| text.contains(&words)), "{result:?}");
     }
     drop(other);
     target.command(VolumeRequest::Prepare);
@@ -327,11 +331,11 @@ fn the_iscsi_port_is_held_in_every_role_and_a_node_without_it_does_not_follow() 
 }
 
 #[test]
-fn a_new_disk_never_overwrites_one_that_was_made_apart() {
+fn a_disk_never_overwrites_one_that_was_created_separately() {
     let [_source, mut target] = pair(Received);
     DiskImage::create(disk::open, &target.settings.images[0], SIZES[0]).expect("an image");
     target.follow(1, None);
-    target.hear("made apart from this one");
+    target.hear("were created separately");
 }
 
 #[test]
@@ -343,8 +347,9 @@ fn an_image_that_is_overwritten_in_use_is_noticed_and_not_served() {
     *target.disks()[1].state() = backup;
     target.hear("replaced while it was in use");
     assert!(target.try_command(VolumeRequest::Close { clean: true }).is_err());
-    let said = target.try_command(VolumeRequest::Serve { generation: generation(2), held: false });
-    assert!(said.is_err_and(|text| text.contains("from a backup")));
+    let result =
+        target.try_command(VolumeRequest::Serve { generation: generation(2), held: false });
+    assert!(result.is_err_and(|text| text.contains("from a backup")));
 }
 
 #[test]

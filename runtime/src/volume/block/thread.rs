@@ -1,4 +1,5 @@
-//! The thread of a block volume, and the way in for the control loop.
+//! The thread that runs a block volume, and the handle through which the control loop sends it
+//! commands.
 
 use std::{
     io,
@@ -27,9 +28,9 @@ use crate::{
     volume::{idle::IdlePolling, path::DataPath},
 };
 
-type BlockOrder = (VolumeRequest, oneshot::Sender<Outcome>);
+type BlockCommand = (VolumeRequest, oneshot::Sender<Outcome>);
 
-/// The way to a module's block volume. When it is dropped, the volume ends.
+/// The handle to a module's block volume. Dropping it stops the volume.
 #[derive(Debug)]
 pub struct BlockVolume {
     module: ModuleId,
@@ -37,27 +38,28 @@ pub struct BlockVolume {
     free_bytes: fn(&Path) -> Option<u64>,
     was_serving: bool,
     waker: Arc<LoopWaker>,
-    /// `None` only while it is dropped.
-    thread: Option<(Sender<BlockOrder>, JoinHandle<()>)>,
+    /// The command channel and the thread. It is `None` only while the handle is being dropped.
+    thread: Option<(Sender<BlockCommand>, JoinHandle<()>)>,
 }
 
 impl BlockVolume {
-    /// Starts idle: images are looked at only when an order needs them.
+    /// Starts the volume in the idle role. The images are not opened until a command needs them.
     pub fn start(
         settings: BlockSettings,
     ) -> io::Result<(Self, mpsc::UnboundedReceiver<VolumeEvent>)> {
         let was_serving = matches!(DiskAccess::read(&settings.notes), Ok(Some(_)));
         let waker = Arc::new(LoopWaker::new()?);
-        let ((control, commands), (event, receiver)) = (channel(), mpsc::unbounded_channel());
+        let ((control, commands), (events, receiver)) = (channel(), mpsc::unbounded_channel());
         let thread = std::thread::Builder::new().name(format!("havre-{}", settings.module));
         let (module, images) = (settings.module, settings.images.as_slice().into());
         let free_bytes = settings.system.free_bytes;
-        let roles = BlockRoles::new(settings, Arc::clone(&waker), event);
+        let roles = BlockRoles::new(settings, Arc::clone(&waker), events);
         let thread = Some((control, thread.spawn(move || run(roles, &commands))?));
         Ok((Self { module, images, free_bytes, was_serving, waker, thread }, receiver))
     }
 
-    /// Serves without a daemon or a peer. What is written is marked, as on any lone primary.
+    /// Serves the disks without a daemon or a peer. Written regions are marked as dirty, as on any
+    /// standalone primary.
     pub fn serve_alone(settings: BlockSettings) -> Result<(Self, DiskAccess)> {
         let notes = settings.notes.clone();
         let (volume, _) = Self::start(settings)?;
@@ -67,7 +69,8 @@ impl BlockVolume {
         Ok((volume, DiskAccess::read(&notes)?.context("the disk's secret was removed")?))
     }
 
-    /// For threads outside the async runtime.
+    /// Sends a command and blocks until it has completed. It is meant for threads outside the async
+    /// runtime.
     pub fn send_command_and_wait(&self, request: VolumeRequest) -> Result<()> {
         match self.send(request).blocking_recv().unwrap_or_else(ended) {
             Outcome::Failed(text) | Outcome::Foreign(text) => bail!(text),
@@ -78,7 +81,8 @@ impl BlockVolume {
     fn send(&self, request: VolumeRequest) -> oneshot::Receiver<Outcome> {
         let (answer, outcome) = oneshot::channel();
         if let Some((control, _)) = &self.thread {
-            // If the thread has ended, the answer's end is dropped here, which the caller sees.
+            // If the thread has exited, the reply sender is dropped here, and the caller gets an
+            // error.
             let _ = control.send((request, answer));
         }
         self.waker.wake();
@@ -87,7 +91,7 @@ impl BlockVolume {
 }
 
 fn ended(_: oneshot::error::RecvError) -> Outcome {
-    Outcome::Failed("the data path has ended: restart the daemon".into())
+    Outcome::Failed("the data path has stopped: restart the daemon".into())
 }
 
 impl DataPath for BlockVolume {
@@ -101,7 +105,8 @@ impl DataPath for BlockVolume {
             (Arc::clone(&self.images), DiskProbe { module: self.module, max_age });
         let free_bytes = self.free_bytes;
         on_a_thread(move || {
-            // A folder without an image may be the mount point of a disk that is not there yet.
+            // Skip missing images, because their folder may be the mount point of a disk that is
+            // not mounted yet.
             let used = images.iter().filter(|image| image.try_exists().unwrap_or(true));
             worst_of(used.map(|image| {
                 let outcome = probe.at(&image.with_extension(PROBE_FILE));
@@ -111,7 +116,8 @@ impl DataPath for BlockVolume {
         .await
     }
 
-    /// Initiators keep their requests and log in again, so nothing has to be held for them.
+    /// Returns whether an earlier daemon was serving the disks. Nothing has to stay open across a
+    /// restart, because initiators log in again and repeat their requests.
     fn mounts_outlived(&self) -> bool {
         self.was_serving
     }
@@ -127,7 +133,7 @@ impl Drop for BlockVolume {
     }
 }
 
-fn run(mut roles: BlockRoles, commands: &Receiver<BlockOrder>) {
+fn run(mut roles: BlockRoles, commands: &Receiver<BlockCommand>) {
     let mut idle = IdlePolling::default();
     loop {
         let now = roles.now();

@@ -1,4 +1,4 @@
-//! What a verification reads of virtual disks, and how the secondary prepares their repair.
+//! Reads virtual disks for a verification, and prepares the repair of differences on the secondary.
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -19,9 +19,10 @@ use super::{
 };
 use crate::volume::verification::{RequestedRepair, VerificationSetup, known_results};
 
-/// The quarantine folder of a resync that is no repair.
+/// The quarantine folder that is used if a resync overwrites known differences although no repair
+/// was requested.
 const KNOWN_FOLDER: &str = "known-differences";
-/// Bytes of one read.
+/// The maximum size of one read.
 const READ_BYTES: u64 = 1 << 20;
 
 pub(super) fn setup(
@@ -38,7 +39,8 @@ pub(super) fn setup(
     }
 }
 
-/// The block that an exact comparison is about.
+/// Returns the block that an exact request compares. For such a request, both nodes read the block
+/// at the same position in the replication stream.
 pub(super) fn block_of(item: &VerifiedItem) -> DiskExtent {
     let offset = if let VerifiedItem::Content { range, .. } = item { range.start } else { 0 };
     DiskExtent { disk: item.place().root, offset, len: DIGEST_BLOCK_BYTES as u32 }
@@ -79,8 +81,8 @@ impl CopyReader for ModuleDisks {
 }
 
 /// Saves the regions that are known to differ, because the resync may overwrite their only good
-/// version, and marks those that an administrator wants repaired. Returns a warning for each region
-/// for which that fails.
+/// version. If an administrator has requested a repair, it also marks those regions as dirty.
+/// Returns a warning for each region that cannot be saved or marked.
 pub(super) fn before_resync(settings: &BlockSettings, disks: &ModuleDisks) -> Vec<VolumeEvent> {
     let (differences, repair) = match RequestedRepair::take(&settings.notes) {
         Some(RequestedRepair { differences, folder }) => (differences, Some(folder)),
@@ -96,7 +98,8 @@ pub(super) fn before_resync(settings: &BlockSettings, disks: &ModuleDisks) -> Ve
     differences.iter().filter_map(failed).collect()
 }
 
-/// `repair` names the quarantine folder of a repair.
+/// Saves one region in the quarantine. For a repair, `repair` names the quarantine folder, and the
+/// region is also marked as dirty.
 fn save(disks: &ModuleDisks, region: DiskExtent, repair: Option<&str>) -> io::Result<()> {
     let (image, mut buffer) = (disks.image(region.disk), BlockBuffer::new(TRANSFER_BYTES_MAX));
     let (mut bytes, mut unreadable) = (Vec::new(), Vec::new());
@@ -113,7 +116,8 @@ fn save(disks: &ModuleDisks, region: DiskExtent, repair: Option<&str>) -> io::Re
     if repair.is_none() {
         return Ok(());
     }
-    disks.mark(&[BlockGeometry::SERVER.mark_at(region)])?;
-    // The resync reads before it writes, so it would fail on these for ever.
+    disks.mark(&[BlockGeometry::SERVER.dirty_region_at(region)])?;
+    // Zero the unreadable pieces. The resync reads before it writes, so it would otherwise always
+    // fail on them.
     unreadable.into_iter().try_for_each(|piece| image.zero(piece, &mut buffer))
 }

@@ -1,4 +1,4 @@
-//! Lets a volume's thread sleep on its sockets, and others wake it.
+//! Lets a volume's thread sleep on its sockets, and lets other threads wake it.
 
 use std::{
     io,
@@ -9,10 +9,12 @@ use std::{
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// Sockets that a volume waits for at most: those of initiators, peer and strangers.
+/// The maximum number of sockets that a volume polls. They belong to initiators, the peer and
+/// unauthenticated clients.
 const SOCKETS_MAX: usize = 128;
 
-/// A socket that sends to itself: Windows polls nothing but sockets.
+/// Wakes the loop through a UDP socket that is connected to itself. A socket is used because
+/// Windows can poll only sockets.
 #[derive(Debug)]
 pub(super) struct LoopWaker {
     socket: UdpSocket,
@@ -37,12 +39,13 @@ impl LoopWaker {
     pub(super) fn wake(&self) {
         self.woken.store(true, SeqCst);
         if self.sleeps.swap(false, SeqCst) {
-            // A socket that is full wakes too.
+            // If the send fails because the socket is full, the queued datagrams wake the loop.
             let _ = self.socket.send(&[0]);
         }
     }
 
-    /// May return early.
+    /// Sleeps until a socket is ready, the loop is woken or `limit` has passed. It may return
+    /// earlier.
     pub(super) fn sleep<'a>(&'a self, sockets: impl Iterator<Item = PollFd<'a>>, limit: Duration) {
         let mut all = [(); SOCKETS_MAX].map(|()| PollFd::new(&self.socket, PollFlags::IN));
         let mut count = 1;

@@ -1,4 +1,4 @@
-//! Does one job on the images of a module.
+//! Executes one disk job on the images of a module.
 
 use std::io;
 
@@ -85,7 +85,7 @@ fn failure(error: &io::Error, text: String) -> DiskFailure {
     DiskFailure { kind, text }
 }
 
-/// What the failure of an image means, and what to do.
+/// Returns a message that explains the failure of an image and says what to do.
 fn failure_in_words(image: &DiskImage, error: &io::Error) -> String {
     let place = image.path().display();
     if is_full(error) {

@@ -1,5 +1,5 @@
-//! Runs the jobs of a block volume on threads of their own. A single short job is done by the loop
-//! itself while the disk is fast (`volume::pace`).
+//! Runs the disk jobs of a block volume on worker threads. If there is only one short job and the
+//! disk is fast, the volume's own thread runs the job instead (see `volume::pace`).
 
 use std::{
     collections::VecDeque,
@@ -19,15 +19,17 @@ use super::{
 use crate::volume::pace::SyncPace;
 
 const WORKERS: usize = 8;
-/// Room that is made at the start: more than requests, copies and marks need together.
+/// The initial capacity of the queues. It is enough for the jobs of all requests, resync reads and
+/// updates of dirty regions together.
 const JOBS_MAX: usize = 128;
-/// An image that is put back from a backup older than this is recognised.
+/// The interval at which the labels of changed images are renewed. If an image is restored from a
+/// backup, the label reveals that, provided that the backup is older than this interval.
 pub(super) const EDITION_PERIOD: Duration = Duration::from_secs(5);
 
 type EndedJob = (DiskJob, Result<(), DiskFailure>);
 
 struct SharedJobs {
-    /// `None`: the workers shall end.
+    /// The jobs that wait for a worker. `None` tells the workers to exit.
     due: Mutex<Option<VecDeque<DiskJob>>>,
     more: Condvar,
     done: Mutex<VecDeque<EndedJob>>,
@@ -35,7 +37,7 @@ struct SharedJobs {
     waker: Arc<LoopWaker>,
 }
 
-/// When it is dropped, the jobs under way end first.
+/// The worker threads of a volume. Dropping this value waits for the running jobs to finish.
 pub(super) struct DiskWorkers {
     shared: Arc<SharedJobs>,
     threads: Vec<JoinHandle<()>>,
@@ -68,7 +70,7 @@ impl DiskWorkers {
         &self.shared.disks
     }
 
-    /// Begins the jobs whose turn it is.
+    /// Starts every job that is ready to run.
     pub(super) fn dispatch(&mut self, jobs: &mut JobQueue, now: Instant) {
         while let Some(mut job) = jobs.begin_next(now) {
             if jobs.has_only_one() && job.work.is_short() && self.pace.allows() {
@@ -77,7 +79,10 @@ impl DiskWorkers {
                 self.pace.took(begun.elapsed());
                 lock(&self.shared.done).push_back((job, result));
             } else {
-                lock(&self.shared.due).as_mut().expect("it is not dropped").push_back(job);
+                lock(&self.shared.due)
+                    .as_mut()
+                    .expect("the workers have not been dropped")
+                    .push_back(job);
                 self.shared.more.notify_one();
             }
         }
@@ -118,7 +123,7 @@ impl Drop for DiskWorkers {
         let ended = left.try_for_each(|mut job| perform(&mut job, disks, &mut []));
         let ended = ended.map_err(|failure| io::Error::other(failure.text));
         if let Err(error) = ended.and_then(|()| disks.renew_labels(ImageUse::AtRest)) {
-            tracing::warn!(%error, "the end of a volume cannot be noted in its images");
+            tracing::warn!(%error, "the volume's shutdown cannot be recorded in its images");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The target comes in, however many others knock.
+//! Tests that the target can connect even if many other clients connect to the port.
 
 use std::{io::Write as _, net::TcpStream};
 
@@ -22,24 +22,24 @@ fn hello() -> Vec<u8> {
 }
 
 #[test]
-fn the_target_comes_in_while_others_fill_the_door_and_go_on_knocking() {
+fn the_target_is_accepted_during_a_flood_of_other_connections() {
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut peer = TargetConnection::new(PeerLink::plain(address, address));
     peer.listen().expect("a free port");
     let address = peer.listener.as_ref().expect("it listens").local_addr().expect("bound");
-    let knock = || TcpStream::connect(address).expect("connects");
+    let open_connection = || TcpStream::connect(address).expect("connects");
     let mut silent: Vec<TcpStream> = Vec::new();
     for _ in 0..100 {
-        silent.push(knock());
+        silent.push(open_connection());
         peer.look();
         assert!(peer.receive(Instant::ZERO).is_none());
     }
     assert!(peer.outsiders.len() <= 64, "{} wait", peer.outsiders.len());
-    let mut target = knock();
-    silent.extend((0..5).map(|_| knock()));
+    let mut target = open_connection();
+    silent.extend((0..5).map(|_| open_connection()));
     target.write_all(&hello()).expect("taken");
-    until("the target is let in", || {
-        silent.extend((0..5).map(|_| knock()));
+    until("the target is accepted", || {
+        silent.extend((0..5).map(|_| open_connection()));
         peer.look();
         matches!(peer.receive(Instant::ZERO), Some((_, ToSource::Hello(_))))
     });

@@ -1,4 +1,4 @@
-//! The client's requests about quarantined files.
+//! The API client's requests about quarantined files.
 
 use super::{QuarantineConsent, QuarantineReport};
 use crate::api::client::{AdminClient, ClientError};
@@ -8,7 +8,7 @@ impl AdminClient {
         self.get(&format!("/api/v1/modules/{module}/quarantine")).await
     }
 
-    /// Returns the number of files that were acknowledged.
+    /// Acknowledges the quarantined files of a module, and returns their number.
     pub async fn acknowledge_quarantine(&self, module: &str) -> Result<u64, ClientError> {
         self.post(&format!("/api/v1/modules/{module}/quarantine/acknowledge"), &()).await
     }

@@ -8,18 +8,19 @@ use serde::{Deserialize, Serialize};
 use super::{QuarantineQuestion, QuarantineRecords};
 use crate::events::time::unix_ms;
 
-/// Files that are listed for one folder.
+/// The maximum number of files that are listed for one folder.
 const LISTED_MAX: usize = 1_000;
 
 /// The quarantine of one module on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QuarantineReport {
     pub folders: Vec<QuarantineFolder>,
-    /// Present while a resync is paused for a confirmation.
+    /// The reason why a resync is waiting for confirmation. It is present only while the resync is
+    /// paused.
     pub question: Option<QuarantineQuestion>,
 }
 
-/// What one resync quarantined in one replicated directory.
+/// The files that one resync quarantined in one replicated directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QuarantineFolder {
     pub place: String,
@@ -32,15 +33,17 @@ pub struct QuarantineFolder {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct QuarantinedFile {
-    /// Relative to the quarantine folder, and so to the replicated directory.
+    /// The path relative to the quarantine folder. It equals the file's original path within the
+    /// replicated directory.
     pub path: String,
     pub bytes: u64,
-    /// The last modification, in milliseconds since 1970.
+    /// The time of the last modification, in milliseconds since 1970.
     pub modified_ms: u64,
 }
 
 impl QuarantineRecords {
-    /// Reads the folders through their paths, so a data path's own thread must not call this.
+    /// Lists the quarantined files. A data path's own thread must not call this. The folders are
+    /// read by path, and that path leads through the data path's own mount.
     pub fn report(&self) -> QuarantineReport {
         let folders = self.folders().into_iter().filter(|folder| folder.entries > 0);
         let folders = folders.map(|folder| QuarantineFolder {

@@ -1,4 +1,5 @@
-//! The question that pauses a resync, and its text for the log and the verdict.
+//! The question that an administrator must answer before a paused resync continues. This file also
+//! builds its text for the log and for the module's verdict.
 
 use havre_core::replication::quarantine::{CopyReplacement, CopySize, ReplacementConcern};
 use schemars::JsonSchema;
@@ -6,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::terminal::bytes;
 
-/// The command that answers a question. Older releases recognise a question by it.
+/// The command that confirms a resync. Older releases recognise the request for confirmation by
+/// this text.
 const CONFIRM_COMMAND: &str = "havre quarantine confirm";
 
-/// Why a secondary does not let its copy be replaced without a confirmation.
+/// The reason why a secondary needs confirmation before its copy is replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QuarantineQuestion {
     /// The replicated directory, or the image of a virtual disk.
@@ -19,7 +21,7 @@ pub struct QuarantineQuestion {
 }
 
 impl QuarantineQuestion {
-    /// Both sides and the possible answers, as shown on the secondary.
+    /// Returns the message for the secondary, which describes both copies and the possible answers.
     pub fn text(&self, module: &str) -> String {
         let Self { place, concern, sides } = self;
         let here = amount(sides.replaced);
@@ -28,13 +30,14 @@ impl QuarantineQuestion {
         let confirm = format!("{CONFIRM_COMMAND} -m {module}");
         match concern {
             ReplacementConcern::MuchSmaller => format!(
-                "the resync is paused until you confirm it: {both}. If the primary's copy is the \
-                 right one, run `{confirm}` on the secondary, which then quarantines its files. \
-                 If the secondary's files are the right ones, copy them to the primary first"
+                "the resync is paused until you confirm it: {both}. If the primary has the \
+                 correct data, run `{confirm}` on the secondary, which then quarantines its \
+                 files. If the secondary has the correct data, copy its files to the primary \
+                 first"
             ),
             ReplacementConcern::TooLittleRoom => format!(
                 "the resync is paused because the quarantine may fill the secondary's disk ({} \
-                 free): {both}. Make room and run `{confirm}` on the secondary, or add \
+                 free): {both}. Free some space and run `{confirm}` on the secondary, or add \
                  `--discard` to overwrite its remaining files without quarantining them",
                 bytes(sides.free_bytes.unwrap_or(0))
             ),

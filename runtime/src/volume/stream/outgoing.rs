@@ -1,21 +1,22 @@
-//! What waits to be sent on a connection: bytes of messages, and frames that their owner keeps.
+//! The queue of data that waits to be sent on a connection. Small messages are copied into the
+//! queue. Frames are only referenced, because their owner keeps them too.
 //!
-//! Bytes of a write pass from the buffer in which the kernel gave them straight to the socket or to
-//! the cipher, without being copied together.
+//! The kernel delivers the data of an application's write in a buffer. The data goes directly from
+//! that buffer to the socket or the cipher. It is never copied into a contiguous buffer.
 
 use std::{collections::VecDeque, io::IoSlice, ops::Range, sync::Arc};
 
-/// Pieces handed over at once at most.
+/// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 32;
-/// Longest buffer whose memory is used again.
+/// A buffer is reused only if its capacity is at most this.
 const SPARE_BYTES: usize = 1 << 20;
 
-/// A frame that is kept until the other end has received it.
+/// A frame that is retained until the other end has received it.
 #[derive(Debug, Default)]
 pub struct OutgoingFrame {
-    /// Its beginning: prefix, header, and a payload that was copied.
+    /// The start of the frame: the prefix, the header and any payload that was copied.
     pub head: Vec<u8>,
-    /// A buffer that holds the rest of the frame, and where in the buffer that is.
+    /// A buffer that holds the rest of the frame, and the range of that data within the buffer.
     pub rest: Option<(Vec<u8>, Range<usize>)>,
 }
 
@@ -49,24 +50,24 @@ impl OutgoingSegment {
     }
 }
 
-/// Bytes and frames in the order in which they leave.
+/// Bytes and frames in the order in which they are sent.
 #[derive(Debug, Default)]
 pub(super) struct OutgoingQueue {
     queue: VecDeque<OutgoingSegment>,
-    /// Bytes of the first segment that have been taken.
+    /// The number of bytes of the first segment that have already been consumed.
     taken: usize,
     spare: Vec<u8>,
 }
 
 impl OutgoingQueue {
-    /// Where to append bytes.
+    /// Returns the buffer to which bytes are appended.
     pub(super) fn bytes(&mut self) -> &mut Vec<u8> {
         if !matches!(self.queue.back(), Some(OutgoingSegment::Bytes(_))) {
             self.queue.push_back(OutgoingSegment::Bytes(std::mem::take(&mut self.spare)));
         }
         match self.queue.back_mut() {
             Some(OutgoingSegment::Bytes(bytes)) => bytes,
-            _ => unreachable!("it has been appended"),
+            _ => unreachable!("a byte segment has just been appended"),
         }
     }
 
@@ -74,7 +75,7 @@ impl OutgoingQueue {
         self.queue.push_back(OutgoingSegment::Frame(frame));
     }
 
-    /// Whether everything was taken.
+    /// Returns whether all queued data has been consumed.
     pub(super) fn is_empty(&self) -> bool {
         let mut taken = self.taken;
         self.queue.iter().all(|segment| {
@@ -84,7 +85,7 @@ impl OutgoingQueue {
         })
     }
 
-    /// Calls `act` with the first bytes, at most `bytes_max`.
+    /// Calls `act` with the first queued bytes, at most `bytes_max` of them.
     pub(super) fn peek<T>(&self, bytes_max: usize, act: impl FnOnce(&[IoSlice<'_>]) -> T) -> T {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let (mut count, mut room, mut skip) = (0, bytes_max, self.taken);
@@ -108,7 +109,7 @@ impl OutgoingQueue {
         act(&slices[..count])
     }
 
-    /// Notes that the first `count` bytes were taken.
+    /// Removes the first `count` bytes from the queue.
     pub(super) fn consume(&mut self, count: usize) {
         self.taken += count;
         while let Some(first) = self.queue.front() {
@@ -124,7 +125,7 @@ impl OutgoingQueue {
                 self.spare = bytes;
             }
         }
-        assert_eq!(self.taken, 0, "no more is taken than was there");
+        assert_eq!(self.taken, 0, "no more is consumed than was queued");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Bytes pass in both directions, and only between the nodes that expect each other.
+//! Tests that bytes pass in both directions, and only between the nodes that expect each other.
 
 use std::{net::TcpListener, time::Instant};
 
@@ -12,17 +12,17 @@ use rustls::{
 use super::*;
 use crate::volume::testkit::{WAIT_LIMIT, until};
 
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl TestCa {
     fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
-        Self(CertifiedIssuer::self_signed(params, key).expect("an authority"))
+        Self(CertifiedIssuer::self_signed(params, key).expect("a CA"))
     }
 
-    /// What node `name` uses towards node `peer`.
+    /// Returns the TLS settings that node `name` uses for connections with node `peer`.
     fn security(&self, name: &str, peer: &str) -> ConnectionSecurity {
         let key = KeyPair::generate().expect("a key");
         let params = CertificateParams::new(vec![name.to_owned()]).expect("a name");
@@ -66,7 +66,7 @@ fn pair(
     (target, StreamConnection::accepted(socket, server).expect("taken over"))
 }
 
-/// Turns both ends until `done` or until an end fails.
+/// Drives both ends until `done` returns true or one end fails.
 fn drive(
     a: &mut StreamConnection,
     b: &mut StreamConnection,
@@ -83,17 +83,17 @@ fn drive(
         }
         std::thread::yield_now();
     }
-    panic!("nothing came");
+    panic!("timed out");
 }
 
-/// Receives until that fails.
+/// Receives until an error occurs, and returns the kind of that error.
 fn last_error(connection: &mut StreamConnection) -> ErrorKind {
     let mut last = None;
     until("the end", || {
         last = connection.fill().err();
         last.is_some()
     });
-    last.expect("it came").kind()
+    last.expect("an error occurred").kind()
 }
 
 fn exchange(a: &mut StreamConnection, b: &mut StreamConnection) {
@@ -115,7 +115,7 @@ fn bytes_pass_in_both_directions() {
 
 #[test]
 fn bytes_pass_under_tls() {
-    let cluster = Authority::new();
+    let cluster = TestCa::new();
     let (mut a, mut b) =
         pair(&cluster.security("node1", "node2"), &cluster.security("node2", "node1"));
     exchange(&mut a, &mut b);
@@ -125,7 +125,7 @@ fn bytes_pass_under_tls() {
 #[test]
 fn a_clone_of_the_peer_is_refused_although_it_has_the_peers_certificate() {
     let (peers, node) = (crate::node::net::Peers::new(), havre_core::ids::NodeId(0));
-    let mut security = Authority::new().security("node2", "node1");
+    let mut security = TestCa::new().security("node2", "node1");
     if let ConnectionSecurity::Tls { whereabouts, .. } = &mut security {
         *whereabouts = PeerAddresses::default().of_member(peers.clone(), node);
     }
@@ -140,8 +140,8 @@ fn a_clone_of_the_peer_is_refused_although_it_has_the_peers_certificate() {
 }
 
 #[test]
-fn the_last_words_arrive_before_the_end() {
-    let cluster = Authority::new();
+fn the_last_message_arrives_before_the_connection_ends() {
+    let cluster = TestCa::new();
     let secured = [cluster.security("node1", "node2"), cluster.security("node2", "node1")];
     for [one, other] in [secured, [ConnectionSecurity::Plain, ConnectionSecurity::Plain]] {
         let (mut a, mut b) = pair(&one, &other);
@@ -155,7 +155,7 @@ fn the_last_words_arrive_before_the_end() {
 
 #[test]
 fn a_node_of_another_cluster_is_refused() {
-    let (cluster, other) = (Authority::new(), Authority::new());
+    let (cluster, other) = (TestCa::new(), TestCa::new());
     let (mut a, mut b) =
         pair(&other.security("node1", "node2"), &cluster.security("node2", "node1"));
     drive(&mut a, &mut b, |_, b| b.is_established()).expect_err("refused");
@@ -164,7 +164,7 @@ fn a_node_of_another_cluster_is_refused() {
 
 #[test]
 fn another_node_of_the_cluster_is_refused_as_client() {
-    let cluster = Authority::new();
+    let cluster = TestCa::new();
     let (mut a, mut b) =
         pair(&cluster.security("node3", "node2"), &cluster.security("node2", "node1"));
     drive(&mut a, &mut b, |_, b| b.is_established()).expect_err("refused");
@@ -173,7 +173,7 @@ fn another_node_of_the_cluster_is_refused_as_client() {
 
 #[test]
 fn another_node_of_the_cluster_is_refused_as_server() {
-    let cluster = Authority::new();
+    let cluster = TestCa::new();
     let (mut a, mut b) =
         pair(&cluster.security("node1", "node2"), &cluster.security("node3", "node1"));
     drive(&mut a, &mut b, |_, b| b.is_established()).expect_err("refused");

@@ -1,4 +1,4 @@
-//! The client's requests about the verification of a module's copies.
+//! The API client's requests about the verification of a module's copies.
 
 use super::{VerificationReport, VerifyCommand};
 use crate::api::client::{AdminClient, ClientError};

@@ -1,6 +1,7 @@
-//! Where the API and a module's data path meet: the one leaves orders, the other its report.
+//! The *desk* is the state that the API and a module's data path share for a verification. The API
+//! leaves commands there, and the data path leaves its report.
 //!
-//! The control loop is not involved, because no decision about roles depends on a run.
+//! The control loop is not involved, because no decision about roles depends on a verification run.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,20 +19,21 @@ use tokio::sync::oneshot;
 
 use super::VerificationReport;
 
-/// The desks of the data paths that have a role, by their folders in the state directory.
+/// The desks of the data paths that are currently source or target. Each desk is listed with its
+/// data path's folder in the state directory.
 static DESKS: Mutex<Vec<(PathBuf, Weak<VerificationDesk>)>> = Mutex::new(Vec::new());
 
 fn not_primary() -> Refusal {
     Refusal::new(
         RefusalCode::PrimaryElsewhere,
-        "this node is not the primary: give the command there",
+        "this node is not the primary: run the command on the primary",
     )
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum VerifyCommand {
-    /// Begins a run, or brings the one that is under way to full speed.
+    /// Starts a run. If a run is already in progress, it continues at full speed.
     Start,
     Stop,
     Repair,
@@ -84,12 +86,14 @@ impl VerificationDesk {
     }
 }
 
-/// `None` if the module is neither primary nor secondary. `folder` is `STATE/volume/AM`.
+/// Returns the current report, or `None` if the module is neither primary nor secondary. `folder`
+/// is `STATE/volume/AM`.
 pub fn report_of(folder: &Path) -> Option<VerificationReport> {
     VerificationDesk::of(folder).map(|desk| lock(&desk.report).clone())
 }
 
-/// The report shows the order's effect when this returns. Fails with the reason for a refusal.
+/// Sends a command to the data path. When this returns, the report already shows the command's
+/// effect. If the command is refused, the error gives the reason.
 pub async fn give_command(folder: &Path, command: VerifyCommand) -> Result<(), Refusal> {
     let (reply, taken) = oneshot::channel();
     {

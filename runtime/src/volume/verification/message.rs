@@ -1,4 +1,5 @@
-//! What the two halves of a verification say to each other, and what both store.
+//! The messages that the source and the target exchange during a verification, and the record that
+//! both nodes store.
 
 use havre_core::replication::{StoreFailure, stream::HEADER_BYTES_MAX};
 use havre_replication::{
@@ -9,14 +10,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct VerificationRecord {
-    /// A run is due whatever the schedule says: none has ever ended, or an earlier release has
-    /// written to a copy since.
+    /// Whether a run is due regardless of the schedule. That is the case if no run has ever ended,
+    /// or if an older release of Havre has written to a copy after the last run.
     pub(super) is_owed: bool,
-    /// The run reads at full speed, because somebody waits for it.
+    /// Whether the run reads at full speed, because an administrator is waiting for it.
     pub(super) is_urgent: bool,
     /// When the last run ended or was stopped, in milliseconds since 1970.
     pub(super) ended_ms: u64,
-    /// When a run last reached its end.
+    /// When a run last completed, in milliseconds since 1970.
     pub(super) completed_ms: Option<u64>,
     pub(super) progress: VerifyProgress,
 }
@@ -35,9 +36,9 @@ pub(super) enum VerifyRequest {
         number: u64,
         question: VerifyQuestion,
     },
-    /// The target stores this in place of its own record.
+    /// The target replaces its own record with this record.
     Results(VerificationRecord),
-    /// The target repairs these in the next resync that its control loop orders.
+    /// The target repairs these differences in the next resync that its control loop starts.
     Repair(Vec<CopyDifference>),
 }
 
@@ -48,12 +49,13 @@ pub(super) enum VerifyReply {
         number: u64,
         description: ItemDescription,
     },
-    /// Whether the order to repair is durable.
+    /// The result of storing the repair request durably.
     RepairNoted(Result<(), StoreFailure>),
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
-    bincode::serde::encode_to_vec(message, format()).expect("it has no type that bincode refuses")
+    bincode::serde::encode_to_vec(message, format())
+        .expect("bincode supports every type in the message")
 }
 
 pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ReplicationError> {
@@ -63,7 +65,8 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ReplicationE
         .map_err(|error| ReplicationError::Verification(error.into()))
 }
 
-/// The limit counts decoded memory, which is more than the bytes on the wire.
+/// Returns the bincode configuration. Its size limit applies to the decoded value in memory, which
+/// is larger than the encoded message.
 fn format() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<{ 8 * HEADER_BYTES_MAX }>()
 }
@@ -77,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_keep_their_bytes() {
+    fn the_encoding_of_messages_is_stable() {
         let file = Location::new(1, *b"db");
         let question = VerifiedItem::Content { file: file.clone(), range: 0..9 }.exactly();
         let difference =
@@ -102,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_record_keeps_the_place_of_a_run() {
+    fn the_stored_record_keeps_the_position_of_a_run() {
         let mut verifier = CopyVerifier::new(VerifyProgress::default(), Default::default());
         verifier.start(vec![VerifiedItem::Entry { place: Location::new(0, *b"\xff") }.exactly()]);
         let record = VerificationRecord { progress: verifier.saved(), ..Default::default() };

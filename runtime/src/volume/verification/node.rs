@@ -1,4 +1,6 @@
-//! What both halves of a verification have: threads that read, the record, and the desk.
+//! The parts of a verification that the primary and the secondary both use: the reader threads, the
+//! stored record, and the desk. The desk passes commands and reports between the API and the data
+//! path.
 
 use std::{
     path::{Path, PathBuf},
@@ -20,11 +22,12 @@ use crate::volume::{helper::HelperThread, quarantine::QuarantineRecords};
 const RECORD: &str = "verification";
 
 pub struct VerificationSetup {
-    /// `STATE/volume/AM`.
+    /// The volume's state directory, `STATE/volume/AM`.
     pub folder: PathBuf,
-    /// The replicated directories or images, in the order of the configuration.
+    /// The paths of the replicated directories or images, in the order in which they are
+    /// configured.
     pub roots: Vec<PathBuf>,
-    /// `verify` of `<rfs>`.
+    /// The interval between scheduled runs, from the `verify` attribute of `<rfs>`.
     pub period: Option<Duration>,
     pub reader: Arc<dyn CopyReader>,
     /// Wakes the thread of the data path.
@@ -32,25 +35,28 @@ pub struct VerificationSetup {
 }
 
 pub(super) struct VerifyingNode {
-    /// Dropped before the threads, so that they skip the jobs which are still queued.
+    /// A token that queued jobs check before they read. It is dropped before the reader threads
+    /// are, so that the threads skip the remaining jobs.
     wanted: Arc<()>,
-    /// With two, one hashes while the other waits for the disk.
+    /// There are two readers, so that one can hash while the other waits for the disk.
     readers: [HelperThread<(u64, ItemDescription)>; 2],
     reads: usize,
     pub(super) writer: HelperThread<Result<(), StoreFailure>>,
     pub(super) setup: VerificationSetup,
     pub(super) desk: Arc<VerificationDesk>,
-    /// The number of differences that the control loop knows of.
-    told: usize,
+    /// The number of differences that was last reported to the control loop.
+    reported_differences: usize,
 }
 
-/// A record that cannot be read counts as absent, so a run is owed.
+/// Returns the stored record. An unreadable record counts as absent, so a verification run becomes
+/// due.
 fn stored(folder: &Path) -> VerificationRecord {
     QuarantineRecords::at(folder).read(RECORD).ok().flatten().unwrap_or_default()
 }
 
-/// What this node has stored of the verifications. While differences are known, this copy may have
-/// the only good version, so a resync must not overwrite it without a quarantine.
+/// Returns the verification results that this node has stored. While any differences are known,
+/// this copy may hold the only good version, so a resync must quarantine files before it overwrites
+/// them.
 pub fn known_results(folder: &Path) -> VerifyProgress {
     stored(folder).progress
 }
@@ -65,18 +71,18 @@ impl VerifyingNode {
             writer: HelperThread::new("havre-verify", setup.waker.clone()),
             desk: VerificationDesk::open(&setup.folder, Default::default(), setup.waker.clone()),
             setup,
-            told: 0,
+            reported_differences: 0,
         };
         (node, record)
     }
 
-    /// Describes an item beside the data path.
+    /// Starts to describe an item on a reader thread, outside the data path.
     pub(super) fn begin_read(&mut self, number: u64, item: VerifiedItem) {
         let (reader, wanted) = (Arc::clone(&self.setup.reader), Arc::downgrade(&self.wanted));
         self.reads += 1;
         self.readers[number as usize % 2].run(move |results| {
             if Weak::strong_count(&wanted) > 0 {
-                // The role may have ended meanwhile.
+                // Sending fails if the role has ended in the meantime.
                 let _ = results.send((number, reader.describe(&item)));
             }
         });
@@ -87,8 +93,8 @@ impl VerifyingNode {
         readers.filter_map(HelperThread::result).next().inspect(|_| self.reads -= 1)
     }
 
-    /// A record that is not saved only makes a later run repeat work, because the peer has the
-    /// results too.
+    /// Saves the record in the background. A failure does little harm, because the peer has the
+    /// results too. At worst, a later run repeats some work.
     pub(super) fn save(&self, record: VerificationRecord) {
         let records = QuarantineRecords::at(&self.setup.folder);
         self.writer.run(move |_| {
@@ -116,13 +122,14 @@ impl VerifyingNode {
         }
     }
 
-    /// What the control loop is to be told, if anything.
+    /// Returns the event for the control loop, if the number of differences has changed or there is
+    /// a note.
     pub(super) fn event(
         &mut self,
         differences: usize,
         note: Option<String>,
     ) -> Option<VolumeEvent> {
-        let is_new = std::mem::replace(&mut self.told, differences) != differences;
+        let is_new = std::mem::replace(&mut self.reported_differences, differences) != differences;
         let differences = differences as u32;
         (is_new || note.is_some()).then_some(VolumeEvent::Verification { differences, note })
     }

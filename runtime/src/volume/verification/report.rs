@@ -1,4 +1,4 @@
-//! What the API tells of a module's verification.
+//! The report that the API gives about a module's verification.
 
 use havre_core::replication::item::DifferenceKind;
 use schemars::JsonSchema;
@@ -11,39 +11,42 @@ pub enum VerificationActivity {
     Idle,
     /// An administrator has started the run, and it reads at full speed.
     Running,
-    /// The schedule has started the run, and it rests most of the time.
+    /// The schedule has started the run, and it pauses most of the time to limit the load.
     RunningSlowly,
-    /// The run goes on when the secondary is in sync again.
+    /// The run continues when the secondary is in sync again.
     Paused,
-    /// The secondary is being repaired. A run follows.
+    /// The secondary is being repaired. A verification run follows the repair.
     Repairing,
 }
 
-/// The present or the last run, as one node knows it. Only the primary knows the activity.
+/// The state of the current or last verification run on one node. Only the primary knows the
+/// activity.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VerificationReport {
     pub is_primary: bool,
     pub activity: VerificationActivity,
     pub bytes_done: u64,
-    /// `None` until the files are counted.
+    /// The total number of bytes to compare. It is absent until the files have been counted.
     pub bytes_total: Option<u64>,
-    /// Files and directories that were compared.
+    /// The number of files and directories that have been compared.
     pub entries_done: u64,
-    /// Names whose hard links were not compared, because too many files have several.
+    /// The number of names whose hard links were not compared, because too many files have several
+    /// links.
     pub unchecked_links: u64,
-    /// When a run last reached its end, in milliseconds since 1970.
+    /// When a run last completed, in milliseconds since 1970.
     pub completed_ms: Option<u64>,
-    /// They are listed until a whole run no longer finds them.
+    /// The known differences. A difference is listed until a complete run no longer finds it.
     pub differences: Vec<ReportedDifference>,
-    /// The run ended at the limit of differences, so there may be more.
+    /// Whether the run ended because it reached the limit on differences. If so, there may be more
+    /// differences.
     pub is_cut_short: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportedDifference {
-    /// The file, or the image of a virtual disk.
+    /// The path of the file, or of the virtual disk's image.
     pub path: String,
     pub kind: DifferenceKind,
-    /// The start of a block of 64 KiB that differs.
+    /// The offset of a 64 KiB block that differs.
     pub offset: Option<u64>,
 }

@@ -1,8 +1,8 @@
-//! The primary's half of a verification: when a run begins, how fast it reads, and the order of a
-//! repair.
+//! The primary's half of a verification. It decides when a run starts and how fast it reads, and it
+//! drives the steps of a repair:
 //!
 //! ```text
-//!   repair: the secondary notes the differences -> the stream ends -> resync -> a whole run
+//!   the secondary stores the differences -> the stream ends -> resync -> a complete run
 //! ```
 
 use std::{
@@ -34,28 +34,30 @@ use super::{
 };
 use crate::{terminal::bytes, volume::helper::HelperThread};
 
-/// Questions that are open at once in a run at full speed.
+/// The maximum number of pending requests in a run at full speed.
 const OPEN_MAX: usize = 4;
-/// A scheduled run rests this many times as long as it has read, but no longer than [`REST_MAX`].
+/// After each request, a scheduled run pauses. The pause is the request's duration multiplied by
+/// this factor, but at most [`REST_MAX`].
 const REST_FACTOR: u32 = 60;
 const REST_MAX: Duration = Duration::from_mins(1);
-/// Time in sync before a run begins by itself: after a resync the disks have enough to do.
+/// How long the secondary must have been in sync before a run starts automatically. The delay
+/// exists because the disks are still busy after a resync.
 const START_DELAY: Duration = Duration::from_mins(10);
 const PUBLISH_PERIOD: Duration = Duration::from_millis(200);
 const SAVE_PERIOD: Duration = Duration::from_secs(10);
 
-/// What the data path does for the verification.
+/// An action that the data path must perform for the verification.
 #[derive(Debug)]
 pub enum VerificationStep {
-    /// Puts this body into the stream.
+    /// Send this message body in the replication stream.
     Ship(Vec<u8>),
-    /// Calls [`SourceVerification::describe_now`] at a moment at which every change of the item
-    /// that has begun is shipped, and ships the result before any other change of it begins.
+    /// Call [`SourceVerification::describe_now`] when every started change to the item has been
+    /// sent. Send the result before any further change to the item starts.
     Exact {
         number: u64,
         item: VerifiedItem,
     },
-    /// Ends the stream for this reason, so that the secondary is resynchronised.
+    /// End the stream with this reason, so that a resync of the secondary follows.
     Resync(String),
     Event(VolumeEvent),
 }
@@ -63,17 +65,19 @@ pub enum VerificationStep {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RepairStage {
     Sent,
-    /// The secondary repairs when it follows a later generation than this one.
+    /// The secondary performs the repair when it starts to follow a later generation than the one
+    /// stored here.
     Resyncing(Generation),
 }
 
 pub struct SourceVerification {
-    /// Comes before the thread that counts, which ends when this is dropped.
+    /// The total size to compare. It is declared before `counter`, because dropping it makes the
+    /// counting thread stop.
     total: Arc<OnceLock<u64>>,
     counter: HelperThread<()>,
     node: VerifyingNode,
     verifier: CopyVerifier,
-    /// Its progress is in `verifier`.
+    /// The stored record. Its `progress` field is not used, because `verifier` holds the progress.
     record: VerificationRecord,
     stream: Option<SynchronisedStream>,
     /// The generation in which the secondary was last in sync.
@@ -94,7 +98,7 @@ fn wall_ms() -> u64 {
 
 impl SourceVerification {
     pub fn new(setup: VerificationSetup) -> Self {
-        // This copy is the reference from now on.
+        // Discard any pending repair, because this node's copy is the reference from now on.
         drop(RequestedRepair::take(&setup.folder));
         let counter = HelperThread::new("havre-measure", setup.waker.clone());
         let (node, mut record) = VerifyingNode::new(setup);
@@ -121,20 +125,23 @@ impl SourceVerification {
         verification
     }
 
-    /// Does what is due. The data path then takes every [`next_step`](Self::next_step).
+    /// Does the work that is due. Afterwards the data path must call [`next_step`](Self::next_step)
+    /// until it returns `None`.
     pub fn turn(&mut self, now: Instant, stream: Option<SynchronisedStream>) {
         self.now = now;
         if stream != self.stream {
             self.stream_changed(stream);
         }
         for (command, reply) in self.node.desk.take_commands() {
-            let done = self.obey(command);
+            let done = self.execute(command);
             self.publish(None);
-            // Whoever has asked may have gone away.
+            // The caller may no longer be waiting for the reply.
             let _ = reply.send(done);
         }
         while let Some((number, description)) = self.node.finished_read() {
-            self.judging(|verifier| verifier.described(number, CopySide::Primary, description));
+            self.handle_reply(|verifier| {
+                verifier.described(number, CopySide::Primary, description)
+            });
         }
         if !self.can_ask() {
             return;
@@ -161,7 +168,7 @@ impl SourceVerification {
         }
     }
 
-    /// The application has renamed something, or made a hard link.
+    /// Records that the application has renamed an entry or created a hard link.
     pub const fn names_moved(&mut self) {
         self.verifier.names_moved();
     }
@@ -170,14 +177,16 @@ impl SourceVerification {
         self.steps.pop_front()
     }
 
-    /// The schedule needs none, because a data path wakes every few seconds anyway.
+    /// If the run is pausing between two requests, returns the time at which it continues. The
+    /// schedule needs no deadline, because a data path wakes every few seconds anyway.
     pub fn deadline(&self) -> Option<Instant> {
         let rests = self.verifier.is_running() && self.verifier.open_questions() == 0;
         (rests && self.can_ask()).then_some(self.rest_until)
     }
 
-    /// Reads an exact question on the caller's thread, and returns the body that asks the
-    /// secondary. `None` if the question is no longer open.
+    /// Handles an exact request, for which both nodes read the item at the same position in the
+    /// stream. Reads the item on the caller's thread, and returns the body of the request for the
+    /// secondary. Returns `None` if the request is no longer pending.
     pub fn describe_now(&mut self, number: u64) -> Option<Vec<u8>> {
         let question = self.verifier.question(number)?.clone();
         let description = self.node.setup.reader.describe(&question.item);
@@ -185,17 +194,18 @@ impl SourceVerification {
         Some(encode(&VerifyRequest::Describe { number, question }))
     }
 
-    /// Takes the body of a `ToSource::Verified`. Fails if the secondary has broken the protocol.
+    /// Handles the body of a `ToSource::Verified` message. Fails if the secondary has violated the
+    /// protocol.
     pub fn answered(&mut self, now: Instant, body: &[u8]) -> Result<(), ReplicationError> {
         self.now = now;
         match (decode(body)?, self.stream) {
             (VerifyReply::Described { number, description }, _) => {
-                self.judging(|it| it.described(number, CopySide::Secondary, description));
+                self.handle_reply(|it| it.described(number, CopySide::Secondary, description));
             }
             (VerifyReply::RepairNoted(_), _) if self.repair != Some(RepairStage::Sent) => {}
             (VerifyReply::RepairNoted(Ok(())), Some(stream)) => {
                 self.repair = Some(RepairStage::Resyncing(stream.generation));
-                let reason = "an administrator has ordered a repair of the secondary's copy";
+                let reason = "an administrator has requested a repair of the secondary's copy";
                 self.steps.push_back(VerificationStep::Resync(reason.to_owned()));
             }
             (VerifyReply::RepairNoted(Err(error)), _) => {
@@ -244,7 +254,7 @@ impl SourceVerification {
         } else if self.repair == Some(RepairStage::Sent) {
             self.ship(&VerifyRequest::Repair(differences));
         } else if is_repaired || was_resynced && !differences.is_empty() {
-            // Only a whole run shows whether the resync has removed the differences.
+            // Only a complete run can show whether the resync has removed the differences.
             self.repair = None;
             self.start(is_repaired);
             if is_repaired {
@@ -254,11 +264,11 @@ impl SourceVerification {
         } else if self.verifier.is_running() && self.total.get().is_none() {
             self.count();
         }
-        self.tell_results();
+        self.send_results();
         self.publish(None);
     }
 
-    fn obey(&mut self, command: VerifyCommand) -> Result<(), Refusal> {
+    fn execute(&mut self, command: VerifyCommand) -> Result<(), Refusal> {
         let differences = self.verifier.progress().differences();
         let is_primary_damaged =
             differences.iter().any(|found| found.kind == DifferenceKind::UnreadableOnPrimary);
@@ -280,7 +290,9 @@ impl SourceVerification {
                 self.start(true);
                 return Ok(());
             }
-            VerifyCommand::Repair if differences.is_empty() => "no difference is known",
+            VerifyCommand::Repair if differences.is_empty() => {
+                "no difference is known, so there is nothing to repair"
+            }
             VerifyCommand::Repair if is_primary_damaged => {
                 "the primary cannot read its own copy: switch over with `havre swap`, then verify \
                  and repair again"
@@ -306,7 +318,7 @@ impl SourceVerification {
         self.rest_until = Instant::ZERO;
         self.count();
         self.save();
-        self.tell_results();
+        self.send_results();
         self.publish(None);
     }
 
@@ -325,12 +337,13 @@ impl SourceVerification {
         (self.record.is_owed, self.record.is_urgent) = (false, false);
         (self.record.ended_ms, self.total) = (wall_ms(), Arc::default());
         self.save();
-        self.tell_results();
+        self.send_results();
         self.publish(note);
     }
 
-    /// Gives the verifier an answer, and draws the conclusions.
-    fn judging(&mut self, answer: impl FnOnce(&mut CopyVerifier)) {
+    /// Passes a reply to the verifier, and then updates the pause, the report and the stored
+    /// record.
+    fn handle_reply(&mut self, answer: impl FnOnce(&mut CopyVerifier)) {
         let (was_running, open) = (self.verifier.is_running(), self.verifier.open_questions());
         answer(&mut self.verifier);
         if !self.record.is_urgent && self.verifier.open_questions() < open {
@@ -341,10 +354,11 @@ impl SourceVerification {
             self.record.completed_ms = Some(wall_ms());
             self.end(Some(result_in_words(self.verifier.progress())));
         } else if was_running && self.now >= self.publish_at {
-            // A new difference is news, which the secondary must have before any failover.
+            // Send a new difference immediately, because the secondary must know it before any
+            // failover.
             let has_event = self.publish(None);
             if has_event {
-                self.tell_results();
+                self.send_results();
             }
             if has_event || self.now >= self.save_at {
                 self.save();
@@ -361,12 +375,12 @@ impl SourceVerification {
         self.node.save(self.with_progress(self.verifier.saved()));
     }
 
-    fn tell_results(&mut self) {
+    fn send_results(&mut self) {
         let record = self.with_progress(self.verifier.progress().without_walk());
         self.ship(&VerifyRequest::Results(record));
     }
 
-    /// Returns whether the control loop had something to be told.
+    /// Publishes the current report. Returns whether an event was queued for the control loop.
     fn publish(&mut self, note: Option<String>) -> bool {
         self.publish_at = self.now + PUBLISH_PERIOD;
         let record = self.with_progress(self.verifier.progress().without_walk());

@@ -1,4 +1,5 @@
-//! The secondary's half of a verification: describes what it is asked, and keeps the results.
+//! The secondary's half of a verification. It describes the items that the primary asks about, and
+//! stores the results.
 
 use std::{
     fmt::Display,
@@ -24,7 +25,8 @@ use crate::volume::quarantine::QuarantineRecords;
 
 const REPAIR: &str = "verification-repair";
 
-/// It must be answered after all earlier elements are carried out, and before any later one is.
+/// A request that must be answered after all earlier elements of the stream have been applied, and
+/// before any later element is applied.
 #[derive(Debug)]
 pub struct ExactQuestion {
     number: u64,
@@ -34,7 +36,7 @@ pub struct ExactQuestion {
 pub struct TargetVerification {
     node: VerifyingNode,
     record: VerificationRecord,
-    /// What the control loop is to be told.
+    /// The event that waits to be reported to the control loop.
     pub event: Option<VolumeEvent>,
 }
 
@@ -52,7 +54,8 @@ impl TargetVerification {
         self.node.desk.publish(report);
     }
 
-    /// Takes the body of an element. Fails if the primary has broken the protocol.
+    /// Handles the body of a verification element. If it is an exact request, the request is
+    /// returned for the caller to answer. Fails if the primary has violated the protocol.
     pub fn take(&mut self, body: &[u8]) -> Result<Option<ExactQuestion>, ReplicationError> {
         const MALFORMED: ReplicationError = ReplicationError::Protocol(
             "verification: a path leads out of the replicated directory",
@@ -77,7 +80,7 @@ impl TargetVerification {
                 let records = QuarantineRecords::at(&self.node.setup.folder);
                 self.node.writer.run(move |results| {
                     let noted = records.write(REPAIR, &differences).map_err(StoreFailure::of);
-                    // The role may have ended meanwhile.
+                    // Sending fails if the role has ended in the meantime.
                     let _ = results.send(noted);
                 });
             }
@@ -85,13 +88,13 @@ impl TargetVerification {
         Ok(None)
     }
 
-    /// Reads on the caller's thread.
+    /// Reads the item on the caller's thread, and returns the reply.
     pub fn answer_now(&self, ExactQuestion { number, item }: ExactQuestion) -> ToSource {
         let description = self.node.setup.reader.describe(&item);
         ToSource::Verified(encode(&VerifyReply::Described { number, description }))
     }
 
-    /// An answer that a thread has finished.
+    /// Returns the next reply that a helper thread has finished, if there is any.
     pub fn next_answer(&mut self) -> Option<ToSource> {
         let reply = match self.node.finished_read() {
             Some((number, description)) => VerifyReply::Described { number, description },
@@ -101,18 +104,18 @@ impl TargetVerification {
     }
 }
 
-/// The differences that an administrator wants repaired. A data path takes them when it begins to
-/// follow, because the copy is on record as inconsistent then.
+/// The differences that an administrator has asked to repair. A data path takes them only when it
+/// starts to follow the primary. By then, the module's record marks the copy as inconsistent.
 #[derive(Debug)]
 pub struct RequestedRepair {
     pub differences: Vec<CopyDifference>,
-    /// The name of its quarantine folder.
+    /// The name of the quarantine folder for this repair.
     pub folder: String,
 }
 
 impl RequestedRepair {
-    /// Removes the order, so that it is tried once. If the attempt is interrupted, the run that
-    /// follows the resync reports what still differs.
+    /// Removes the stored repair request and returns it, so that the repair is attempted only once.
+    /// If the attempt is interrupted, the run after the resync reports the remaining differences.
     pub fn take(folder: &Path) -> Option<Self> {
         let records = QuarantineRecords::at(folder);
         let differences = records.read(REPAIR).ok()??;

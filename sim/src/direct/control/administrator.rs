@@ -1,4 +1,5 @@
-//! What an administrator does once all faults are over.
+//! A simulated administrator. After all faults have ended, it makes the manual decisions that the
+//! cluster needs.
 
 use havre_core::{
     effect::ModuleCommand,
@@ -15,20 +16,21 @@ use crate::{
     oracle::ObservedCluster,
 };
 
-/// Checks in a row without a node that could serve, after which the administrator forces one.
-const STUCK_LOOKS: u32 = 20;
-/// Pause between two checks by the administrator, in microseconds.
-const STOPPED_LOOK_US: u64 = 1_000_000;
+/// If no node can serve in this many consecutive checks, the administrator forces a node to become
+/// primary.
+const STUCK_CHECKS: u32 = 20;
+/// The interval between two checks by the administrator, in microseconds.
+const CHECK_INTERVAL_US: u64 = 1_000_000;
 
 impl DirectEngine<'_> {
-    /// Makes the first node primary if both were primary separately, which the policies `none` and
-    /// `ping` allow, and both wait for a decision.
+    /// Resolves a split brain, which the policies `none` and `ping` allow. If the copies have
+    /// diverged and both nodes are waiting for a decision, makes the first node primary.
     pub(in crate::direct) fn choose_if_diverged(&mut self) {
         let nodes = self.plan.setup.nodes();
         let asks = |host: &HostId| {
             self.module(*host).is_some_and(|module| module.wait == Some(WaitReason::Diverged))
         };
-        // With one whole copy there is nothing to choose: the module must find that out itself.
+        // If exactly one copy is consistent, the module must choose that copy without help.
         let whole = |host: &HostId| {
             self.record(*host).is_some_and(|record| record.lineage.copy == CopyState::Consistent)
         };
@@ -41,12 +43,12 @@ impl DirectEngine<'_> {
             self.choose_if_lost(&nodes);
         }
         if !self.control.settled {
-            self.at(self.now.plus_micros(STOPPED_LOOK_US), SimulatedEvent::ChooseIfDiverged);
+            self.at(self.now.plus_micros(CHECK_INTERVAL_US), SimulatedEvent::ChooseIfDiverged);
         }
     }
 
-    /// Forces a node to become primary when none has been able to serve for a while: the only
-    /// complete copy is gone with its disk.
+    /// Forces a node to become primary if no node has been able to serve for a while. A cluster
+    /// gets stuck like this when it loses the disk that held the only complete copy.
     fn choose_if_lost(&mut self, nodes: &[HostId]) {
         let wait = |host: HostId| {
             let module = self.module(host).filter(|module| module.phase == Phase::NotReady)?;
@@ -54,20 +56,20 @@ impl DirectEngine<'_> {
         };
         let waits: Vec<_> = nodes.iter().map(|host| wait(*host)).collect();
         self.control.stuck = if waits.contains(&None) { 0 } else { self.control.stuck + 1 };
-        if self.control.stuck == STUCK_LOOKS {
+        if self.control.stuck == STUCK_CHECKS {
             let whole = waits.iter().position(|w| !matches!(w, Some(WaitReason::Volume(_))));
             let command = ModuleCommand::Prim { full_resync: false, force: true };
             self.works(nodes[whole.unwrap_or(0)], MachineInput::Command(command));
         }
     }
 
-    /// Starts a module that was stopped, once. If it still runs, it may be stopping: look again
-    /// later.
+    /// Starts the module if it is stopped, and then does not check again. If the module is not
+    /// stopped, checks again later, because a stop may be in progress.
     pub(in crate::direct) fn start_if_stopped(&mut self, host: HostId) {
         if self.shows(host, State::Stop, None) {
             self.works(host, MachineInput::Command(ModuleCommand::Start));
         } else if !self.control.settled {
-            self.at(self.now.plus_micros(STOPPED_LOOK_US), SimulatedEvent::StartIfStopped(host));
+            self.at(self.now.plus_micros(CHECK_INTERVAL_US), SimulatedEvent::StartIfStopped(host));
         }
     }
 }

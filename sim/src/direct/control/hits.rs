@@ -1,25 +1,27 @@
-//! What a step has hit: a fault that hit nothing proves nothing.
+//! Counts the *hits* of a step: the messages, inputs, disk operations or scripts that the step
+//! really affected. A fault without hits has tested nothing.
 
 use crate::{direct::DirectEngine, net::HostId};
 
-/// How the hits of a step are counted.
+/// How the hits of a step are counted. Every variant except `Fixed` reads a counter, and stores the
+/// counter's value from the moment when the step fired.
 #[derive(Debug, Clone)]
 pub(super) enum StepHits {
-    /// Counted when it fired.
+    /// A fixed number of hits, counted when the step fired.
     Fixed(u64),
-    /// Messages dropped on these links since.
+    /// The hits are the messages dropped on these links.
     Cut(Vec<DirectedLink>, u64),
-    /// Messages sent over these links since.
+    /// The hits are the messages sent over these links.
     Sent(Vec<DirectedLink>, u64),
-    /// Inputs delayed since.
+    /// The hits are the inputs delayed on slowed machines.
     Slowed(u64),
-    /// Disk operations spoiled on these hosts since.
+    /// The hits are the disk operations that a fault affected on these hosts.
     Disks(Vec<HostId>, u64),
-    /// Scripts spoiled on these hosts since.
+    /// The hits are the scripts that a fault affected on these hosts.
     Scripts(Vec<HostId>, u64),
 }
 
-/// One direction between two hosts on one network.
+/// One direction of a link: the network, the sender and the receiver.
 pub(super) type DirectedLink = (u8, HostId, HostId);
 
 fn dropped(direct: &DirectEngine<'_>, links: &[DirectedLink]) -> u64 {
@@ -30,7 +32,7 @@ fn sent(direct: &DirectEngine<'_>, links: &[DirectedLink]) -> u64 {
     links.iter().map(|(net, from, to)| direct.net.hits(*net, *from, *to).sent).sum()
 }
 
-fn spoiled(direct: &DirectEngine<'_>, hosts: &[HostId]) -> u64 {
+fn disk_hits(direct: &DirectEngine<'_>, hosts: &[HostId]) -> u64 {
     hosts.iter().map(|host| direct.machines[host.index()].disk.hits.total()).sum()
 }
 
@@ -49,9 +51,10 @@ impl StepHits {
         Self::Sent(links, before)
     }
 
-    /// `done`: the fault has struck already, so what counts is whether there is any hit at all.
+    /// Starts counting the disk hits on `hosts`. If the fault has already taken effect (`done`),
+    /// the count includes all earlier hits.
     pub(super) fn disks(direct: &DirectEngine<'_>, hosts: Vec<HostId>, done: bool) -> Self {
-        let before = if done { 0 } else { spoiled(direct, &hosts) };
+        let before = if done { 0 } else { disk_hits(direct, &hosts) };
         Self::Disks(hosts, before)
     }
 
@@ -60,14 +63,14 @@ impl StepHits {
         Self::Scripts(hosts, before)
     }
 
-    /// What was hit so far.
+    /// Returns the number of hits so far.
     pub(super) fn hits(&self, direct: &DirectEngine<'_>) -> u64 {
         match self {
             Self::Fixed(hits) => *hits,
             Self::Cut(links, before) => dropped(direct, links) - before,
             Self::Sent(links, before) => sent(direct, links) - before,
             Self::Slowed(before) => direct.control.slowed - before,
-            Self::Disks(hosts, before) => spoiled(direct, hosts).saturating_sub(*before),
+            Self::Disks(hosts, before) => disk_hits(direct, hosts).saturating_sub(*before),
             Self::Scripts(hosts, before) => scripts(direct, hosts).saturating_sub(*before),
         }
     }

@@ -1,4 +1,5 @@
-//! One state of a simulated file system. A clone shares the inodes until they change.
+//! One state of a simulated file system, as a table of inodes. A clone of the table shares each
+//! inode until that inode changes.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +20,7 @@ use havre_replication::fs::InodeKind;
 
 pub(super) const ROOT: usize = 0;
 
-/// The number of a directory and a name in it.
+/// The inode number of a directory, and a name in that directory.
 type Entry<'a> = (usize, &'a [u8]);
 
 #[derive(Debug, Clone)]
@@ -30,10 +31,10 @@ pub(super) struct Inode {
     had_name: bool,
     pub(super) attributes: ComparedAttributes,
     pub(super) xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The content of a file, with `None` in a hole, or the target of a symbolic link.
+    /// The content of a file, with `None` for each byte in a hole. For a symbolic link, its target.
     pub(super) data: Vec<Option<u8>>,
     pub(super) entries: BTreeMap<Vec<u8>, usize>,
-    /// Of a directory.
+    /// For a directory, the inode number of its parent.
     pub(super) parent: usize,
 }
 
@@ -53,7 +54,7 @@ impl Inode {
         }
     }
 
-    /// Whether it has lost its last name, so that it can get none again.
+    /// Returns whether the inode has lost its last name. Such an inode cannot be linked again.
     pub(super) const fn is_dead(&self) -> bool {
         self.links == 0 && self.had_name
     }
@@ -87,7 +88,7 @@ impl Inodes {
         Self(vec![Arc::new(Inode { links: 1, ..Inode::new(InodeKind::Directory, attributes, 1) })])
     }
 
-    /// Gives an inode the lowest number that is free.
+    /// Stores an inode under the lowest free number, and returns that number.
     pub(super) fn insert(&mut self, inode: Inode, is_open: impl Fn(usize) -> bool) -> usize {
         let free = (0..self.0.len()).find(|number| self[*number].links == 0 && !is_open(*number));
         match free {
@@ -106,7 +107,7 @@ impl Inodes {
         })
     }
 
-    /// A directory and those above it.
+    /// Iterates over a directory and its ancestors.
     fn upwards(&self, directory: usize) -> impl Iterator<Item = usize> {
         successors(Some(directory), |at| {
             (*at != ROOT && self[*at].links > 0).then(|| self[*at].parent)
@@ -184,7 +185,9 @@ impl Inodes {
         self.attach(to.0, to.1, moved)
     }
 
-    /// The data that this state has of the file `inode`, which has this number in another state.
+    /// Returns the data that a file has in this state. The file is given as it appears in another
+    /// state: `inode`, with the inode number `number`. Returns no data if this state does not
+    /// contain the file.
     fn data_of(&self, number: usize, inode: &Inode) -> &[Option<u8>] {
         let same = self.0.get(number).filter(|own| own.birth == inode.birth);
         same.map_or(&[], |own| &own.data)
@@ -200,7 +203,8 @@ impl Inodes {
         }
     }
 
-    /// This state, but every file other than `except` has the data of `older`.
+    /// Returns a copy of this state in which the files have their data from `older`. Only the file
+    /// `except` keeps its current data.
     pub(super) fn with_data_of(&self, older: &Self, except: usize) -> Self {
         let mut mixed = self.clone();
         let source = |number| if number == except { self } else { older };
@@ -208,7 +212,8 @@ impl Inodes {
         mixed
     }
 
-    /// The names and attributes of one version, with the data of each file from two versions.
+    /// Builds a state that a power cut could leave. It takes the names and attributes from one
+    /// random version, and combines the data of each file from two random versions.
     pub(super) fn torn(versions: &[&Self], rng: &mut Rng) -> Self {
         let mut draw = |below: usize| (rng.next_u64() % below as u64) as usize;
         let mut torn = versions[draw(versions.len())].clone();

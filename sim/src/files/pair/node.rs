@@ -1,4 +1,5 @@
-//! What a node keeps over a restart: its file system, its write-intent log and its label.
+//! The state that a node keeps across a restart: its file system, its write-intent log, and its
+//! label (the file that identifies a copy of the data).
 
 use std::{
     io,
@@ -29,7 +30,7 @@ static EXCLUDED: LazyLock<ExcludedEntries> = LazyLock::new(|| {
     ExcludedEntries::new(&config).expect("the expression is valid")
 });
 
-/// The write-intent log is so small that it is compacted within a script.
+/// The write-intent log is kept small, so that it is compacted even during a short script.
 const LOG_BLOCK_BYTES: usize = 64;
 const LOG_BLOCKS: usize = 48;
 
@@ -58,7 +59,7 @@ impl IntentLogFile for MemoryFile {
     }
 }
 
-/// Clones are the same node.
+/// The durable state of a node. Clones share the file system and the write-intent log.
 #[derive(Debug, Clone)]
 pub(super) struct FileNode {
     pub(super) fs: SimulatedFileSystem,
@@ -85,8 +86,12 @@ impl FileNode {
         Self { fs: self.fs.after_power_cut(rng), log: self.fork_log(), ..self.clone() }
     }
 
-    /// Judges the label and writes its next edition, as each start does; a crash may come before
-    /// the note. Returns false if this copy counts as foreign, or a backup of it would not.
+    /// Checks the label and writes its next edition (version), as a daemon does at each start. The
+    /// node keeps its own note of each edition. This function sometimes simulates a crash before
+    /// that note is saved.
+    ///
+    /// Returns `false` if the node mistakes its own copy for a foreign copy, or if it would mistake
+    /// a backup for its current copy.
     pub(super) fn renew_label(&mut self, rng: &mut Rng) -> bool {
         let (directory, backup) = (Path::new("/data"), self.label.clone());
         let file = LabelFile { content: &backup, inode: 1 };
@@ -113,7 +118,8 @@ impl FileNode {
             block_bytes: LOG_BLOCK_BYTES,
             capacity_blocks: LOG_BLOCKS,
         };
-        // The two headers hold the last nonces, so the next run draws other ones.
+        // Derive the seed from the last nonces in the two log headers, so that each run draws new
+        // nonces.
         let nonce = |file: &MemoryFile| u64::from_le_bytes(file.bytes().as_chunks().0[2]);
         let seed = nonce(&self.log[0]) ^ nonce(&self.log[1]).rotate_left(1);
         let loaded = IntentLog::open(place, Rng::new(seed)).expect("it can be read");

@@ -1,4 +1,5 @@
-//! The primary: carries out the actions of the source's machine at once.
+//! The simulated primary. It drives the state machine of the replication source, and performs each
+//! action immediately.
 
 use havre_core::replication::StoreFailure;
 use std::{
@@ -28,7 +29,7 @@ use havre_replication::{
     ReplicationError,
     driver::{SourceDriver, SourceDriverState, SourceLink},
     files::{
-        history::CopyOrder,
+        history::CopyRequest,
         resync::{CopyStop, CopyTally, ResyncSource},
         source::{AppliedChange, FileSource},
     },
@@ -56,10 +57,10 @@ pub(super) const CONFIG: SourceConfig = SourceConfig {
     syncs_prove: true,
 };
 
-/// Items that are copied in one go.
+/// The items that a resync copies together.
 pub(super) struct CopyBatch {
     pub(super) items: Vec<DirtyRegionId>,
-    pub(super) commands: Vec<CopyOrder>,
+    pub(super) commands: Vec<CopyRequest>,
     pub(super) hints: Vec<ResyncStep>,
 }
 
@@ -71,14 +72,14 @@ pub(super) struct Primary {
     files: FileSource,
     calls: BTreeMap<RequestTicket, (FileStep, PreparedCall, DirtyRegionSet)>,
     last_ticket: u32,
-    /// The version of the stream, while the secondary is connected.
+    /// The version of the replication protocol, or `None` if the secondary is not connected.
     protocol: Option<u16>,
     messages: VecDeque<(ToTarget, Vec<u8>)>,
     kept: VecDeque<(Seq, (ToTarget, Vec<u8>))>,
-    /// Grows whenever a resync ends or is given up.
+    /// Increases whenever a resync finishes or is aborted.
     round: u64,
     resync: Option<ResyncSource>,
-    due: Vec<(DirtyRegionId, CopyOrder)>,
+    due: Vec<(DirtyRegionId, CopyRequest)>,
     step: (Vec<u8>, Vec<u8>),
     answer: Option<StepAnswer>,
 }
@@ -111,7 +112,7 @@ impl Primary {
         }
     }
 
-    /// The next run of a daemon, here or on the other node.
+    /// Creates the next primary, which runs on `node` after a restart or a failover.
     pub(super) fn successor(&self, node: FileNode) -> Self {
         Self::new(node, self.round + 1)
     }
@@ -155,7 +156,7 @@ impl Primary {
         self.input(SourceInput::Peer(PeerInput::Gone { reason: reason.to_owned() }));
     }
 
-    pub(super) fn go_on_alone(&mut self) {
+    pub(super) fn become_standalone(&mut self) {
         self.lose_secondary("the secondary has left");
         self.input(SourceInput::Command {
             op: OpId(1),
@@ -179,8 +180,9 @@ impl Primary {
         self.handle_timeout(self.now);
     }
 
-    /// Whether the kernel would send a call while earlier ones are held. Writes come from its
-    /// cache at any time; other calls take turns, and nothing overtakes a rename.
+    /// Returns whether the kernel would send this call while earlier calls are blocked. Writes come
+    /// from the page cache at any time. Other calls are sent one at a time, and no call overtakes a
+    /// rename.
     fn may_call(&self, step: &FileStep) -> bool {
         let writes = |step: &FileStep| matches!(step, FileStep::On(PathAction::Write(_), _));
         let renames = |step: &FileStep| {
@@ -189,7 +191,7 @@ impl Primary {
         self.calls.values().all(|(held, ..)| writes(held) || writes(step) && !renames(held))
     }
 
-    /// Returns whether the call was possible.
+    /// Submits an application call. Returns `false` if the call is not possible now.
     pub(super) fn call(&mut self, step: &FileStep) -> bool {
         let Some(call) = self.may_call(step).then(|| self.application.prepare(step)).flatten()
         else {
@@ -205,7 +207,8 @@ impl Primary {
     }
 
     fn send_with(&mut self, message: ToTarget, payload: Vec<u8>) {
-        // The steps of a resync are never sent again.
+        // Keep only shipped changes for retransmission, because resync steps are never
+        // retransmitted.
         if let (ToTarget::Element { seq, .. }, true) = (&message, self.state.machine.ships()) {
             self.kept.push_back((*seq, (message.clone(), payload.clone())));
         }
@@ -229,7 +232,7 @@ impl Primary {
         }
     }
 
-    /// What the machine has ordered to be copied, and who copies it.
+    /// Returns the next items to copy, and the `ResyncSource` that copies them.
     pub(super) fn next_batch(&mut self) -> Option<(ResyncSource, CopyBatch)> {
         let (items, commands): (Vec<_>, Vec<_>) = self.due.drain(..).unzip();
         items.first()?;
@@ -373,7 +376,10 @@ impl SourceDriver for Primary {
     }
 
     fn copy_item(&mut self, item: DirtyRegionId) {
-        self.due.push((item, self.files.copy_order(item).expect("a mark stands for an item")));
+        self.due.push((
+            item,
+            self.files.copy_request(item).expect("a dirty region belongs to an item"),
+        ));
     }
 
     fn ship_item(&mut self, seq: Seq) {

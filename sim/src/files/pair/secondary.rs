@@ -1,4 +1,5 @@
-//! The secondary: carries out the stream at once, and syncs only when its machine says so.
+//! The simulated secondary. It applies the replication stream immediately, but syncs its disk only
+//! when its state machine requests a sync.
 
 use havre_core::replication::StoreFailure;
 use havre_core::{
@@ -33,10 +34,10 @@ pub(super) struct Secondary {
     state: TargetDriverState,
     files: FileTarget,
     now: Instant,
-    /// The version of the stream that it speaks.
+    /// The version of the replication protocol that this secondary offers.
     protocol: u16,
     messages: Vec<ToSource>,
-    /// Whether resyncs quarantine what they change, until one has ended.
+    /// Whether a resync quarantines the files that it changes. Cleared when a resync finishes.
     pub(super) quarantines: bool,
 }
 
@@ -75,16 +76,16 @@ impl Secondary {
         assert!(failed.is_empty(), "the disk works: {failed:?}");
     }
 
-    /// Begins to follow anew, and returns its greeting.
+    /// Restarts the node as a replication target, and returns its handshake messages.
     pub(super) fn follow(&mut self, protocol: u16) -> Vec<ToSource> {
-        // A daemon syncs what an earlier role has left in the cache.
+        // A real daemon first syncs any data that its previous role left in the cache.
         self.node.fs.sync_all();
         (self.state, self.protocol) = (new_state(self.now), protocol);
         self.input(TargetInput::Connected);
         std::mem::take(&mut self.messages)
     }
 
-    /// Connects again after a cut, and returns its greeting.
+    /// Reconnects after a cut, and returns the handshake messages.
     pub(super) fn reconnect(&mut self) -> Vec<ToSource> {
         self.input(TargetInput::Disconnected { reason: "the stream is cut".into() });
         self.input(TargetInput::Connected);

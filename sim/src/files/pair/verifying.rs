@@ -1,4 +1,5 @@
-//! Runs `havre verify` beside a script, and at its end on a copy that was damaged on purpose.
+//! Runs `havre verify` while a script runs. At the end of the script, deliberately damages one copy
+//! and runs `havre verify` again.
 
 use havre_core::{replication::record::Location, rng::Rng};
 use havre_replication::{
@@ -18,14 +19,15 @@ use super::{
 };
 use crate::files::tree::ComparedTree;
 
-/// Questions that are asked after each step of a script.
-const QUESTIONS_PER_STEP: usize = 3;
+/// The number of verification requests made after each step of a script.
+const REQUESTS_PER_STEP: usize = 3;
 
 pub(super) struct SimulatedVerification {
     verifier: CopyVerifier,
-    /// `None` while the pair is not in sync.
+    /// The readers of both copies, or `None` while the pair is not in sync.
     readers: Option<[DirectoryReader; 2]>,
-    /// Questions that the secondary answers only after the application's next step.
+    /// Requests that are still unanswered. The secondary replies to them only after the
+    /// application's next step.
     late: Vec<(u64, VerifiedItem)>,
 }
 
@@ -35,13 +37,15 @@ impl SimulatedVerification {
         Self { verifier, readers: None, late: Vec::new() }
     }
 
-    /// The stream has ended, and perhaps the daemons with it.
+    /// Interrupts the verification because the stream has closed. Only the saved progress is kept,
+    /// as if the daemons had restarted.
     pub(super) fn interrupt(&mut self) {
         *self =
             Self { verifier: CopyVerifier::new(self.verifier.saved(), GEOMETRY), ..Self::new() };
     }
 
-    /// Goes on with a run, or begins the next one. Returns what is known to differ.
+    /// Continues the current verification, or starts a new verification. Returns the known
+    /// differences.
     pub(super) fn advance(&mut self, nodes: [&FileNode; 2]) -> Vec<CopyDifference> {
         let readers = || nodes.map(|node| DirectoryReader::new(node.places()));
         let [primary, secondary] = self.readers.get_or_insert_with(readers);
@@ -51,7 +55,7 @@ impl SimulatedVerification {
         for (number, item) in self.late.drain(..) {
             self.verifier.described(number, CopySide::Secondary, secondary.describe(&item));
         }
-        for _ in 0..QUESTIONS_PER_STEP {
+        for _ in 0..REQUESTS_PER_STEP {
             let Some((number, question)) = self.verifier.ask() else { break };
             let item = question.item;
             self.verifier.described(number, CopySide::Primary, primary.describe(&item));
@@ -75,7 +79,7 @@ impl SimulatedVerification {
     }
 }
 
-/// Changes one replicated entry in one of the ways in which a disk or a person may.
+/// Damages one replicated entry in a random way, as a faulty disk or a person might.
 fn damage(
     places: &mut ReplicatedDirectories,
     place: &Location,
@@ -89,7 +93,7 @@ fn damage(
             dir.open(name, OpenFor::Writing)?.write_at(&[0xee], offset)
         }
         2 if status.is_linked() && status.kind == InodeKind::File => {
-            // A copy that is equal in everything but its hard links.
+            // Replace the file with a copy that differs only in its hard links.
             let (old, own) = (dir.open(name, OpenFor::Reading)?, status.attributes);
             dir.unlink(name)?;
             let new = dir.create(name, own.mode)?;
@@ -109,8 +113,8 @@ fn damage(
 }
 
 impl FilePair {
-    /// Judges that a verification reports a damage exactly if the trees differ, and that its repair
-    /// makes them equal.
+    /// Damages the secondary's copy. Checks that a verification reports a difference if and only if
+    /// the trees differ, and that the repair makes the trees equal again.
     pub(super) fn judge_verification(&mut self) {
         if !self.is_in_sync() || self.fault.is_some() {
             return;
@@ -128,7 +132,7 @@ impl FilePair {
             (None, Some(found)) => self.fault = Some(FileFault::FalseAlarm(found.clone())),
             _ => {}
         }
-        self.primary.go_on_alone();
+        self.primary.become_standalone();
         self.secondary = Secondary::new(node);
         self.secondary.prepare_repair(&found);
         if !found.is_empty() {

@@ -1,6 +1,7 @@
-//! Two volumes, their disks, one stream and an application, driven by the smallest control loop
-//! that keeps the contract of `VolumeRequest`: it always knows which nodes hold every acknowledged
-//! write.
+//! The test fixture: two volumes, their disks, one stream and an application.
+//!
+//! They are driven by a minimal control loop that honours the contract of `VolumeRequest`. Unlike a
+//! real node, this control loop always knows which nodes hold every acknowledged write.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,19 +60,20 @@ struct PairNode {
     disk: SimDisk,
     volume: Option<SimVolume>,
     life: u64,
-    /// Whether the durable record of a real node would call its copy consistent.
+    /// Whether the durable record of a real node would describe this copy as consistent.
     consistent: bool,
     generation: Option<Generation>,
 }
 
-/// What the application knows of one block.
+/// The application's record of its writes to one block.
 #[derive(Debug, Clone, Default)]
 struct History {
-    /// Contents that may be left from before the last failover; empty: zeros.
+    /// The contents that may remain from before the last failover. If empty, the block may contain
+    /// zeros.
     base: Vec<Block>,
-    /// Writes issued since then, in order.
+    /// The tags of the writes issued since the last failover, in order.
     writes: Vec<u64>,
-    /// Index of the last write that returned from a barrier.
+    /// The index in `writes` of the last write that a completed barrier covered.
     safe: Option<usize>,
 }
 
@@ -86,15 +88,15 @@ enum PendingCall {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Profile {
     pub(super) contract: BarrierAcknowledgement,
-    /// How often a source clears marks.
+    /// The interval at which a source clears dirty regions.
     pub(super) checkpoint: Duration,
-    /// Time that the control loop takes to declare a lost target outdated.
+    /// When a target is lost, the control loop takes this long to declare it outdated.
     pub(super) standalone_delay_us: u64,
-    /// Longest time until a dead node is back.
+    /// The maximum time until a dead node restarts.
     pub(super) restart_us: u64,
     /// How many times slower than normal each disk is.
     pub(super) slowdown: [u32; 2],
-    /// Longest time that a frame is under way.
+    /// The maximum network delay of a frame.
     pub(super) network_us: u64,
     pub(super) write: WriteMode,
 }
@@ -147,18 +149,20 @@ pub(super) struct VolumePair {
     last_event: u64,
     connection: Option<u64>,
     last_connection: u64,
-    /// When the last frame of each direction arrives: streams keep their order.
+    /// The arrival time of the last frame in each direction. It keeps the frames in order.
     arrival: [SimTime; 2],
     primary: Option<usize>,
     generation: Generation,
     in_sync: BTreeSet<usize>,
     admitted_full: bool,
-    /// The copies were equal once: from then on marks cover every difference.
+    /// Whether the copies have ever been in sync. From then on, the dirty regions must cover every
+    /// difference.
     pub(super) paired: bool,
     checked_life: (usize, u64, u32),
     history: BTreeMap<u64, History>,
     pending: BTreeMap<CallId, PendingCall>,
-    /// For each pending barrier: the write of each block that it covers.
+    /// The writes that each pending barrier covers. For each block, the map holds the index of the
+    /// last covered write.
     covered: BTreeMap<CallId, BTreeMap<u64, usize>>,
     returned: BTreeMap<u64, usize>,
     last_call: u64,
@@ -228,7 +232,7 @@ impl VolumePair {
         world
     }
 
-    /// The clocks of the nodes differ, because each has booted at another moment.
+    /// Returns a node's local time. The clocks differ because the nodes booted at different times.
     fn local(&self, node: usize) -> Instant {
         Instant::from_nanos(self.now.as_micros() * 1_000 + 7_000_000_000 * node as u64)
     }
@@ -259,7 +263,7 @@ impl VolumePair {
         };
     }
 
-    /// The control loop: who serves, who follows.
+    /// Acts as the control loop, by deciding which node is the source and which is the target.
     fn choose_roles(&mut self) {
         if self.primary.is_none() {
             let able = |node: &usize| {
@@ -335,7 +339,7 @@ impl VolumePair {
                 VolumeAction::Answer { id, answer } => self.answered(node, id, answer),
                 VolumeAction::Completed { outcome, .. } => {
                     if let Outcome::Failed(reason) = outcome {
-                        self.violations.push(format!("an order failed: {reason}"));
+                        self.violations.push(format!("a request failed: {reason}"));
                     }
                 }
                 VolumeAction::Event(event) => self.event(node, event),
@@ -350,7 +354,11 @@ impl VolumePair {
             VolumeFrame::ToSource(_) => VolumeFrame::decode_to_source(&bytes),
             VolumeFrame::ToTarget(..) => VolumeFrame::decode_to_target(&bytes),
         };
-        assert_eq!(decoded, Ok(Some((frame.clone(), bytes.len()))), "frames survive their bytes");
+        assert_eq!(
+            decoded,
+            Ok(Some((frame.clone(), bytes.len()))),
+            "a frame decodes to what was encoded"
+        );
         let to = 1 - node;
         let at = self
             .now
@@ -375,7 +383,7 @@ impl VolumePair {
                     let source = self.role(1 - node);
                     if source == VolumeRole::Source(SourceMode::Resyncing) {
                         self.violations
-                            .push("the target caught up before the source says so".into());
+                            .push("the target finished its resync before the source".into());
                     }
                 }
             }
@@ -498,7 +506,8 @@ impl VolumePair {
                     break;
                 }
             }
-            // What is only in the cache may still be lost, which brings an older write back.
+            // A write that is only in the cache may still be lost, so the block may revert to an
+            // older write.
             let mut base = vec![content];
             if self.nodes[node].disk.durable(block) != content {
                 base.push(self.nodes[node].disk.durable(block));
@@ -518,12 +527,13 @@ impl VolumePair {
 
     // ---- faults
 
-    /// The process dies; with `power`, so does everything that is not durable.
+    /// Kills a node's process. With `power`, also loses all data that are not durable.
     pub(super) fn kill(&mut self, node: usize, power: bool) {
         let promoting =
             self.primary == Some(node) && matches!(self.role(node), VolumeRole::Target(_));
         if promoting && self.contract == BarrierAcknowledgement::Received {
-            // A second failure before the survivor's disk has what it had received: not promised.
+            // Skip this kill. Havre does not promise to survive a second failure before the
+            // surviving node has flushed the writes that it received.
             return;
         }
         if self.nodes[node].volume.take().is_none() {
@@ -539,7 +549,8 @@ impl VolumePair {
         self.cut_stream();
         let follower = self.primary != Some(node);
         if follower && self.contract == BarrierAcknowledgement::Received {
-            // Received is not durable: a second failure at once loses it, as documented.
+            // Received writes are not durable yet, so an immediate second failure loses them, as
+            // documented.
             self.nodes[node].consistent = false;
         }
         if !follower {
@@ -550,7 +561,7 @@ impl VolumePair {
         self.at(delay, PairEvent::Restart { node });
     }
 
-    /// Takes the right to complete changes away from the primary.
+    /// Fences the primary, so that it may no longer complete changes.
     pub(super) fn fence(&mut self) {
         if let Some(primary) = self.primary {
             self.command(primary, VolumeRequest::Fence);
@@ -564,7 +575,7 @@ impl VolumePair {
         }
     }
 
-    /// Lets the survivor take over, if the primary is gone.
+    /// Promotes the surviving node if there is no primary.
     pub(super) fn fail_over(&mut self) {
         if self.primary.is_some() {
             return;
@@ -595,7 +606,7 @@ impl VolumePair {
         true
     }
 
-    /// The next deadline of a node, in microseconds of true time, rounded up.
+    /// Returns the next deadline of a node, in microseconds of true time, rounded up.
     fn deadline(&self, node: usize) -> Option<u64> {
         let at = self.nodes[node].volume.as_ref()?.deadline()?;
         Some(at.as_nanos().saturating_sub(7_000_000_000 * node as u64).div_ceil(1_000))
@@ -637,7 +648,7 @@ impl VolumePair {
                     return;
                 }
                 if self.nodes[source].volume.is_none() {
-                    let reason = "nobody answers".into();
+                    let reason = "connection refused".into();
                     self.input(target, VolumeInput::Disconnected { reason });
                     return;
                 }
@@ -647,7 +658,7 @@ impl VolumePair {
                 self.input(target, VolumeInput::Connected);
             }
             PairEvent::Closed { connection, to } => {
-                // Nobody hears the end of a connection that another one has replaced.
+                // Do not report the close of a connection that a newer connection has replaced.
                 if self.connection.is_none() && connection == self.last_connection {
                     let reason = "the connection was cut".into();
                     self.input(to, VolumeInput::Disconnected { reason });
@@ -662,7 +673,8 @@ impl VolumePair {
         }
     }
 
-    /// Checks the copy of a new primary, once, as soon as its volume serves.
+    /// Checks the copy of a new primary as soon as its volume serves. Each new primary is checked
+    /// only once.
     fn completed(&mut self, node: usize) {
         if self.primary == Some(node)
             && self.checked_life != (node, self.nodes[node].life, self.failovers)
@@ -687,7 +699,8 @@ impl VolumePair {
 
     // ---- checks
 
-    /// Every difference is marked durably on one of the two nodes.
+    /// Checks the dirty regions. If the copies differ in a region, at least one node must have
+    /// durably marked that region as dirty.
     fn check_dirty_regions(&mut self) {
         if !self.paired {
             return;
@@ -704,12 +717,13 @@ impl VolumePair {
                     || a.disk.durable(block) != b.disk.durable(block)
             });
             if differs && !marked(a, region) && !marked(b, region) {
-                self.violations.push(format!("region {region} differs and is marked nowhere"));
+                self.violations
+                    .push(format!("region {region} differs but is not dirty on either node"));
             }
         }
     }
 
-    /// Both copies are equal, and each is durable.
+    /// Checks that both copies are equal.
     pub(super) fn check_equal(&mut self) {
         for block in 0..BLOCKS {
             let [a, b] = &self.nodes;
@@ -720,14 +734,14 @@ impl VolumePair {
         }
     }
 
-    /// Marks that either log still holds.
+    /// Returns the number of regions that are dirty in at least one of the two logs.
     pub(super) fn dirty_regions(&self) -> usize {
         let marked =
             |node: &PairNode, place: u64| node.disk.peek(INTENT_LOG + place) != Block::default();
         (0..=REGIONS).filter(|place| self.nodes.iter().any(|node| marked(node, *place))).count()
     }
 
-    /// Whether the pair is whole: one serves, the other follows.
+    /// Returns whether the pair is in sync, with one source and one target.
     pub(super) fn is_whole(&self) -> bool {
         self.primary.is_some_and(|primary| {
             self.role(primary) == VolumeRole::Source(SourceMode::InSync)

@@ -1,5 +1,6 @@
-//! `<check>`: reads the checkers with their actions, and adds those of the virtual addresses. Left
-//! to others: the settings of each kind ([`checker`](crate::config::checker)).
+//! Parses the checkers in `<check>` with their actions, and adds the generated checkers of the
+//! virtual IP addresses. The settings that are specific to each kind are parsed in
+//! [`checker`](crate::config::checker).
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,12 +12,12 @@ use crate::config::{
     read::ElementReader,
 };
 
-/// Period, and time limit of one probe, of checkers whose element sets none.
+/// The default interval and the default probe timeout, for checkers whose element sets neither.
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Every checker of the module: those of the file in its order, then the generated ones of the
-/// virtual addresses.
+/// Returns all checkers of the module: first those in the file, in file order, then the generated
+/// checkers of the virtual IP addresses.
 pub(in crate::config::module) fn build(
     service: ElementReader<'_>,
     mode: ServiceMode,
@@ -25,20 +26,20 @@ pub(in crate::config::module) fn build(
     report: &mut DiagnosticReport<'_>,
 ) -> Vec<CheckerConfig> {
     let mut found: Vec<CheckerConfig> = Vec::new();
-    let mut kept: BTreeSet<String> = BTreeSet::new();
+    let mut resources_seen: BTreeSet<String> = BTreeSet::new();
     for check in service.children("check") {
         for view in check.every_child() {
             if view.name() == "splitbrain" && !matches!(quorum, QuorumPolicy::Ping(_)) {
-                // Another policy decides which node may run: these hosts are not asked.
+                // Skip `<splitbrain>`, because its hosts are used only with `quorum="ping"`.
                 continue;
             }
             if found.len() > CHECKERS_MAX {
                 break;
             }
             let Some(checker) = checker(view, mode, report) else { continue };
-            if !kept.insert(checker.resource()) {
-                let message = format!("two checkers keep the resource {}", checker.resource());
-                let remedy = "give each <check> element of one kind its own ident";
+            if !resources_seen.insert(checker.resource()) {
+                let message = format!("two checkers set the resource {}", checker.resource());
+                let remedy = "give each checker of the same kind its own ident";
                 report.error(view.at_attribute("ident"), message, remedy);
                 continue;
             }
@@ -46,13 +47,17 @@ pub(in crate::config::module) fn build(
         }
     }
     for checker in generated(mode, interfaces) {
-        // What the file says about the same resource wins.
-        if kept.insert(checker.resource()) {
+        // A checker in the file overrides a generated checker for the same resource.
+        if resources_seen.insert(checker.resource()) {
             found.push(checker);
         }
     }
     if found.len() > CHECKERS_MAX {
-        report.error(service.at(), format!("more than {CHECKERS_MAX} checkers"), "remove some");
+        report.error(
+            service.at(),
+            format!("more than {CHECKERS_MAX} checkers"),
+            "remove some checkers",
+        );
     }
     found
 }
@@ -67,10 +72,12 @@ fn checker(
     let kind = CheckerKind::read(view, report)?;
     let action = action(view, kind.spec().action, &when, report);
     if action == CheckAction::Swap && mode != ServiceMode::Mirror {
-        let message = "action=\"swap\" belongs to a mirror: nobody hands over here";
+        let message = "action=\"swap\" requires a mirror, because only a mirror has a secondary \
+            to switch over to";
         report.error(view.at_attribute("action"), message, "write restart, stopstart or stop");
     }
-    // `<custom>` has no `<to>`: its period and limit are attributes of its own.
+    // `<custom>` has no `<to>` child, so its interval and timeout are attributes of the element
+    // itself.
     let to = view.has_child("to").then(|| view.child("to")).flatten();
     let own = view.knows("timeout").then_some(view);
     let time = |name| own.or(to).filter(|at| at.knows(name)).and_then(|at| at.time(name));
@@ -80,7 +87,7 @@ fn checker(
         when,
         action,
         interval: time("interval").unwrap_or(INTERVAL),
-        // Only `<custom>` may say "off", and is then without a limit.
+        // Only `<custom>` accepts `timeout="off"`, which means no timeout.
         timeout: time("timeout").unwrap_or(if own.is_some() { Duration::ZERO } else { TIMEOUT }),
         kind,
     })
@@ -95,7 +102,7 @@ fn when(view: ElementReader<'_>, mode: ServiceMode) -> CheckerClass {
     }
 }
 
-/// Reports a class whose checkers would never run in a module of this mode.
+/// Reports an error if checkers of this class would never run in a module of this mode.
 pub(super) fn check_class(
     view: ElementReader<'_>,
     attribute: &str,
@@ -106,10 +113,15 @@ pub(super) fn check_class(
     let never = matches!(class, CheckerClass::Prim | CheckerClass::Second | CheckerClass::Sec);
     if mode != ServiceMode::Mirror && never {
         let message = format!(
-            "{attribute}=\"{class}\" never is at work in mode=\"{}\", which has no such role",
+            "a checker with {attribute}=\"{class}\" never runs in mode=\"{}\", which has no such \
+             role",
             mode.word()
         );
-        report.error(view.at_attribute(attribute), message, "write both, or pre");
+        report.error(
+            view.at_attribute(attribute),
+            message,
+            "change the value to \"both\" or \"pre\"",
+        );
     }
 }
 
@@ -139,11 +151,11 @@ fn action(
         (true, CheckAction::Wait | CheckAction::Nothing) | (false, _) => {}
         (true, _) => {
             let message = format!(
-                "action=\"{}\" is not possible with when=\"pre\", which is at work before the \
-                 application starts",
+                "action=\"{}\" is not possible with when=\"pre\", because such a checker also \
+                 runs before the application starts",
                 action.word()
             );
-            let remedy = "write action=\"wait\" or \"noaction\", or another when";
+            let remedy = "write action=\"wait\" or \"noaction\", or change the when attribute";
             report.error(at, message, remedy);
         }
     }
@@ -162,8 +174,8 @@ fn shared(
     }
     if mode != ServiceMode::Mirror {
         let message = format!(
-            "shared=\"on\" belongs to a mirror: with mode=\"{}\" no node tells another what it \
-             reaches, and the module would never wait",
+            "shared=\"on\" requires a mirror: with mode=\"{}\" the nodes do not exchange checker \
+             results, so the module would never wait",
             mode.word()
         );
         report.error(view.at_attribute("shared"), message, "remove it");

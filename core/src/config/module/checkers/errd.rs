@@ -1,4 +1,4 @@
-//! `<errd>`: the processes and services of the application.
+//! Parses `<errd>`, which lists the application's processes and services to monitor.
 
 use crate::config::{
     error::{DiagnosticKind, DiagnosticReport, Remedy},
@@ -12,9 +12,10 @@ use crate::config::{
     suggest,
 };
 
-/// What Linux keeps of a command's name: `TASK_COMM_LEN` less one, include/linux/sched.h.
+/// The length to which Linux truncates a command name: `TASK_COMM_LEN` minus one
+/// (include/linux/sched.h).
 const COMMAND_NAME_BYTES: usize = 15;
-/// The words of `action`; anything else names a handler.
+/// The built-in values of `action`. Any other value names a repair program.
 const ACTIONS: [&str; 4] = ["restart", "stopstart", "stop", "noaction"];
 
 pub(in crate::config::module) fn build(
@@ -24,7 +25,7 @@ pub(in crate::config::module) fn build(
 ) -> Option<ErrdConfig> {
     let view = service.child("errd")?;
     if service.child("user").is_none() && report.is_intact() {
-        let message = "<errd> without <user>: no script would restart what it finds dead";
+        let message = "<errd> without <user>: no script would run to restart a dead process";
         report.error(view.at(), message, "add <user/>");
     }
     let mut config = ErrdConfig { poll: view.time_or_default("polltimer"), procs: Vec::new() };
@@ -32,11 +33,15 @@ pub(in crate::config::module) fn build(
         let Some(proc) = proc(view, mode, report) else { continue };
         if config.procs.iter().any(|earlier| earlier.name == proc.name) {
             let message = format!("two <proc> are called {}", proc.name);
-            let remedy = "give each its own name; nameregex and argregex say what is watched";
+            let remedy = "use unique names, and select the processes with nameregex or argregex";
             report.error(view.at_attribute("name"), message, remedy);
         }
         if config.procs.len() >= PROCS_MAX {
-            report.error(view.at(), format!("more than {PROCS_MAX} <proc>"), "remove some");
+            report.error(
+                view.at(),
+                format!("more than {PROCS_MAX} <proc>"),
+                "remove some <proc> elements",
+            );
             break;
         }
         config.procs.push(proc);
@@ -68,8 +73,9 @@ fn proc(
     };
     check_name(view, &proc, report);
     if proc.restart_services.is_some() && !(proc.service && proc.action == ProcessAction::Restart) {
-        let message = "restart_services has no effect here: it restarts a service by itself";
-        let remedy = "write service=\"yes\" action=\"restart\", or remove it";
+        let message =
+            "restart_services has no effect here: it applies only when a service is restarted";
+        let remedy = "write service=\"yes\" action=\"restart\", or remove restart_services";
         report.error(view.at_attribute("restart_services"), message, remedy);
     }
     Some(proc)
@@ -81,7 +87,8 @@ fn check_name(view: ElementReader<'_>, proc: &ProcConfig, report: &mut Diagnosti
         for attribute in ["nameregex", "argregex"] {
             if view.is_written(attribute) {
                 let message = format!("{attribute} has no effect with service=\"yes\"");
-                let remedy = "remove it: a service is known by its name";
+                let remedy =
+                    "remove the attribute, because a service is identified only by its name";
                 report.warning(view.at_attribute(attribute), message, remedy);
             }
         }
@@ -92,18 +99,19 @@ fn check_name(view: ElementReader<'_>, proc: &ProcConfig, report: &mut Diagnosti
         }
         let kept = &proc.name[..kept];
         let message = format!(
-            "Linux keeps {COMMAND_NAME_BYTES} bytes of a command's name: \"{kept}\" is looked for"
+            "Linux truncates a command name to {COMMAND_NAME_BYTES} bytes, so Havre searches for \
+             \"{kept}\""
         );
         let remedy = format!("write name=\"{kept}\", or use nameregex or argregex");
         report.warning(at, message, Remedy::of_kind(DiagnosticKind::LinuxLimit, remedy));
     }
     if proc.name.contains('/') && proc.name_regex.is_none() && !proc.service {
-        let message = "a path is not a command's name: no process would match";
-        report.error(at, message, "write its last part, and the path in argregex");
+        let message = "name is a path, not a command name, so no process would match";
+        report.error(at, message, "write only the file name, and match the path with argregex");
     }
 }
 
-/// `atleast` and `atmax`.
+/// Reads `atleast` and `atmax`.
 fn instances(
     view: ElementReader<'_>,
     report: &mut DiagnosticReport<'_>,
@@ -114,14 +122,16 @@ fn instances(
     };
     let (mut at_least, at_max) = (count("atleast"), count("atmax"));
     if at_max == Some(0) && !view.is_written("atleast") {
-        // "Any instance is too many" would be contradicted by the default of atleast.
+        // `atmax="0"` means that no instance may run. Drop the default of `atleast`, which would
+        // demand one instance.
         at_least = None;
     }
     if let (Some(least), Some(most)) = (at_least, at_max)
         && most <= least
     {
         let message = format!(
-            "atleast=\"{least}\" and atmax=\"{most}\": any number of instances causes the action"
+            "with atleast=\"{least}\" and atmax=\"{most}\", every possible number of instances \
+             triggers the action"
         );
         let remedy = format!("write atmax=\"{}\" or more, or atleast=\"-1\"", least + 1);
         report.error(view.at_attribute("atmax"), message, remedy);
@@ -138,18 +148,21 @@ fn action(view: ElementReader<'_>, report: &mut DiagnosticReport<'_>) -> Option<
         "noaction" => ProcessAction::Nothing,
         word @ ("wait" | "swap") => {
             let message = format!("action=\"{word}\" is not possible for a process");
-            let remedy = "write restart, stopstart, stop, noaction, or a program of bin";
+            let remedy =
+                "write restart, stopstart, stop, noaction, or the name of a program in bin";
             report.error(at, message, remedy);
             return None;
         }
         word => {
             if let Some(near) = suggest::nearest(word, ACTIONS) {
-                let message = format!("action=\"{word}\" is taken for the program bin/{word}");
+                let message = format!(
+                    "action=\"{word}\" is not a built-in action, so it runs the program bin/{word}"
+                );
                 report.warning(at, message, Remedy::did_you_mean("\"", near, "\""));
             }
             if word.split(['/', '\\']).any(|part| part == ".." || part.is_empty()) {
-                let message = format!("action=\"{word}\" leads out of bin");
-                report.error(at, message, "write the name of a program of bin");
+                let message = format!("action=\"{word}\" points outside the bin directory");
+                report.error(at, message, "write the name of a program in bin");
             }
             ProcessAction::Handler(word.to_owned())
         }

@@ -1,4 +1,4 @@
-//! The checkers that each virtual address gets by itself: `intf.NETWORK` and `ip.ADDRESS`.
+//! Generates the automatic checkers of each virtual IP address: `intf.NETWORK` and `ip.ADDRESS`.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use crate::config::{
 
 pub(super) fn generated(mode: ServiceMode, interfaces: &[InterfaceConfig]) -> Vec<CheckerConfig> {
     let mut found: Vec<CheckerConfig> = Vec::new();
-    let mut kept: BTreeSet<String> = BTreeSet::new();
+    let mut resources_seen: BTreeSet<String> = BTreeSet::new();
     for interface in interfaces {
         for address in &interface.addresses {
             let nic = interface.check.then(|| CheckerConfig {
@@ -42,7 +42,7 @@ pub(super) fn generated(mode: ServiceMode, interfaces: &[InterfaceConfig]) -> Ve
                 kind: CheckerKind::Address(AddressChecker { addr: address.addr.to_string() }),
             });
             for checker in nic.into_iter().chain(own) {
-                if kept.insert(checker.resource()) {
+                if resources_seen.insert(checker.resource()) {
                     found.push(checker);
                 }
             }
@@ -51,8 +51,8 @@ pub(super) fn generated(mode: ServiceMode, interfaces: &[InterfaceConfig]) -> Ve
     found
 }
 
-/// The address of the network, such as `192.168.0.0`. If the file has no `netmask`, the name of the
-/// card, or else the virtual address itself.
+/// Returns the network address, such as `192.168.0.0`. If the configuration gives no `netmask`,
+/// returns the interface name. If it gives no interface name either, returns the virtual IP itself.
 fn network(interface: &InterfaceConfig, address: &VirtualAddrConfig) -> String {
     match (address.addr, address.prefix, &interface.name) {
         (IpAddr::V4(addr), Some(prefix), _) => {

@@ -1,4 +1,4 @@
-//! Every kind of checker that a scenario may have is configured for real machines.
+//! Tests that every kind of checker in a scenario gets a valid configuration for real machines.
 
 use std::fmt::Write as _;
 
@@ -14,7 +14,7 @@ use crate::scenario::stage;
 const CLUSTER: &str = r#"<cluster><lans><lan name="default">
 <node name="node1" addr="10.0.0.1"/><node name="node2" addr="10.0.0.2"/></lan></lans></cluster>"#;
 
-/// A scenario with one checker of each kind.
+/// Returns a setup with one checker of each kind.
 fn setup() -> ClusterSetup {
     let mut text = "format = 1\nname = \"kinds\"\ntimeline = []\n".to_owned();
     for scenario in CHECKERS.iter().filter_map(|spec| spec.scenario.as_ref()) {
@@ -24,7 +24,7 @@ fn setup() -> ClusterSetup {
 }
 
 #[test]
-fn every_kind_of_checker_is_written_as_its_element_wants_it() {
+fn every_kind_of_checker_is_written_as_valid_xml() {
     let setup = setup();
     let watching = CheckerSetup::new(&setup, Path::new("/bin/havre"), 7_000, 1.0);
     let text = format!(
@@ -42,13 +42,13 @@ fn every_kind_of_checker_is_written_as_its_element_wants_it() {
     assert!(config.checks.checkers.iter().all(|c| watching.subjects.contains_key(&c.resource())));
     let [CheckerConfig { kind: CheckerKind::Tcp(tcp), .. }, ..] = &config.checks.checkers[..]
     else {
-        panic!("the first is a port")
+        panic!("the first checker is not a TCP checker")
     };
     assert_eq!((tcp.addr.as_str(), tcp.port), ("127.0.0.1", 7_000));
 }
 
 #[test]
-fn checkers_that_would_share_an_address_are_named() {
+fn too_many_checkers_are_reported_as_impossible() {
     let mut setup = setup();
     let one = setup.checks.checkers[0].clone();
     setup.checks.checkers = vec![one.clone(); SUBJECTS_MAX];

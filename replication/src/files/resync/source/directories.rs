@@ -1,5 +1,8 @@
-//! Makes directories equal. One that the target has is listed to it, and it says what it wants; of
-//! one that it has just made, files are sent without a question.
+//! Makes the target's directories equal to the source's during a resync.
+//!
+//! If the target already has a directory, the source sends a listing and the target replies with
+//! the parts that it needs. If the target has just created the directory, the source sends the
+//! files without asking.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +21,11 @@ use crate::{
     fs::{FileHandle, InodeKind, InodeStatus, found},
 };
 
-/// Entries of a fresh directory about which questions are open at once.
-const QUESTIONS_MAX: usize = 1_024;
+/// The maximum number of requests that may await a reply while a new directory is filled. Each
+/// request covers one entry.
+const PENDING_REQUESTS_MAX: usize = 1_024;
 
-/// A directory still to be dealt with.
+/// A directory that has not been processed yet.
 pub(crate) struct DueDirectory {
     pub(super) directory: Location,
     pub(super) depth: CopyDepth,
@@ -29,19 +33,20 @@ pub(crate) struct DueDirectory {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ListingScope {
-    /// Every name of the directory: the target removes what is not listed.
+    /// The listing has every name in the directory, so the target removes the entries that are not
+    /// listed.
     All,
-    /// The names that are known to have changed.
+    /// The listing has only the names that are known to have changed.
     Some,
 }
 
-/// Some entries of a directory.
+/// One batch of a directory's entries.
 pub(super) struct Listing {
-    /// The last name of the listing before.
+    /// The last name in the previous batch.
     pub(super) after: Vec<u8>,
     pub(super) ends: bool,
     pub(super) entries: Vec<ListedEntry>,
-    /// Those of the entries that are files with several names, and are left to `linked.rs`.
+    /// The entries that are files with several names. `linked.rs` copies them.
     pub(super) linked: Vec<Location>,
 }
 
@@ -68,7 +73,8 @@ impl ResyncSource {
     ) -> Result<(), CopyStop> {
         while let Some(next) = due.pop() {
             let upto = self.counter.now();
-            // The directory that has this name now, not one that had it when it was kept open.
+            // Drop the cached descriptors, so that the path leads to the directory that has this
+            // name now.
             self.places.forget_parents();
             let Some(dir) = found(self.places.directory(&next.directory))? else {
                 self.replace(&next.directory, InodeKind::Directory, talk)?;
@@ -99,7 +105,7 @@ impl ResyncSource {
         Ok(())
     }
 
-    /// Makes only these entries of a directory equal, as a listing would.
+    /// Makes only the given entries of a directory equal, in the same way as a full listing would.
     pub(super) fn some_entries(
         &mut self,
         directory: &Location,
@@ -130,9 +136,9 @@ impl ResyncSource {
         more: &mut Vec<DueDirectory>,
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
-        // Questions first: their answers come while the files are sent.
+        // Send the requests first, so that their replies arrive while the files are being sent.
         entries.sort_by_key(|(_, kind)| *kind == InodeKind::File);
-        for some in entries.chunks(QUESTIONS_MAX) {
+        for some in entries.chunks(PENDING_REQUESTS_MAX) {
             let (mut asked, mut linked) = (Vec::new(), Vec::new());
             for (name, kind) in some {
                 let place = directory.join(name);
@@ -155,7 +161,8 @@ impl ResyncSource {
                 let StepAnswer::Wanted(wants) = talk.answer(question)? else {
                     return Err(CopyStop::VANISHED);
                 };
-                // Joined to another name, under which it may have changed since it was sent.
+                // If the target wants no content, it has linked this name to a file that it already
+                // has. That file may have changed since it was sent, so compare it.
                 let joined = is_file && wants.iter().all(|(_, want)| *want != MissingPart::Content);
                 let wants = wants.into_iter().map(|(_, want)| want);
                 for want in wants.chain(joined.then_some(MissingPart::Comparison)) {
@@ -167,7 +174,8 @@ impl ResyncSource {
         Ok(())
     }
 
-    /// Sends a file unless it has several names, which the target must be told of.
+    /// Sends a file if it has exactly one name, and returns whether it was sent. A file with
+    /// several names needs extra steps that tell the target about its links.
     fn send_if_single(
         &mut self,
         dir: &dyn FileHandle,
@@ -209,7 +217,8 @@ impl ResyncSource {
         let (mut after, mut lacked_all) = (Vec::new(), false);
         loop {
             let (mut entries, mut linked, mut bytes) = (Vec::new(), Vec::new(), 0);
-            // A target that lacked all entries of the last listing needs no digests.
+            // If the target lacked every entry of the previous batch, it probably lacks these too,
+            // so digests are not worth computing.
             let digests = (!lacked_all).then_some(self.places.geometry().block_bytes);
             while bytes < LISTING_BYTES
                 && let Some(name) = names.next()
@@ -222,7 +231,8 @@ impl ResyncSource {
                 match described {
                     Some((mut entry, status)) => {
                         if self.is_linked(&status) {
-                            // That is the kind of entry which the target leaves alone.
+                            // Give the entry an identity. The target then skips it in this listing,
+                            // and `linked.rs` copies it later.
                             let identity = Some(status.identity.inode);
                             entry.kind = EntryKind::File { size: 0, identity, digest: None };
                             linked.push(place);
@@ -238,7 +248,8 @@ impl ResyncSource {
             let last = entries.last().map(|entry| entry.name.clone());
             let listing = match (scope, &last) {
                 (ListingScope::All, _) => Listing { after, ends: is_last, entries, linked },
-                // No name lies after the last one and up to it, so the target removes nothing.
+                // The target removes unlisted names only in the range from `after` to the batch's
+                // last name. Make that range empty, so that the target removes nothing.
                 (ListingScope::Some, Some(last)) => {
                     Listing { after: last.clone(), ends: false, entries, linked }
                 }
@@ -253,8 +264,9 @@ impl ResyncSource {
         }
     }
 
-    /// Says how many of the entries the target lacked; `None` if it lacked the directory itself,
-    /// which has then been sent completely.
+    /// Sends one batch of a listing and the parts that the target asks for. Returns the number of
+    /// entries that the target lacked. Returns `None` if the target lacked the directory itself. In
+    /// that case, the whole directory has been sent.
     pub(super) fn send_list(
         &mut self,
         due: &DueDirectory,
@@ -272,7 +284,9 @@ impl ResyncSource {
         let (mut served, mut lacked) = (vec![false; entries.len()], 0);
         for (index, want) in wants {
             let index = index as usize;
-            let entry = entries.get(index).ok_or(CopyStop::Peer("an entry that was not listed"))?;
+            let entry = entries
+                .get(index)
+                .ok_or(CopyStop::Peer("the reply names an entry that was not listed"))?;
             let place = due.directory.join(&entry.name);
             served[index] |= want != MissingPart::Xattrs;
             lacked += usize::from(matches!(want, MissingPart::Content | MissingPart::Entries));

@@ -1,8 +1,10 @@
-//! Copies files that have several hard links, from version 4 of the stream on.
+//! Copies files that have several hard links. This needs version 4 or later of the stream protocol.
 //!
-//! The target is told all names of a file once, so that it can make them one file that has no other
-//! name. Only then is anything written into it. The file is opened before the target is asked about
-//! it, so the content that follows is that file's, whatever happens to its names meanwhile.
+//! The source sends all names of a file once. The target then links these names to a single file
+//! that has no other names. Only after that is any content written to the file.
+//!
+//! The source opens the file before it sends the request. The content that it sends afterwards
+//! therefore belongs to that file, even if the file's names change in the meantime.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -28,51 +30,55 @@ use crate::{
     fs::{EntryOf, FileIdentity, ITSELF, InodeStatus, OpenFor, found},
 };
 
-/// Files that are open, and about which questions are open, at once.
-const QUESTIONS_MAX: usize = 64;
-/// Entries of a walk after which the target gets a sign of life.
-const SILENT_ENTRIES_MAX: u32 = 20_000;
+/// The maximum number of files that are open while their requests await a reply.
+const PENDING_REQUESTS_MAX: usize = 64;
+/// While a directory tree is walked to find a file's names, a keep-alive request is sent to the
+/// target each time this many entries have been visited.
+const KEEP_ALIVE_ENTRIES: u32 = 20_000;
 
-/// What one resync knows of hard links.
+/// The information about hard links that one resync has collected.
 #[derive(Debug, Default)]
 pub(super) struct KnownLinks {
     pub(super) index: LinkIndex,
-    /// The files whose names the target has been told.
+    /// The files whose names have been sent to the target.
     told: HashSet<(u8, u64)>,
-    /// A name of each of those files, if the module has several directories.
+    /// One name for each file that was sent. The names are recorded only if the module has several
+    /// replicated directories.
     first_names: HashMap<FileIdentity, Location>,
-    /// The files that the present item has compared completely, under any name.
+    /// The files that have been compared completely during the copy of the current item. It does
+    /// not matter under which name they were compared.
     pub(super) compared: HashSet<(u8, u64)>,
-    /// The last change that those comparisons have certainly carried.
+    /// The number of the last change that the comparisons in `compared` are certain to include.
     pub(super) compared_upto: ChangeCount,
 }
 
-/// A name about which the target was asked.
+/// A file name for which a `Link` request has been sent to the target.
 struct AskedLink {
     question: Question,
-    /// `None` if it is no regular file.
+    /// The open file, or `None` if the entry is not a regular file.
     file: Option<CopiedFile>,
     has_digest: bool,
 }
 
-/// What the target has made of a name.
+/// The result of a `Link` request on the target.
 pub(super) enum LinkOutcome {
-    /// The name leads to the right file, whose content is not compared yet.
+    /// The name refers to the correct file, but the file's content has not been compared yet.
     Joined(CopiedFile),
     Equal,
-    /// The target lacks its directory.
+    /// The name's parent directory is missing on the target.
     Absent,
 }
 
 impl ResyncSource {
-    /// Makes these names, which had several links a moment ago, equal as far as `depth` says.
+    /// Makes the given entries equal on the target, to the extent that `depth` specifies. Each
+    /// entry had several links when it was listed.
     pub(super) fn linked(
         &mut self,
         names: &[Location],
         depth: CopyDepth,
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
-        for some in names.chunks(QUESTIONS_MAX) {
+        for some in names.chunks(PENDING_REQUESTS_MAX) {
             let mut asked = Vec::new();
             for place in some {
                 asked.extend(self.ask_link(place, self.open(place)?, talk)?);
@@ -88,7 +94,8 @@ impl ResyncSource {
         Ok(())
     }
 
-    /// Makes one name lead to the right file, and brings its directories if need be.
+    /// Makes one name on the target refer to the correct file, and copies missing parent
+    /// directories. Returns the file if its content must still be compared.
     pub(super) fn join(
         &mut self,
         place: &Location,
@@ -104,7 +111,8 @@ impl ResyncSource {
         Ok(None)
     }
 
-    /// `file` is the regular file that was opened at `place`. `None`: nothing is there any more.
+    /// Sends the `Link` request for one name. `file` is the regular file that was opened at
+    /// `place`, if any. Returns `None` if the entry no longer exists.
     fn ask_link(
         &mut self,
         place: &Location,
@@ -115,7 +123,8 @@ impl ResyncSource {
         let described = match &file {
             Some(file) => Some(describe((file.handle(), ITSELF), small)?),
             None => found(
-                // The name may pass to another entry between two calls, so they use one handle.
+                // Both calls use one handle, because another entry could take the name between
+                // them.
                 (self.places.parent(place).and_then(|(dir, name)| dir.open(name, OpenFor::Status)))
                     .and_then(|entry| describe((&*entry, ITSELF), None)),
             )?
@@ -127,15 +136,16 @@ impl ResyncSource {
             return self.gone(place, talk).map(|()| None);
         };
         self.refuse_link_between_directories(place, &status)?;
-        self.tell_names(place, &status, talk)?;
+        self.send_names(place, &status, talk)?;
         let has_digest = matches!(entry.kind, EntryKind::File { digest: Some(_), .. });
         let step = ResyncStep::Link { at: place.clone(), identity: status.identity.inode, entry };
         let question = talk.ask_ahead_with(&step, xattrs)?;
         Ok(Some(AskedLink { question, file: file.map(CopiedFile::linked), has_digest }))
     }
 
-    /// Each replicated directory is a mount of its own, and may be another file system on the
-    /// target. So a change by one of these names would never reach the other.
+    /// Fails if a file has hard links in two replicated directories. Each replicated directory is a
+    /// separate mount, and may be a separate file system on the target. A change through one name
+    /// would therefore never reach the other name.
     fn refuse_link_between_directories(
         &mut self,
         place: &Location,
@@ -202,9 +212,10 @@ impl ResyncSource {
         file.finish(talk)
     }
 
-    /// A name that the index lacks has been made or moved since the walk. It is dirty, so it joins
-    /// the others when its own turn comes.
-    fn tell_names(
+    /// Sends all known names of a file to the target, unless they were sent before. A name that is
+    /// missing from the index was created or moved after the walk. Such a name is dirty, so it is
+    /// linked to the others when the resync reaches it.
+    fn send_names(
         &mut self,
         place: &Location,
         status: &InodeStatus,
@@ -239,24 +250,25 @@ impl ResyncSource {
     }
 
     fn walk(&mut self, file: (u8, u64), talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
-        // A target that hears nothing for long counts as lost. This question changes nothing.
+        // The connection counts as lost after a long time without messages. A request that has no
+        // effect therefore serves as a keep-alive.
         let top = Location::new(file.0, *b"");
-        let sign_of_life =
-            ResyncStep::Compare { file: top, size: 0, index: 0, digests: Vec::new() };
-        let (mut entries, mut talked) = (0u32, Ok(()));
+        let keep_alive = ResyncStep::Compare { file: top, size: 0, index: 0, digests: Vec::new() };
+        let (mut entries, mut sent) = (0u32, Ok(()));
         let mut go_on = || {
             entries = entries.wrapping_add(1);
-            if entries.is_multiple_of(SILENT_ENTRIES_MAX) {
-                talked = talk.ask(&sign_of_life).map(drop);
+            if entries.is_multiple_of(KEEP_ALIVE_ENTRIES) {
+                sent = talk.ask(&keep_alive).map(drop);
             }
-            talked.is_ok()
+            sent.is_ok()
         };
         self.links.index.walk(&self.places, file, &mut go_on)?;
-        talked
+        sent
     }
 }
 
-/// An entry without its name, its status, and its extended attributes as they are sent.
+/// Returns the description of an entry (without its name), its status, and its encoded extended
+/// attributes.
 fn describe(
     at: EntryOf<'_>,
     digest_bytes_max: Option<u64>,

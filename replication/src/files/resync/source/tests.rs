@@ -1,4 +1,4 @@
-//! What follows from a listing.
+//! Tests of how the source processes the reply to a directory listing.
 
 use havre_core::replication::{
     item::{ComparedAttributes, EntryKind},
@@ -10,7 +10,7 @@ use super::{
     *,
 };
 
-/// A target that has everything.
+/// A target that already has every entry.
 struct Complete;
 
 impl StepLink for Complete {

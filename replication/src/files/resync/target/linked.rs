@@ -1,7 +1,10 @@
-//! Makes the names of each file of the source one file here, which has no other name.
+//! Reproduces the source's hard links on the target during a resync. The names of one file on the
+//! source form a *group*. On the target, all names of a group must refer to one file, and that file
+//! must have no other names.
 //!
-//! A resync writes through a name, so a file that has a further name here would change under that
-//! name too. Such a file is therefore replaced, unless all its names belong to the source's file.
+//! A resync writes to a file through one of its names. If the file had an additional name on the
+//! target, the data under that name would change too. The target therefore replaces a file unless
+//! all of its names belong to the group.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -29,17 +32,17 @@ use crate::{
     fs::{FileIdentity, InodeKind, InodeStatus, found, set_xattrs},
 };
 
-/// A replicated directory, and an inode number of the source in it.
+/// The number of a replicated directory, and the inode number of a file on the source.
 pub(super) type GroupKey = (u8, u64);
 
 #[derive(Debug, Default)]
 struct LinkGroup {
     names: BTreeSet<Location>,
-    /// Those of the names that are known to lead to the group's file.
+    /// The names that are known to refer to the group's file on this node.
     joined: BTreeSet<Location>,
 }
 
-/// The source's files with several names, as far as this resync has been told of them.
+/// The groups that the source has reported so far in this resync.
 #[derive(Debug, Default)]
 pub(super) struct LinkGroups {
     groups: HashMap<GroupKey, LinkGroup>,
@@ -56,7 +59,7 @@ impl LinkGroups {
         }
     }
 
-    /// Something else than the group's file has this name now.
+    /// Removes a name from its group, because the name no longer refers to the group's file.
     pub(super) fn forget(&mut self, name: &Location) {
         if !self.of_name.is_empty()
             && let Some(group) = self.of_name.remove(name).and_then(|key| self.groups.get_mut(&key))
@@ -70,7 +73,7 @@ impl LinkGroups {
         self.groups.entry(key).or_default().joined.insert(name.clone());
     }
 
-    /// A name that leads to the group's file.
+    /// Returns a name that refers to the group's file, with the file's status.
     pub(super) fn anchor(
         &mut self,
         places: &ReplicatedDirectories,
@@ -81,7 +84,7 @@ impl LinkGroups {
             if let Some(status) = places.status(name)? {
                 return Ok(Some((name.clone(), status)));
             }
-            // It was removed with its directory.
+            // The name was removed together with its directory.
             joined.pop_first();
         }
         Ok(None)
@@ -101,9 +104,10 @@ impl ResyncTarget {
         if found(places.parent(at))?.is_none() {
             return Ok(StepAnswer::Absent);
         }
-        // A directory goes before the group's file is chosen, because it may hold that file.
+        // If a directory has this name, remove it before choosing the group's file, because the
+        // directory may contain that file.
         if places.status(at)?.is_some_and(|there| there.kind == InodeKind::Directory) {
-            self.widen(dirty, [DirtyItem::File { file: at.clone() }])?;
+            self.mark_dirty(dirty, [DirtyItem::File { file: at.clone() }])?;
             self.make_room(places, at)?;
         }
         self.links.add(identity, at);
@@ -115,7 +119,7 @@ impl ResyncTarget {
             _ => self.establish(places, dirty, at, key, entry)?,
         };
         self.links.joined(key, at);
-        // Of anything but a regular file, this step has brought all that there is.
+        // Only a regular file needs more data. For other entries, this step has carried everything.
         want = want.filter(|_| matches!(entry.kind, EntryKind::File { .. }));
         let (dir, name) = places.parent(at)?;
         if let (None, EntryKind::File { size, digest: Some(digest), .. }) = (want, &entry.kind) {
@@ -128,7 +132,7 @@ impl ResyncTarget {
                 want = Some(MissingPart::Comparison);
             }
         }
-        // The attributes of a file come after its content.
+        // If content is still needed, the attributes are set later, after the content.
         if want.is_none() {
             set_entry_attributes((&*dir, name), entry, &entry_at((&*dir, name), None)?.0)?;
         }
@@ -136,8 +140,8 @@ impl ResyncTarget {
         Ok(StepAnswer::Wanted(want.map(|want| (0, want)).into_iter().collect()))
     }
 
-    /// Gives the file `anchor` the name `at`. If that takes the place of another file, all of the
-    /// content is compared, because the dirty regions may have been meant for that other file.
+    /// Creates `at` as a hard link to the file `anchor`. If the link replaces another file, the
+    /// whole content is compared, because the dirty regions may have referred to the replaced file.
     fn join(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -151,7 +155,7 @@ impl ResyncTarget {
             return Ok(None);
         }
         if there.is_some() {
-            self.widen(dirty, [DirtyItem::File { file: at.clone() }])?;
+            self.mark_dirty(dirty, [DirtyItem::File { file: at.clone() }])?;
         }
         self.relink(places, anchor, at)?;
         Ok(there.map(|_| MissingPart::Comparison))
@@ -168,8 +172,9 @@ impl ResyncTarget {
         from_dir.link(from_name, (&*dir, name))
     }
 
-    /// Chooses or makes the file of a group, and gives it every name of the group that exists here.
-    /// The missing ones are dirty, and join when their turn comes.
+    /// Chooses or creates the file of a group. Every name of the group that exists on this node is
+    /// then linked to that file. The missing names are dirty, so they are linked when the resync
+    /// reaches them.
     fn establish(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -188,7 +193,8 @@ impl ResyncTarget {
         }
         let mut best: Option<(FileIdentity, (usize, bool))> = None;
         for (identity, (links, names)) in &files {
-            // The name that is dirty is the one that is most likely to lead to a wrong file.
+            // Prefer a file other than the one at `at`. That name is dirty, so it is the most
+            // likely to refer to the wrong file.
             let rank = (names.len(), !names.contains(at));
             if *links as usize == names.len()
                 && best.is_none_or(|(_, best)| rank > best)
@@ -203,7 +209,7 @@ impl ResyncTarget {
         let replaces = !others.is_empty();
         if replaces || kept.is_none() && is_large {
             let names = others.iter().chain([at]).cloned();
-            self.widen(dirty, names.map(|file| DirtyItem::File { file }))?;
+            self.mark_dirty(dirty, names.map(|file| DirtyItem::File { file }))?;
         }
         let mut want = replaces.then_some(MissingPart::Comparison);
         let names = match kept {
@@ -223,7 +229,8 @@ impl ResyncTarget {
         Ok(want)
     }
 
-    /// A regular file is made empty, so that its other names can join it before its content comes.
+    /// Creates the entry for a group. A regular file is created empty, so that its other names can
+    /// be linked to it before its content arrives.
     fn make_linked(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -243,8 +250,9 @@ impl ResyncTarget {
         Ok(want)
     }
 
-    /// Makes items dirty here before this resync does more than the source's dirty items promise.
-    pub(super) fn widen(
+    /// Marks items as dirty on this node. Call this before the resync changes anything that the
+    /// source's dirty items do not cover.
+    pub(super) fn mark_dirty(
         &self,
         dirty: &mut DirtySet,
         items: impl IntoIterator<Item = DirtyItem>,

@@ -1,4 +1,4 @@
-//! The file that a resync is writing on the secondary.
+//! Writes the content of a file on the secondary during a resync.
 
 use std::io::{self, ErrorKind};
 
@@ -13,17 +13,18 @@ use crate::{
     fs::{ACCESS_ACL, FileHandle, Handle, ITSELF, OpenFor},
 };
 
-/// A file that gets new content. Its mode comes last, with `ResyncStep::Finish`, and may allow
-/// less than the old one: until then nobody but root reads it.
+/// A file that is receiving new content. Only root can read the file until `ResyncStep::Finish`
+/// sets its final mode, because the final mode may be stricter than the old mode.
 #[derive(Debug)]
 pub(super) struct RewrittenFile {
     place: Location,
     file: Handle,
-    /// Made by this resynchronisation: there is no old content to keep aside.
+    /// Whether this resync created the file. If so, there is no old content to quarantine.
     new: bool,
-    /// The quarantine has saved the old content, or does not need to.
+    /// Whether the old content is taken care of: either it has been quarantined, or it needs no
+    /// quarantine.
     is_saved: bool,
-    /// The mode of before, while nobody but root can read the file.
+    /// The file's previous mode. It is stored while only root can read the file.
     mode: Option<u16>,
 }
 
@@ -39,7 +40,7 @@ impl RewrittenFile {
 }
 
 impl Drop for RewrittenFile {
-    /// Gives a file that is only half copied back to its owner.
+    /// Restores the owner's permissions on a file whose copy is incomplete.
     fn drop(&mut self) {
         if let Some(mode) = self.mode {
             // If this fails, only root can read the file, which is incomplete anyway.
@@ -57,12 +58,12 @@ impl ResyncTarget {
         bytes: &[u8],
     ) -> io::Result<()> {
         self.keep_copy(places, file)?;
-        if let Some(aside) = &mut self.aside {
-            aside.before_writing(places, file.root, bytes.len() as u64)?;
+        if let Some(quarantine) = &mut self.quarantine {
+            quarantine.before_writing(places, file.root, bytes.len() as u64)?;
         }
         let open = self.shut_file(places, file)?;
         open.write_at(bytes, offset)?;
-        // The copy is not done before the disk has it.
+        // Announce the sync now, because the resync cannot finish until this data is on the disk.
         open.expect_sync(offset..offset + bytes.len() as u64);
         Ok(())
     }
@@ -74,7 +75,7 @@ impl ResyncTarget {
         offset: u64,
         len: u64,
     ) -> io::Result<()> {
-        // Most of these steps concern a hole that is here too.
+        // Usually the range is already a hole on this node.
         let end = offset.saturating_add(len);
         let data = self.file(places, file)?.next_data(offset)?;
         if data.is_none_or(|at| at >= end)
@@ -87,7 +88,7 @@ impl ResyncTarget {
         self.shut_file(places, file)?.allocate(AllocateMode::PunchHole, offset..end)
     }
 
-    /// Makes a new, empty file instead of emptying the old one, which may have other names.
+    /// Creates a new, empty file. The old file is not truncated, because it may have other names.
     pub(super) fn create(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -107,7 +108,8 @@ impl ResyncTarget {
                 made => made?,
             }
         };
-        // Its directory may have handed a list down that the source's file does not have.
+        // Remove any ACL that the new file has inherited from its directory. The source's file may
+        // not have that ACL.
         made.remove_xattr(ITSELF, ACCESS_ACL)?;
         let place = file.clone();
         self.open =
@@ -137,7 +139,8 @@ impl ResyncTarget {
         Ok(&*self.opened(places, file)?.file)
     }
 
-    /// As [`file`](Self::file), and nobody else can read it until it is finished.
+    /// Works like [`file`](Self::file), and also makes the file readable only by root until it is
+    /// finished.
     fn shut_file(
         &mut self,
         places: &ReplicatedDirectories,
@@ -150,9 +153,11 @@ impl ResyncTarget {
 
     fn keep_copy(&mut self, places: &mut ReplicatedDirectories, file: &Location) -> io::Result<()> {
         let is_saved = self.open.as_ref().is_some_and(|open| open.is_saved && open.place == *file);
-        let Some(aside) = self.aside.as_mut().filter(|_| !is_saved) else { return Ok(()) };
-        if aside.before_change(places, file)? {
-            // The descriptor may belong to the file that is in the quarantine now.
+        let Some(quarantine) = self.quarantine.as_mut().filter(|_| !is_saved) else {
+            return Ok(());
+        };
+        if quarantine.before_change(places, file)? {
+            // The open descriptor may refer to the original file, which is now in the quarantine.
             self.open = None;
         }
         self.opened(places, file)?.is_saved = true;
@@ -182,7 +187,7 @@ impl ResyncTarget {
     }
 }
 
-/// `have` are the file's present attributes.
+/// Sets a file's owner, mode and modification time. `have` holds the file's current attributes.
 pub(in crate::files) fn set_attributes(
     file: &dyn FileHandle,
     have: ComparedAttributes,
@@ -195,7 +200,8 @@ pub(in crate::files) fn set_attributes(
     file.set_times(ITSELF, None, Some(attributes.modified))
 }
 
-/// `len` is at most a region.
+/// Returns whether a range of the file contains only zeros. `len` must not exceed the size of a
+/// region.
 fn is_zero(file: &dyn FileHandle, offset: u64, len: u64) -> io::Result<bool> {
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(0)];
     file.read_at(&mut bytes, offset)?;

@@ -1,4 +1,4 @@
-//! The kernel's table says the same as the modules' tables.
+//! Tests that the kernel's table is equivalent to the modules' tables.
 
 use havre_core::{
     config::module::{RuleConfig, VirtualMac},
@@ -32,7 +32,8 @@ fn rule(protocol: RuleProtocol, port: Option<u16>, filter: RuleFilter, group: u8
     FilterRule { rule: RuleConfig { addr: None, port, protocol, filter }, group }
 }
 
-/// Nodes 3, 5 and 9 of the cluster; this one is `local` of them. Bucket b belongs to b mod 3.
+/// Builds a table for nodes 3, 5 and 9. `local` is the slot of this node. Bucket b belongs to slot
+/// b mod 3.
 fn table(local: u8, rules: Vec<FilterRule>, groups: usize) -> FilterTable {
     let member = |node: u16| FilterMember {
         node: NodeId(node),
@@ -150,7 +151,7 @@ proptest! {
         v6 in any::<u128>(), v4 in any::<u32>(), port in any::<u16>(), ipid in any::<u16>(),
     ) {
         for addr in [IpAddr::V4(v4.into()), IpAddr::V6(v6.into())] {
-            // Addresses of the form ::ffff:a.b.c.d never travel (RFC 5156 section 2.2).
+            // Addresses of the form ::ffff:a.b.c.d never appear on the wire (RFC 5156 section 2.2).
             prop_assume!(!hash::is_mapped(&words(addr)) || addr.is_ipv4());
             let client = PacketSource { addr, port, ipid };
             let words = words(addr);

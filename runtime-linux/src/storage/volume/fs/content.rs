@@ -23,8 +23,8 @@ pub(super) fn read_at(file: BorrowedFd<'_>, buffer: &mut [u8], offset: u64) -> i
     Ok(done)
 }
 
-/// A direct read first writes back what the cache has changed in its range. A file system that
-/// refuses direct reads is read through the cache.
+/// Reads with `O_DIRECT`, which first writes back any dirty cached pages in the range. Falls back
+/// to a cached read if the file system refuses direct reads.
 pub(super) fn read_uncached(
     file: BorrowedFd<'_>,
     buffer: &mut [u8],
@@ -36,7 +36,7 @@ pub(super) fn read_uncached(
     rustix::fs::fcntl_setfl(file, flags)?;
     match direct {
         Err(Errno::INVAL | Errno::INTR | Errno::AGAIN) => read_at(file, buffer, offset),
-        // The rest may begin at an offset that a direct read refuses.
+        // Read the remainder through the cache, because its offset may be unaligned.
         Ok(done) => Ok(done + read_at(file, &mut buffer[done..], offset + done as u64)?),
         Err(error) => Err(error.into()),
     }
@@ -56,13 +56,14 @@ pub(super) fn allocate(
         AllocateMode::ZeroRangeKeepSize => FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE,
     };
     match rustix::fs::fallocate(file, flags, offset, len) {
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => allocate_by_hand(file, mode, offset, len),
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => emulate_allocate(file, mode, offset, len),
         other => Ok(other?),
     }
 }
 
-/// For a file system without `fallocate`: the same bytes, without the saving of space.
-fn allocate_by_hand(
+/// Emulates `fallocate` on a file system that lacks it. The file ends up with the same content as
+/// after a real `fallocate`, but no space is freed or reserved.
+fn emulate_allocate(
     file: BorrowedFd<'_>,
     mode: AllocateMode,
     offset: u64,
@@ -96,7 +97,7 @@ pub(super) fn copy_range(
         let step = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         let (from_at, to_at) = (Some(&mut range.start), Some(&mut offset));
         if rustix::fs::copy_file_range(from, from_at, to, to_at, step)? == 0 {
-            let text = "there is less to copy than on the primary";
+            let text = "the file to copy from is shorter than on the primary";
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
         }
     }

@@ -1,4 +1,4 @@
-//! Opens directories and walks below them without following a symbolic link.
+//! Opens directories, and resolves paths below them without following symbolic links.
 
 use std::{
     ffi::OsStr,
@@ -16,11 +16,11 @@ use rustix::{
     mount::{OpenTreeFlags, open_tree},
 };
 
-/// Longest path that Linux takes in one call, in bytes (PATH_MAX without its end).
+/// The longest path that one system call accepts, in bytes (`PATH_MAX` without the final NUL).
 const CALL_BYTES_MAX: usize = 4095;
 
-/// How every descriptor of a directory is opened.
-pub(in crate::storage::volume) const DIRECTORY: OFlags =
+/// The flags with which every directory is opened.
+pub const DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
 pub(super) fn open_beneath(
@@ -34,7 +34,7 @@ pub(super) fn open_beneath(
     if path.len() > CALL_BYTES_MAX
         && let Some(cut) = path[..=CALL_BYTES_MAX].iter().rposition(|byte| *byte == b'/')
     {
-        // Longer than one call takes.
+        // The path is too long for one system call, so resolve it in parts.
         let way = OFlags::PATH.union(OFlags::DIRECTORY);
         let above = open_beneath(dir, &path[..cut], way)?;
         return open_beneath(above.as_fd(), &path[cut + 1..], flags);
@@ -42,16 +42,16 @@ pub(super) fn open_beneath(
     rustix::fs::openat2(dir, path, flags, Mode::empty(), resolve)
 }
 
-/// Opens the directory that is now at the absolute `path`; what is mounted over it later is not
-/// seen through this descriptor.
+/// Opens the directory that is currently at the absolute `path`. If something is mounted over the
+/// directory later, the descriptor still refers to the original directory.
 ///
-/// The descriptor belongs to a detached mount of its own: whoever watches the visible mount gets no
-/// events for what is done through it.
+/// The descriptor belongs to a detached clone of the mount. Operations through the descriptor
+/// therefore cause no events for a process that watches the visible mount.
 pub fn open_root(path: &Path) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     match open_tree(CWD, path, flags) {
         Ok(own) => Ok(rustix::fs::openat(own, c".", DIRECTORY, Mode::empty())?),
-        // Only root may, and not on every kernel.
+        // Cloning a mount needs root, and not every kernel supports it.
         Err(_) => {
             let flags = DIRECTORY.difference(OFlags::NOFOLLOW);
             Ok(rustix::fs::openat(CWD, path, flags, Mode::empty())?)
@@ -59,8 +59,8 @@ pub fn open_root(path: &Path) -> io::Result<OwnedFd> {
     }
 }
 
-/// A path that names `name` in the directory `dir` to system calls that take no descriptor.
-pub(in crate::storage::volume) fn magic_path(dir: BorrowedFd<'_>, name: &[u8]) -> PathBuf {
+/// Returns a `/proc/self/fd` path to `name` in `dir`, for system calls that take no descriptor.
+pub fn magic_path(dir: BorrowedFd<'_>, name: &[u8]) -> PathBuf {
     let mut path = PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd()));
     if !name.is_empty() {
         path.push(OsStr::from_bytes(name));

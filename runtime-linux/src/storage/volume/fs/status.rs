@@ -1,4 +1,5 @@
-//! Reads entries, their status and their extended attributes, and converts their numbers.
+//! Reads directory entries, their status and their extended attributes. Also converts device
+//! numbers and timestamps.
 
 use std::{io, os::fd::BorrowedFd};
 
@@ -9,7 +10,7 @@ use rustix::{
     io::Errno,
 };
 
-/// Names an entry of a directory, or with an empty name the descriptor itself.
+/// The flags for operating on a directory entry, or on the descriptor itself if the name is empty.
 pub(super) const ENTRY: AtFlags = AtFlags::SYMLINK_NOFOLLOW.union(AtFlags::EMPTY_PATH);
 
 pub(super) const fn file_type(kind: InodeKind) -> FileType {
@@ -80,7 +81,7 @@ pub(super) fn entries(dir: BorrowedFd<'_>) -> io::Result<Vec<(Vec<u8>, InodeKind
     Ok(entries)
 }
 
-/// Reads all extended attributes through these two calls.
+/// Reads all extended attributes, using the given `listxattr` and `getxattr` calls.
 pub(super) fn xattrs(
     list: impl Fn(&mut [u8]) -> Result<usize, Errno>,
     get: impl Fn(&[u8], &mut [u8]) -> Result<usize, Errno>,
@@ -113,19 +114,20 @@ pub(super) fn xattrs(
     Ok(all)
 }
 
-/// Decodes a number that the kernel's `new_encode_dev` (include/linux/kdev_t.h) encoded.
+/// Decodes a device number from the format of the kernel's `new_encode_dev`
+/// (include/linux/kdev_t.h).
 pub(crate) fn device(number: u32) -> u64 {
     let major = (number & 0x000f_ff00) >> 8;
     let minor = (number & 0xff) | ((number >> 12) & 0x000f_ff00);
     rustix::fs::makedev(major, minor)
 }
 
-/// A device number as `new_encode_dev` writes it.
+/// Encodes a device number as `new_encode_dev` does.
 pub(crate) const fn device_number(major: u32, minor: u32) -> u32 {
     minor & 0xff | major << 8 | (minor & !0xff) << 12
 }
 
-/// Times in the operating system's form; `None` leaves a time as it is.
+/// Converts times to the form that `utimensat` takes. `None` leaves that time unchanged.
 pub(crate) fn timestamps(accessed: Option<FileTime>, modified: Option<FileTime>) -> Timestamps {
     let one = |time: Option<FileTime>| match time {
         Some(time) => Timespec { tv_sec: time.seconds, tv_nsec: time.nanoseconds.into() },

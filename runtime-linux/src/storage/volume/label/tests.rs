@@ -1,4 +1,4 @@
-//! What a directory is taken for after everything that happens to disks.
+//! Tests how a directory is classified after crashes, restored backups and replaced disks.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use tempfile::{TempDir, tempdir};
 
 use super::*;
 
-/// A directory that is in use, and what is noted of it.
+/// A directory that is in use, with its label and note.
 struct Place {
     keep: TempDir,
     labels: CopyLabels,
@@ -33,17 +33,17 @@ impl Place {
         self.keep.path().join("data")
     }
 
-    fn begin(&mut self, anew: bool) {
+    fn begin(&mut self, is_new_copy: bool) {
         let config = ReplicatedConfig {
             dir: self.dir(),
             excluded_paths: Vec::new(),
             excluded_names: Vec::new(),
             ..ReplicatedConfig::default()
         };
-        self.labels.begin(&[config], anew);
+        self.labels.begin(&[config], is_new_copy);
     }
 
-    /// What the next daemon finds.
+    /// Returns how a restarted daemon would classify the directory.
     fn look(&mut self) -> DirectoryFinding {
         self.labels.settle();
         let mut next = Self::labels(self.keep.path());
@@ -51,7 +51,7 @@ impl Place {
         next.look(&self.dir())
     }
 
-    /// Puts a copy of the directory, as it is now, beside it.
+    /// Copies the directory to a sibling directory, and returns the path of the copy.
     fn back_up(&mut self) -> PathBuf {
         self.labels.settle();
         let backup = self.keep.path().join("backup");
@@ -98,7 +98,7 @@ fn a_copy_keeps_its_name_while_its_note_cannot_be_read() {
 }
 
 #[test]
-fn an_empty_or_new_directory_is_none_of_ours() {
+fn an_empty_or_new_directory_is_foreign() {
     let mut it = Place::new();
     fs::remove_dir_all(it.dir()).expect("removed");
     fs::create_dir(it.dir()).expect("mkdir");
@@ -108,7 +108,7 @@ fn an_empty_or_new_directory_is_none_of_ours() {
 }
 
 #[test]
-fn a_backup_is_older_whenever_it_was_made() {
+fn a_restored_backup_is_foreign_whenever_it_was_made() {
     let mut it = Place::new();
     let backup = it.back_up();
     it.put_back(&backup);
@@ -144,7 +144,7 @@ fn a_label_that_leads_elsewhere_is_not_followed() {
 }
 
 #[test]
-fn what_is_written_without_end_gets_editions_without_being_asked_twice() {
+fn a_new_edition_is_written_only_after_data_has_changed() {
     let mut it = Place::new();
     let edition = |it: &mut Place| {
         it.labels.settle();

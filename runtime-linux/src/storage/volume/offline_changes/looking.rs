@@ -1,5 +1,7 @@
-//! Reads the times of all entries, on several threads: a secondary is not in sync before this has
-//! ended, and one thread spends a second or more on each million.
+//! Reads the `ctime` of every entry, to find changes made while no data path was running.
+//!
+//! A secondary cannot be in sync until the scan has finished, and one thread needs a second or more
+//! for each million entries. The scan is therefore split into parts, which several threads process.
 
 use std::{
     ffi::{CStr, CString},
@@ -24,20 +26,20 @@ use rustix::fs::{AtFlags, FileType, RawDir, Stat};
 use super::KnownCopyState;
 use crate::storage::volume::fs::descriptor;
 
-/// Names of one part; a larger directory is shared out.
+/// The maximum number of names in one part. A larger directory is split into several parts.
 const NAMES_MAX: usize = 2_048;
-/// Threads at most, and the parts that make one worth starting.
+/// The scan starts one thread for every `PARTS_PER_THREAD` parts, up to this maximum.
 const THREADS_MAX: usize = 8;
 const PARTS_PER_THREAD: usize = 8;
 
-/// What one thread looks at in one go.
+/// A unit of work for one thread.
 #[derive(Debug)]
 pub(super) enum DuePart {
     Directory {
         place: Location,
         above_changed: bool,
     },
-    /// Entries of a directory that are no directories.
+    /// Entries of a directory that are not themselves directories.
     Names {
         directory: Location,
         changed: bool,
@@ -49,12 +51,13 @@ pub(super) enum DuePart {
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub(super) changed: Vec<DirtyItem>,
-    /// Parts that it came upon, or had no time for.
+    /// Parts that still need scanning. They were either just discovered, or left over when time ran
+    /// out.
     pub(super) due: Vec<DuePart>,
     pub(super) is_unreadable: bool,
 }
 
-/// Looks at parts until `end`, at one at least.
+/// Scans parts until the time `end`. Always scans at least one part.
 pub(super) fn look_at(
     parts: Vec<DuePart>,
     places: &ReplicatedDirectories,
@@ -70,38 +73,38 @@ pub(super) fn look_at(
     let parts = Mutex::new(parts);
     let next = || parts.lock().unwrap_or_else(PoisonError::into_inner).pop();
     let work = || {
-        let mut looker = Looker { places, known, findings: Findings::default() };
+        let mut scanner = Scanner { places, known, findings: Findings::default() };
         while let Some(part) = next() {
-            looker.look(&part);
-            if Instant::now() >= end || looker.findings.changed.len() > super::FOUND_MAX {
+            scanner.look(&part);
+            if Instant::now() >= end || scanner.findings.changed.len() > super::FOUND_MAX {
                 break;
             }
         }
-        looker.findings
+        scanner.findings
     };
     let mut all = thread::scope(|scope| {
-        // Where the kernel gives no thread, the others do its work.
+        // If a thread cannot be created, the other threads do its work.
         let spawn =
             |_| thread::Builder::new().name("havre-look".into()).spawn_scoped(scope, work).ok();
         let others = Vec::from_iter((1..threads).filter_map(spawn));
         let mut all = vec![work()];
-        all.extend(others.into_iter().map(|other| other.join().expect("looking does not panic")));
+        all.extend(others.into_iter().map(|other| other.join().expect("the scan does not panic")));
         all
     });
     all[0].due.extend(parts.into_inner().unwrap_or_else(PoisonError::into_inner));
     all
 }
 
-struct Looker<'a> {
+struct Scanner<'a> {
     places: &'a ReplicatedDirectories,
     known: &'a KnownCopyState,
     findings: Findings,
 }
 
-impl Looker<'_> {
+impl Scanner<'_> {
     fn look(&mut self, part: &DuePart) {
         let (DuePart::Directory { place: directory, .. } | DuePart::Names { directory, .. }) = part;
-        // By its name each time: the application may rename directories meanwhile.
+        // Open the directory by path each time, because the application may rename directories.
         let looked = self.places.open(directory, OpenFor::Entries).and_then(|dir| match part {
             DuePart::Directory { above_changed, .. } => {
                 self.directory(descriptor(&*dir).as_fd(), directory, *above_changed)
@@ -113,7 +116,7 @@ impl Looker<'_> {
         if let Err(error) = looked
             && !is_absent(&error)
         {
-            tracing::warn!(%directory, %error, "cannot be looked through for changes");
+            tracing::warn!(%directory, %error, "cannot scan the directory for offline changes");
             self.findings.is_unreadable = true;
         }
     }
@@ -126,11 +129,12 @@ impl Looker<'_> {
     ) -> io::Result<()> {
         let about = rustix::fs::fstat(dir)?;
         let changed = self.known.is_before(&about);
-        // Adding or removing a name in a directory sets both times, moving the directory only one.
+        // Adding or removing an entry sets mtime and ctime. Moving the directory sets only ctime.
         let only_entries =
             (about.st_mtime, about.st_mtime_nsec) == (about.st_ctime, about.st_ctime_nsec);
         if changed && above_changed && !(only_entries && self.known.may_be_own(&about)) {
-            // It may have been moved there, with contents that are older.
+            // The directory may have been moved here. Its contents would then still have their old
+            // times, so the whole tree counts as changed.
             self.findings.changed.push(DirtyItem::Tree { directory: directory.clone() });
             return Ok(());
         }
@@ -157,7 +161,7 @@ impl Looker<'_> {
                 }
             }
         }
-        // In the order in which the disk has them.
+        // Sort by inode number, which follows the order on disk.
         others.sort_unstable_by_key(|(inode, _)| *inode);
         let mut names = Vec::from_iter(others.into_iter().map(|(_, name)| name));
         while names.len() > NAMES_MAX {
@@ -167,7 +171,8 @@ impl Looker<'_> {
         self.names(dir, directory, changed, &names)
     }
 
-    /// `changed`: the directory itself was.
+    /// Checks the given entries of a directory. `changed` says whether the directory itself
+    /// changed.
     fn names(
         &mut self,
         dir: BorrowedFd<'_>,
@@ -183,16 +188,19 @@ impl Looker<'_> {
             if self.places.excludes_as(&place, || false) {
                 continue;
             }
-            // The entries of its directory cover attributes and the first region.
+            // If the directory changed, its `Entries` item already covers the file's attributes and
+            // first region.
             if !changed {
                 found.push(DirtyItem::Attributes { at: place.clone() });
-                // Only the entries tell which names belong to one file.
+                // Compare the directory's entries too, because only that comparison detects which
+                // names are hard links to the same file.
                 if stat.st_nlink > 1 {
                     found.push(DirtyItem::Entries { directory: directory.clone() });
                 }
             }
             let large = u64::try_from(stat.st_size).unwrap_or(0) > REGION_BYTES;
-            // What the application did to a large file is marked part by part.
+            // If the application itself wrote to a large file, the written regions are already
+            // marked as dirty.
             let unknown = !large || !self.known.may_be_own(&stat);
             let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
             if is_file && (large || !changed) && unknown {
@@ -203,7 +211,7 @@ impl Looker<'_> {
     }
 }
 
-/// `None`: it was removed meanwhile.
+/// Returns `None` if the entry has been removed in the meantime.
 fn stat(dir: BorrowedFd<'_>, name: &CStr) -> io::Result<Option<Stat>> {
     match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
         Err(error) if is_absent(&error.into()) => Ok(None),

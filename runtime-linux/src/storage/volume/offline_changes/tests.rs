@@ -1,4 +1,4 @@
-//! What was changed after a moment is found, and nothing else.
+//! Tests that the scan finds exactly the changes made after a given time.
 
 use std::{
     fs::{self, File, Permissions},
@@ -14,7 +14,8 @@ use tempfile::{TempDir, tempdir};
 use super::*;
 use crate::storage::volume::fs::root_handle;
 
-/// Replicated directories, by number, with which nobody waits for a search.
+/// The inode numbers of the replicated directories that are to be scanned in the background.
+/// Start-up does not wait for their scan.
 pub(in crate::storage::volume) static IMPATIENT: Mutex<Vec<u64>> = Mutex::new(Vec::new());
 
 fn at(path: &str) -> Location {
@@ -33,7 +34,7 @@ fn file(path: &str) -> DirtyItem {
     DirtyItem::File { file: at(path) }
 }
 
-/// A copy with some files, and what is known of it now.
+/// Creates a directory with some files, and records its current state.
 fn copy() -> (TempDir, KnownCopyState) {
     let dir = tempdir().expect("tempdir");
     fs::create_dir_all(dir.path().join("a/b")).expect("mkdir");
@@ -58,7 +59,7 @@ fn search(dir: &Path, known: &KnownCopyState) -> OfflineChangeScan {
     let places =
         ReplicatedDirectories::new([(root_handle(dir).expect("open"), ExcludedEntries::default())]);
     let mut search = OfflineChangeScan::new(places, known.clone());
-    // One directory at a time.
+    // With a zero time limit, each call scans one directory.
     while !search.go_on(Duration::ZERO) {}
     search
 }
@@ -83,7 +84,7 @@ fn threads_that_share_many_directories_and_a_large_one_miss_nothing() {
         root_handle(dir.path()).expect("open"),
         ExcludedEntries::default(),
     )]);
-    let known = known_now(numbers(&places));
+    let known = known_now(root_inodes(&places));
     let mut expected = BTreeSet::new();
     for name in names.iter().step_by(7) {
         fs::write(dir.path().join(name), b"changed").expect("write");
@@ -138,7 +139,7 @@ fn a_directory_that_may_have_been_moved_is_found_with_all_that_is_in_it() {
 }
 
 #[test]
-fn everything_is_found_where_no_time_says_anything() {
+fn everything_is_dirty_if_file_times_cannot_be_trusted() {
     let (dir, known) = copy();
     let (other, _) = copy();
     assert!(search(other.path(), &known).everything, "another directory has the name");
@@ -148,7 +149,7 @@ fn everything_is_found_where_no_time_says_anything() {
 }
 
 #[test]
-fn everything_is_found_where_too_much_was_changed() {
+fn everything_is_dirty_if_too_much_was_changed() {
     let dir = tempdir().expect("tempdir");
     let names = (0..=FOUND_MAX / 2).map(|n| dir.path().join(n.to_string()));
     names.clone().for_each(|name| fs::write(name, b"").expect("write"));

@@ -1,4 +1,5 @@
-//! Takes from the watches what other processes have changed.
+//! Collects the changes that other processes have made. The information comes from the watches and
+//! from the timestamps of memory-mapped files.
 
 use std::{
     collections::BTreeMap,
@@ -20,35 +21,37 @@ use super::{
 };
 use crate::storage::volume::{fs::descriptor, watch::LinkWatch};
 
-/// The search for files with hard links outside, and their watch.
+/// Tracks files that have hard links outside the replicated directories. A directory walk finds
+/// these files, and they are then watched.
 #[derive(Debug, Default)]
 pub(super) struct OutsideLinks {
     pub(super) watch: Option<LinkWatch>,
-    /// Whether another process may have made such a link since the last walk began.
+    /// Whether another process may have created such a link since the last walk began.
     pub(super) is_outdated: bool,
     walk: Option<Receiver<Option<LinkWatch>>>,
     has_walked: bool,
     served: Option<ServedLinks>,
-    /// Two paths of a file that another module serves too.
+    /// If another module also replicates one of the files: the file's path in each of the two
+    /// modules.
     pub(super) shared: Option<(PathBuf, PathBuf)>,
 }
 
 impl ForeignWriterSearch {
-    /// The walk has a thread of its own, because no report may wait for it.
+    /// Starts the walk on a separate thread, so that it does not delay any report.
     pub(super) fn begin_link_walk(&mut self) {
         let (places, own, halt) = (self.places.clone(), self.own.clone(), Arc::clone(&self.halt));
         let (found, result) = channel();
         (self.links.walk, self.links.is_outdated) = (Some(result), false);
-        let explain = |error| tracing::warn!(%error, "hard links from outside cannot be watched");
+        let explain = |error| tracing::warn!(%error, "cannot watch external hard links");
         let walk = move || match LinkWatch::begin(&places, own, || !halt.is_halted()) {
-            // The search may have ended.
+            // The detection thread may have exited.
             Ok(watch) => drop(found.send(watch)),
             Err(error) => explain(error),
         };
         let _ = std::thread::Builder::new().name("havre-links".into()).spawn(walk).map_err(explain);
     }
 
-    /// Takes the result of a walk that has ended, and begins the next one if that is due.
+    /// Takes the result of a finished walk, and starts the next walk if one is due.
     pub(super) fn renew_link_watch(&mut self) {
         match self.links.walk.as_ref().map(Receiver::try_recv) {
             Some(Err(TryRecvError::Empty)) => return,
@@ -80,13 +83,15 @@ impl ForeignWriterSearch {
         self.links.shared = self.links.served.as_ref().and_then(ServedLinks::shared);
     }
 
-    /// Another module may have started. Only a new walk shows that a shared link has gone.
+    /// Checks whether any file is shared with another module, because that module may have started
+    /// since the last check. If a file is shared, requests a new walk, because only a walk can show
+    /// that the shared link has been removed.
     pub(super) fn look_at_other_modules(&mut self) {
         self.links.shared = self.links.served.as_ref().and_then(ServedLinks::shared);
         self.links.is_outdated |= self.links.shared.is_some();
     }
 
-    /// What other processes have changed since the last call.
+    /// Returns what other processes have changed since the last call.
     pub(super) fn written(&mut self) -> ObservedWrites {
         let mut writes = ObservedWrites::default();
         let named = self.names.iter_mut().try_for_each(|watch| -> io::Result<()> {
@@ -109,7 +114,7 @@ impl ForeignWriterSearch {
             }
             Ok(())
         });
-        // Without all events, or beside another module's cache, anything may have been written.
+        // Anything may have changed if events were lost, or if another module caches a shared file.
         if named.and(linked).is_err() || self.is_blind() || self.links.shared.is_some() {
             let everything = (0..self.directories.len()).map(|number| (number, PathBuf::new()));
             writes.files.extend(everything);
@@ -117,13 +122,14 @@ impl ForeignWriterSearch {
         writes
     }
 
-    /// Whether others can change the directories without being seen.
+    /// Returns whether other processes can change the directories without being detected.
     pub(super) fn is_blind(&self) -> bool {
         let is_open = || self.is_exposed && !self.open_paths().is_empty();
         self.names.is_none() && (self.has_foreign_writers() || is_open())
     }
 
-    /// Adds the mapped files that were modified since the last call: no watch sees their changes.
+    /// Adds the memory-mapped files that were modified since the last call. No watch reports writes
+    /// through a mapping.
     pub(super) fn modified(&mut self, writes: &mut ObservedWrites) {
         let mut stamps = BTreeMap::new();
         for user in &self.users {
@@ -142,7 +148,8 @@ impl ForeignWriterSearch {
     fn stamp(&self, (number, path): &FileAt) -> io::Result<Stamp> {
         let file = self.places.open(&location(*number, path), OpenFor::Reading)?;
         let file = descriptor(&*file);
-        // Only a write to a clean page gives a mapped file a new time, so pages are cleaned here.
+        // A write through a mapping updates mtime only if the page was clean. So flush the dirty
+        // pages, which makes the next write visible.
         rustix::fs::fdatasync(file)?;
         let stat = rustix::fs::fstat(file)?;
         Ok((stat.st_mtime, stat.st_mtime_nsec, stat.st_size))

@@ -1,7 +1,7 @@
-//! Finds files that two modules of this daemon serve under different hard links.
+//! Finds files that two modules of this daemon both replicate, through different hard links.
 //!
-//! Each mount has its own cache of such a file, so writes through one overwrite those through the
-//! other. On the secondary they are two files.
+//! Each mount caches such a file separately, so writes through one mount overwrite writes through
+//! the other mount. On the secondary, the two links become two separate files.
 
 use std::{
     collections::HashMap,
@@ -11,12 +11,12 @@ use std::{
 
 use havre_replication::fs::FileIdentity;
 
-/// The files of one module that have a name outside it, each with its path inside.
+/// Maps each file that has a hard link outside its module to the file's path inside the module.
 type LinkedFiles = HashMap<FileIdentity, PathBuf>;
 
 static SERVED: Mutex<Vec<Weak<LinkedFiles>>> = Mutex::new(Vec::new());
 
-/// Other modules see these files until it is dropped.
+/// Publishes a module's linked files to the other modules until this value is dropped.
 #[derive(Debug)]
 pub(super) struct ServedLinks(Arc<LinkedFiles>);
 
@@ -29,7 +29,8 @@ impl ServedLinks {
         Self(files)
     }
 
-    /// The path here and the path in another module of a file that both serve.
+    /// If another module replicates one of these files, returns the file's path in this module and
+    /// its path in the other module.
     pub(super) fn shared(&self) -> Option<(PathBuf, PathBuf)> {
         let all = SERVED.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let others = all.iter().filter_map(Weak::upgrade).filter(|it| !Arc::ptr_eq(it, &self.0));

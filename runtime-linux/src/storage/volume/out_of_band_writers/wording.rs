@@ -1,14 +1,14 @@
-//! The sentences that tell the administrator who writes past the replication, and what to do.
+//! The messages that tell the administrator which processes bypass replication, and what to do.
 
 use std::{collections::BTreeSet, path::Path};
 
 use super::{FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, QUIET, name, process};
 
-/// Processes and files named in one sentence.
+/// The maximum number of processes or files that one message names.
 const NAMED_MAX: usize = 5;
 
 impl ForeignWriterSearch {
-    /// Who has what in use, and what to do.
+    /// Describes which processes use which backing directory, and gives the remedy.
     pub(super) fn in_use(&self) -> String {
         let numbers = 0..self.directories.len();
         let used = numbers.filter_map(|number| {
@@ -19,45 +19,53 @@ impl ForeignWriterSearch {
                 listed(users.iter().map(|user| user.remedy(self.serves)).collect::<BTreeSet<_>>());
             (!users.is_empty()).then(|| {
                 format!(
-                    "{} is in use past the replication, by {names}: what these processes write \
-                     there is not replicated, and spoils the copy of a secondary; {remedies}",
+                    "{} is in use by {names}, bypassing replication: what these processes write \
+                     there is not replicated, and corrupts the copy on a secondary; {remedies}",
                     self.directories[number].display()
                 )
             })
         });
         let bare = self.bare.iter().take(NAMED_MAX).map(|bare| {
             let (process, at) = (named(&bare.process), bare.way.at.display());
-            format!("{process} writes to {at} past the replication: start it again")
+            format!("{process} writes to {at}, bypassing replication: restart that process")
         });
         used.chain(bare).collect::<Vec<_>>().join("; ")
     }
 
-    /// Why recent changes are compared.
+    /// Explains that recent changes must be compared because a path to the directory was not yet
+    /// watched.
     pub(super) fn unwatched(&self) -> String {
         let path = self.open_paths().first().map(|way| way.at.display().to_string());
         let path = path.as_deref().unwrap_or("another path");
-        format!("{path} led to this copy past the replication before it was watched")
+        format!(
+            "this copy could be changed through {path}, bypassing replication, before Havre \
+            began to watch that path"
+        )
     }
 
-    /// Why the copies count as different although nobody was seen to write.
+    /// Explains why the copies count as different although no write was observed.
     pub(super) fn unwatchable(&self) -> String {
         let paths = self.open_paths().into_iter().filter(|_| self.is_exposed).take(NAMED_MAX);
-        let paths = paths.map(|way| format!("unmount what leads to {}", way.at.display()));
+        let paths = paths.map(|way| format!("remove the mount that exposes {}", way.at.display()));
         let remedies = paths.chain(self.has_foreign_writers().then(|| self.in_use()));
-        format!("this file system does not report who changes it; {}", listed(remedies))
+        format!(
+            "this file system does not report which processes write to it; {}",
+            listed(remedies)
+        )
     }
 
-    /// Who has written where, and what to do.
+    /// Describes which processes wrote to which files, and gives the remedy.
     pub(super) fn reason(&self, writes: &ObservedWrites) -> String {
         let place = |(number, path): &FileAt| self.directories[*number].join(path);
         let files =
             writes.files.iter().take(NAMED_MAX).map(|file| place(file).display().to_string());
         let writer = |pid: &u32| {
             let user = self.users.iter().find(|user| user.pid() == Some(*pid));
-            // A short command has ended by now, so the remedy is for the shell that started it.
+            // If the writer was a short-lived command, it has exited by now. In that case, give the
+            // remedy for its parent shell.
             let remedies: BTreeSet<_> =
                 self.users.iter().map(|it| it.remedy(self.serves)).collect();
-            let remedy = if remedies.is_empty() { "end it".to_owned() } else { listed(remedies) };
+            let remedy = if remedies.is_empty() { "stop it".to_owned() } else { listed(remedies) };
             let unknown = || (named(&process(*pid)), remedy);
             user.map_or_else(unknown, |user| (user.to_string(), user.remedy(self.serves)))
         };
@@ -67,8 +75,8 @@ impl ForeignWriterSearch {
             remedies = ["replace the hard links outside the directory with copies"].into();
         }
         format!(
-            "{} wrote to {} past the replication: {}; the two copies are compared there when \
-             nobody has done so for {} s",
+            "{} wrote to {}, bypassing replication: {}; the affected files are compared with the \
+             other node once such writes have stopped for {} s",
             listed(writers.iter().map(|(name, _)| name)),
             listed(files),
             listed(remedies),

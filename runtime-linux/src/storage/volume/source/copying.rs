@@ -1,9 +1,11 @@
-//! Copying items beside the application: a helper thread reads and compares, the loop ships.
+//! Runs the source's side of a resync while the application works. A helper thread reads and
+//! compares the dirty items, and produces steps for the target to execute. The data path's loop
+//! sends these steps.
 //!
-//! The thread's steps come to the loop in batches (`copying/link.rs`), and the loop gives each its
-//! place in the stream. It takes a batch only while the window has room and the copy's pace allows
-//! it, so a slow target stops the thread. Cancelling closes the channels: the thread's work ends,
-//! nothing is reported.
+//! The steps reach the loop in batches (`copying/link.rs`), and the loop gives each step its
+//! position in the stream. The loop takes a batch only while the send window has space and the
+//! resync is not throttled. A slow target therefore stalls the helper thread. To cancel a resync,
+//! the loop closes the channels. The thread then stops without a report.
 
 use std::sync::{
     Arc, Mutex, PoisonError,
@@ -25,7 +27,7 @@ use havre_replication::{
     driver::{SourceDriver as _, SourceLink as _},
     files::{
         directories::ReplicatedDirectories,
-        history::{ChangeCounter, CopyOrder},
+        history::{ChangeCounter, CopyRequest},
         resync::{CopyStop, CopyTally, ResyncSource, copy_size},
     },
 };
@@ -37,9 +39,9 @@ use crate::{daemon::clock, process::waker::Waker, storage::volume::quarantined::
 
 mod link;
 
-/// What the thread reports.
+/// A report from the helper thread.
 enum CopyingReport {
-    /// `passed`: bytes that were dealt with since the last report.
+    /// A batch of steps. `passed` is the number of bytes processed since the last report.
     Steps {
         item: DirtyRegionId,
         steps: Vec<EncodedStep>,
@@ -54,17 +56,18 @@ enum CopyingReport {
     },
 }
 
-/// One resynchronisation: from its first item until it ends or is cancelled.
+/// The state of one round. A round is one resync, from its first item until it finishes or is
+/// cancelled.
 struct CopyingRound {
     reports: Receiver<CopyingReport>,
     answers: Sender<StepAnswer>,
     worker: Arc<Mutex<(ResyncSource, ChannelLink)>>,
     pool: PayloadPool,
-    /// Ordered, and not given to the thread yet.
-    due: Vec<(DirtyRegionId, CopyOrder)>,
+    /// Items that the state machine has requested, and that the helper thread has not received yet.
+    due: Vec<(DirtyRegionId, CopyRequest)>,
     hinted: bool,
     meter: CopyMeter,
-    /// The sizes for which the target has asked.
+    /// The directory sizes that the target has requested. `None` until they have been measured.
     sizes: Arc<Mutex<Option<Vec<CopySize>>>>,
 }
 
@@ -79,21 +82,21 @@ impl CopyingRound {
     }
 }
 
-/// The threads, and what they have made.
+/// The helper threads of a resync, and their output.
 pub(super) struct ItemCopying {
-    /// Comes before the threads, so that it is dropped first: dropping one waits for its job, and
-    /// the job may wait for this end of the channels.
+    /// This field is declared before the threads so that it is dropped first. Dropping a helper
+    /// thread waits for the thread's job, and that job may be blocked on the round's channels.
     round: CopyingRound,
     reader: HelperThread<()>,
     measurer: HelperThread<()>,
     places: ReplicatedDirectories,
     waker: Arc<Waker>,
     changes: ChangeCounter,
-    /// The version of the stream for the next round.
+    /// The stream protocol version for the next round.
     pub(super) protocol: u16,
     yielding: CopyYield,
     pub(super) paused_until: Option<Instant>,
-    /// The step that the machine is being told of.
+    /// The step that is currently being submitted to the state machine.
     pub(super) step: Option<EncodedStep>,
 }
 
@@ -120,11 +123,12 @@ impl ItemCopying {
         }
     }
 
-    pub(super) fn command(&mut self, item: DirtyRegionId, command: CopyOrder) {
+    pub(super) fn command(&mut self, item: DirtyRegionId, command: CopyRequest) {
         self.round.due.push((item, command));
     }
 
-    /// Finds the size of the data beside a full copy, for its progress.
+    /// Measures the total size of the data in the background, to show the progress of a full
+    /// resync.
     pub(super) fn measure(&mut self) {
         let size = Arc::downgrade(self.round.meter.size.insert(Arc::default()));
         let mut places = self.places.clone();
@@ -136,7 +140,8 @@ impl ItemCopying {
         });
     }
 
-    /// Finds the size of each directory for the target, which decides whether it may be replaced.
+    /// Measures each directory. The target uses the sizes to decide whether its copy may be
+    /// replaced.
     pub(super) fn measure_directories(&self) {
         let (answer, mut places) = (Arc::clone(&self.round.sizes), self.places.clone());
         self.measurer.run(move |_| {
@@ -149,21 +154,21 @@ impl ItemCopying {
         self.round.meter.corrected(counted)
     }
 
-    /// Hands the target's answer to the thread.
+    /// Passes the target's reply to the helper thread.
     pub(super) fn answer(&self, answer: StepAnswer) {
-        // A thread that has ended its round wants no answer.
+        // If the thread has finished its round, the reply is no longer needed.
         let _ = self.round.answers.send(answer);
     }
 
-    /// Takes the memory of a payload back.
+    /// Returns a payload buffer to the pool.
     pub(super) fn give_back(&self, buffer: Vec<u8>) {
         if self.round.hinted {
             self.round.pool.put(buffer);
         }
     }
 
-    /// Gives the thread what was ordered, all at once: it asks about one item while the target
-    /// works on another.
+    /// Gives all requested items to the helper thread in one job. The thread can then send requests
+    /// about one item while the target works on another.
     fn dispatch(&mut self, hints: impl FnOnce() -> Vec<ResyncStep>) {
         let (items, commands): (Vec<_>, Vec<_>) = self.round.due.drain(..).unzip();
         let Some(first) = items.first().copied() else { return };
@@ -175,7 +180,7 @@ impl ItemCopying {
             let (copier, link) = &mut *worker.lock().unwrap_or_else(PoisonError::into_inner);
             link.item = first;
             let copied = copier.hint(&hints, link).and_then(|()| copier.copy(&commands, link));
-            // The loop may have cancelled meanwhile.
+            // The loop may have cancelled the resync in the meantime.
             let _ = link.conclude(match copied {
                 Ok(tally) => CopyingReport::Done { items, tally },
                 Err(CopyStop::Cancelled) => return,
@@ -194,23 +199,26 @@ impl SourceDataPath {
         self.files.history.discard();
     }
 
-    /// The application has made requests.
+    /// Records that the application has made requests.
     pub(super) fn note_served(&mut self, requests: u32) {
         if self.state.machine.is_in_first_pass() {
             self.copying.yielding.served(clock::now(), requests);
         }
     }
 
-    /// Until when no step is shipped: for the cap, or for the application.
+    /// Returns when the current pause of the resync ends. The resync pauses to respect its
+    /// bandwidth limit, or to yield to the application.
     fn copy_pause(&mut self, now: Instant) -> Option<Instant> {
         let capped = Some(self.state.machine.copy_resumes_at()).filter(|until| *until > now);
         let yields = self.state.machine.is_in_first_pass();
         capped.max(yields.then(|| self.copying.yielding.pause(now)).flatten())
     }
 
-    /// Takes one report of the thread, so that the application is served in between.
+    /// Handles at most one report from the helper thread, so that the application is served between
+    /// reports.
     pub(super) fn take_copied(&mut self, now: Instant) -> bool {
-        // Nothing comes this way; the call tells of a panic.
+        // The thread never returns a result through this call. The call is made only to propagate a
+        // panic from the thread.
         self.copying.reader.result();
         let sizes = self.copying.round.sizes.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(sizes) = sizes {
@@ -218,8 +226,8 @@ impl SourceDataPath {
             self.shipping.send(&ToTarget::Sizes(sizes), &mut self.peer);
             return true;
         }
-        // A report that is left in the channel stops the thread that reads; an acknowledgement or
-        // the deadline wakes this one.
+        // To pause the resync, leave the reports in the channel, which stalls the helper thread. An
+        // acknowledgement or the deadline will wake this loop again.
         self.copying.paused_until = self.copy_pause(now);
         let may = self.state.machine.has_room(now) && self.copying.paused_until.is_none();
         let report = may.then(|| self.copying.round.reports.try_recv().ok()).flatten();
@@ -241,7 +249,7 @@ impl SourceDataPath {
         active
     }
 
-    /// Starts the copies that were ordered in this turn.
+    /// Starts copying the items that were requested in this turn.
     pub(super) fn start_copies(&mut self) {
         let table = &self.files.dirty;
         self.copying.dispatch(|| table.hints());
@@ -257,7 +265,7 @@ impl SourceDataPath {
     fn take_done(&mut self, items: &[DirtyRegionId], mut tally: CopyTally) {
         (self.copying.round.meter.passed, self.copying.round.meter.sent) = (0, 0);
         for item in items.iter().copied() {
-            // The machine needs only the sums.
+            // The state machine needs only the totals, so the first item carries them all.
             let CopyTally { compared: bytes_compared, copied: bytes_copied } =
                 std::mem::take(&mut tally);
             let done = ResyncInput::Done { item, bytes_compared, bytes_copied };
@@ -279,7 +287,7 @@ mod tests {
     use crate::storage::volume::{fs::root_handle, testkit::until};
 
     #[test]
-    fn it_ends_while_the_target_owes_an_answer() {
+    fn dropping_does_not_wait_for_a_reply_from_the_target() {
         let dir = tempdir().expect("tempdir");
         fs::write(dir.path().join("f"), b"text").expect("write");
         let places = ReplicatedDirectories::new([(
@@ -297,6 +305,6 @@ mod tests {
             drop(copying);
             done.send(()).expect("the test waits");
         });
-        ended.recv_timeout(Duration::from_secs(10)).expect("nobody will answer any more");
+        ended.recv_timeout(Duration::from_secs(10)).expect("the drop does not wait for a reply");
     }
 }

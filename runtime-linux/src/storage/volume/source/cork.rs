@@ -1,8 +1,10 @@
-//! Changes for which nobody waits leave together: one send, one wake-up of the target and one
-//! acknowledgement cost more than writing a block.
+//! Batches changes before they are sent to the target, like `TCP_CORK`. Sent alone, a change needs
+//! a send call, a wake-up of the target and an acknowledgement. Together these cost more than
+//! writing a block.
 //!
-//! They are held only while the loop is awake, and a millisecond at most. No promise depends on it:
-//! whatever waits for the target has everything sent at once.
+//! Changes are held back only while the data path's loop is awake, and for at most a millisecond.
+//! Batching does not weaken any guarantee, because everything is sent immediately when a request
+//! waits for the target.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use havre_core::time::Instant;
 
 const HOLD_MAX: Duration = Duration::from_millis(1);
 const BYTES_MAX: usize = 128 << 10;
-/// How often a busy loop looks for acknowledgements for which nobody waits.
+/// How often a busy loop checks for acknowledgements while no request is waiting for one.
 const LISTEN_PERIOD: Duration = Duration::from_micros(250);
 
 #[derive(Debug, Default)]
@@ -21,32 +23,34 @@ pub(super) struct StreamCork {
 }
 
 impl StreamCork {
-    /// A change that can wait was queued.
+    /// Records a newly queued change that may be held back.
     pub(super) const fn add(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Something was queued that cannot wait.
+    /// Records a newly queued message that must be sent immediately.
     pub(super) const fn pull(&mut self) {
         self.bytes = usize::MAX;
     }
 
-    /// Whether what is queued is to stay for now.
+    /// Returns whether the queued data should still be held back.
     pub(super) fn holds(&mut self, now: Instant) -> bool {
         (1..BYTES_MAX).contains(&self.bytes) && now < *self.since.get_or_insert(now) + HOLD_MAX
     }
 
-    /// The socket was given what it takes; the rest is offered in every turn.
+    /// Records a flush. If the socket did not accept all the data, the loop retries the rest in
+    /// every iteration.
     pub(super) const fn flushed(&mut self) {
         (self.bytes, self.since) = (0, None);
     }
 
-    /// Something may have arrived.
+    /// Makes the next call of [`listens`](Self::listens) return `true`, because data may have
+    /// arrived.
     pub(super) const fn listen(&mut self) {
         self.listen_at = Instant::ZERO;
     }
 
-    /// Whether it is time to look what has arrived.
+    /// Returns whether it is time to check for incoming data.
     pub(super) fn listens(&mut self, now: Instant) -> bool {
         let due = now >= self.listen_at;
         if due {

@@ -1,4 +1,5 @@
-//! What the driver of `havre_replication` asks of the mounts, the threads and the connection.
+//! Implements the source driver traits of `havre_replication`, using the mounts, the helper threads
+//! and the connection to the target.
 
 use havre_core::replication::StoreFailure;
 use havre_core::{
@@ -27,7 +28,8 @@ impl SourceLink for SourceDataPath {
     }
 
     fn send(&mut self, message: &ToTarget) {
-        // Dirty regions leave together with the next element.
+        // A message about dirty regions is not urgent, so it can be sent with the next stream
+        // element.
         if !matches!(message, ToTarget::Marked { .. }) {
             self.cork.pull();
         }
@@ -67,7 +69,7 @@ impl SourceDriver for SourceDataPath {
                 self.closing = Some((op, command));
                 self.write_back();
             }
-            SourceCommand::Admit { .. } if self.looking.is_some() && self.listen().is_ok() => {
+            SourceCommand::Admit { .. } if self.offline_scan.is_some() && self.listen().is_ok() => {
                 self.admissions.push((op, command));
                 self.state.reports.finished.push((op, Outcome::Done));
             }
@@ -126,7 +128,7 @@ impl SourceDriver for SourceDataPath {
     }
 
     fn copy_item(&mut self, item: DirtyRegionId) {
-        match self.files.copy_order(item) {
+        match self.files.copy_request(item) {
             Some(command) => self.copying.command(item, command),
             None => {
                 let done = ResyncInput::Done { item, bytes_compared: 0, bytes_copied: 0 };
@@ -141,7 +143,7 @@ impl SourceDriver for SourceDataPath {
 
     fn step_answered(&mut self, _: &ItemKey, body: &[u8]) -> Result<(), ReplicationError> {
         self.copying.answer(StepAnswer::decode(body)?);
-        // The target has carried out all that was sent before the question.
+        // The reply shows that the target has applied every step sent before the request.
         self.files.dirty.void_hints();
         Ok(())
     }

@@ -1,9 +1,12 @@
-//! Making barriers durable on the local disk.
+//! Flushes the local disk for barriers. A barrier is a request, such as `fsync`, that returns only
+//! when the data is durable.
 //!
-//! A single waiting barrier is synced in line on a fast disk ([`SyncPace`]), several go to the disk
-//! ring. A file of which each write was followed by a barrier gets ready for the next one: the
-//! write goes to the disk at once, while the application is still on its way to the barrier, and
-//! the target syncs when it has received it.
+//! If only one barrier is waiting and the disk is fast ([`SyncPace`]), this thread syncs directly.
+//! Otherwise the flushes go to the `io_uring`.
+//!
+//! If each recent write to a file was followed by a barrier, the next write is expected to be
+//! followed by one too. That write is sent to the disk immediately, before the application issues
+//! the barrier. The target also syncs as soon as it receives the write.
 
 use std::{
     collections::HashMap,
@@ -30,32 +33,34 @@ use crate::{
     storage::volume::{fs::descriptor, uring::FlushRing},
 };
 
-/// Files whose habits are known at most.
+/// The maximum number of files whose write pattern is tracked.
 const HABITS_MAX: usize = 4096;
-/// Barriers after single writes that make a habit.
+/// If the pattern "one write, one barrier" occurs this many times in a row, a barrier is expected
+/// after the next write too.
 const HABIT: u8 = 2;
 
-/// What is under way to the disk.
+/// The state of flushing to the local disk.
 pub(super) struct Flushing {
     pub(super) ring: FlushRing,
-    /// Ordered in this turn.
-    commanded: Vec<(RequestTicket, Arc<OwnedFd>, bool)>,
+    /// The flushes that were requested in this iteration of the loop.
+    requested: Vec<(RequestTicket, Arc<OwnedFd>, bool)>,
     pace: SyncPace,
     habits: HashMap<FileId, Habit>,
     /// The last write, if a barrier is expected to follow it.
     pub(super) hurried: Option<RequestTicket>,
     early: EarlyWriting,
-    /// The file whose data were synced last, if nothing has changed since. The kernel follows
-    /// some writes that were barriers with a sync of its own.
+    /// The most recently synced file, if nothing has changed since that sync. After a write that
+    /// was itself a barrier, the kernel sends another sync request. This field lets that second
+    /// sync be skipped.
     clean: Weak<OwnedFd>,
 }
 
-/// How a file is used.
+/// The write pattern of a file.
 #[derive(Debug, Clone, Copy, Default)]
 struct Habit {
-    /// Writes since the last barrier.
+    /// The number of writes since the last barrier.
     writes: u8,
-    /// Barriers in sequence with one write before each.
+    /// The number of consecutive barriers that each followed exactly one write.
     single: u8,
 }
 
@@ -63,7 +68,7 @@ impl Flushing {
     pub(super) fn new(ring: FlushRing) -> Self {
         Self {
             ring,
-            commanded: Vec::new(),
+            requested: Vec::new(),
             pace: SyncPace::default(),
             habits: HashMap::new(),
             hurried: None,
@@ -72,7 +77,7 @@ impl Flushing {
         }
     }
 
-    /// Notes an operation that was submitted; says whether a barrier is expected to follow it.
+    /// Records a submitted operation. Returns whether a barrier is expected to follow it.
     pub(super) fn expects_barrier(&mut self, root: u8, operation: &Operation) -> bool {
         let Some(file) = operation.file() else { return false };
         let id = global(root, file.id);
@@ -97,20 +102,20 @@ impl Flushing {
         }
     }
 
-    /// Something was applied to the copy.
+    /// Records that a change was applied to the files.
     pub(super) fn changed(&mut self) {
         self.clean = Weak::new();
     }
 
-    /// Forgets how a file was used.
+    /// Forgets the write pattern of a closed file.
     pub(super) fn closed(&mut self, id: FileId) {
         self.habits.remove(&id);
     }
 }
 
 impl SourceDataPath {
-    /// Starts writing a change to the disk that has only reached the cache, if a barrier is
-    /// expected or it is part of a long write.
+    /// Starts write-back of a cached write, if a barrier is expected or the write is part of a long
+    /// run of sequential writes.
     pub(super) fn hurry(&mut self, ticket: RequestTicket) {
         let Some(PendingOperation::Done(root, applied)) = self.pending.get(&ticket) else { return };
         let operation = applied.operation();
@@ -153,27 +158,29 @@ impl SourceDataPath {
         self.pending.insert(ticket, pending);
 
         let Some((file, data_only)) = file else {
-            // A whole file system may take long, and other requests must be served meanwhile.
+            // Syncing a whole file system can be slow, so a helper thread does it.
             let (directory, trust) =
                 (self.files.places.root(root).ok().cloned(), self.trust.clone());
             return self.syncer.run(move |results| {
                 let synced = directory.map_or(Ok(()), |dir| trust.sync(descriptor(&*dir)));
-                // The loop may have ended.
+                // The data path's loop may have exited.
                 let _ = results.send(SourceReport::Flushed(ticket, synced));
             });
         };
         if data_only && self.flushing.clean.as_ptr() == Arc::as_ptr(&file) {
             return self.flushed(ticket, Ok(()));
         }
-        self.flushing.commanded.push((ticket, file, data_only));
+        self.flushing.requested.push((ticket, file, data_only));
     }
 
-    /// Starts the flushes that were ordered in this turn; says whether one has ended.
+    /// Starts the flushes that were requested in this iteration of the loop. Returns `true` if a
+    /// flush has already finished or the submission must be retried.
     ///
-    /// Called when the target has been told everything, so that both disks sync at the same time.
+    /// This is called after everything has been sent to the target, so that both disks sync at the
+    /// same time.
     pub(super) fn start_flushes(&mut self) -> bool {
-        let commanded = std::mem::take(&mut self.flushing.commanded);
-        if let [(ticket, file, data_only)] = &commanded[..]
+        let requested = std::mem::take(&mut self.flushing.requested);
+        if let [(ticket, file, data_only)] = &requested[..]
             && self.state.machine.open() == 1
             && self.flushing.pace.allows()
         {
@@ -187,7 +194,7 @@ impl SourceDataPath {
             self.run();
             return true;
         }
-        for (ticket, file, data_only) in commanded {
+        for (ticket, file, data_only) in requested {
             if let Err(error) = self.flushing.ring.flush(u64::from(ticket.0), file, data_only) {
                 self.flushed(ticket, Err(error));
                 self.run();
@@ -195,10 +202,10 @@ impl SourceDataPath {
         }
         match self.flushing.ring.submit() {
             Ok(()) => false,
-            // Out of memory for now: the loop tries again at once.
+            // The kernel is temporarily out of memory, so the loop retries immediately.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => true,
             Err(error) => {
-                tracing::error!(%error, "the disk ring takes nothing");
+                tracing::error!(%error, "cannot submit flushes to io_uring");
                 false
             }
         }
@@ -241,7 +248,7 @@ impl SourceDataPath {
         let trust = self.trust.clone();
         self.syncer.run(move |results| {
             let ok = trust.sync_everything(&places).is_ok();
-            // The loop may have ended.
+            // The data path's loop may have exited.
             let _ = results.send(SourceReport::Synced(ok));
         });
     }

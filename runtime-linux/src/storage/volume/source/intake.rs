@@ -1,4 +1,5 @@
-//! What the mounts hand over: requests of the application, and files that it has closed.
+//! Collects the application's requests from the mounts, and notes which files the application has
+//! closed.
 
 use std::collections::VecDeque;
 
@@ -8,14 +9,14 @@ use havre_replication::files::bindings::global;
 use super::SourceDataPath;
 use crate::fuse::{Interceptor, Operation, ServedFiles, TurnOutcome};
 
-/// What a mount hands over in one turn.
+/// The events that a mount delivers in one iteration of the data path's loop.
 #[derive(Default)]
 pub(super) struct Intake {
     root: u8,
     events: VecDeque<IntakeEvent>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "a box would be an allocation for each request")]
+#[expect(clippy::large_enum_variant, reason = "boxing would allocate for each request")]
 enum IntakeEvent {
     Operation(u8, Operation),
     Closed(FileId),
@@ -55,7 +56,7 @@ impl SourceDataPath {
         active
     }
 
-    /// Has the times set that the sessions have noted.
+    /// Applies the modification times that the FUSE sessions have deferred.
     pub(super) fn settle_times(&mut self) {
         for index in 0..self.sessions.len() {
             self.intake.root = u8::try_from(index).unwrap_or(u8::MAX);

@@ -1,5 +1,8 @@
-//! How far a copy is, for people. The machine counts finished items; but in a full copy one item is
-//! a whole tree, so what it has dealt with is counted here, against the size of the data.
+//! Computes the resync progress that is shown to users.
+//!
+//! The state machine counts only finished items, but in a full resync one item is a whole directory
+//! tree. This file therefore counts the bytes processed within unfinished items, and relates them
+//! to the total size of the data.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,9 +10,11 @@ use havre_core::{replication::item::REGION_BYTES, status::ResyncProgress};
 
 #[derive(Debug, Default)]
 pub(super) struct CopyMeter {
-    /// Of a full copy: the bytes of all files, once they are counted.
+    /// The total size of all files. It is measured only in a full resync, and is unset until the
+    /// measurement ends.
     pub(super) size: Option<Arc<OnceLock<u64>>>,
-    /// Bytes of the items under way that are dealt with, and those that were sent for them.
+    /// The bytes processed so far in unfinished items. `sent` counts the bytes that were sent for
+    /// those items.
     pub(super) passed: u64,
     pub(super) sent: u64,
 }
@@ -19,7 +24,8 @@ impl CopyMeter {
         let bytes_copied = counted.bytes_copied + self.sent;
         let (bytes_done, bytes_total) = match self.size.as_ref().map(|size| size.get()) {
             Some(Some(size)) => (counted.bytes_done + self.passed, *size),
-            // Any guess might have to be taken back.
+            // Show no progress until the size is known, because progress based on a guess might go
+            // backwards later.
             Some(None) => (0, counted.bytes_total),
             None => (counted.bytes_done + self.passed, counted.bytes_total + self.passed),
         };
@@ -32,9 +38,10 @@ impl CopyMeter {
 mod tests {
     use super::*;
 
-    /// Promise 10 of the console.
+    /// Checks promise 10 of the console: the progress of a resync advances and never goes
+    /// backwards.
     #[test]
-    fn a_first_copy_moves_while_its_one_item_is_under_way_and_never_goes_back() {
+    fn initial_sync_progress_advances_within_one_item_and_never_goes_back() {
         let percent = |passed: u64, done: u64| {
             let size = Some(Arc::new(OnceLock::from(10 << 30)));
             let meter = CopyMeter { size, passed: passed << 30, sent: 0 };

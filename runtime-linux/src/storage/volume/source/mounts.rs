@@ -1,4 +1,4 @@
-//! Notices when somebody else ends the mounts of a source.
+//! Detects when another process unmounts, aborts or remounts the mounts of a source.
 
 use std::path::Path;
 
@@ -11,12 +11,12 @@ use crate::{
 };
 
 impl SourceDataPath {
-    /// Looks whether each directory is still covered: with `umount --lazy` open files are served
-    /// on, and new ones are made beneath.
-    pub(in crate::storage::volume) fn look_at_mounts(&mut self) {
+    /// Checks that each directory is still mounted and writable. After `umount --lazy`, open files
+    /// are still served, but new files are created in the backing directory.
+    pub(in crate::storage::volume) fn check_mounts(&mut self) {
         for index in 0..self.sessions.len() {
-            // The list may miss a line while others are taken out of it.
-            if !self.gone.contains(&index) && self.lies_bare(index) && self.lies_bare(index) {
+            // A read of the mount table may skip a line during an unmount, so check twice.
+            if !self.gone.contains(&index) && self.is_unmounted(index) && self.is_unmounted(index) {
                 self.mount_ended(index);
             } else if !self.gone.contains(&index) && self.is_read_only(index) {
                 self.gone.push(index);
@@ -34,23 +34,23 @@ impl SourceDataPath {
         ours.is_some_and(|ours| ours.read_only || !ours.is_writable_inside)
     }
 
-    fn lies_bare(&self, index: usize) -> bool {
+    fn is_unmounted(&self, index: usize) -> bool {
         let mounts = fuse::mounts_at(&self.directories[index]);
         mounts.is_ok_and(|mounts| mounts.iter().all(|mounted| !fuse::is_replicated(&mounted.kind)))
     }
 
-    /// Somebody has taken a mount away, or has aborted it: nothing can be served there any more.
+    /// Reports a failure, because another process has unmounted or aborted a mount.
     pub(super) fn mount_ended(&mut self, index: usize) {
         self.gone.push(index);
         let place = self.directories[index].display();
-        let error = if self.lies_bare(index) {
-            duty::lay_bare(&self.settings, &self.directories[index], &mut self.files.dirty);
+        let error = if self.is_unmounted(index) {
+            duty::record_unmount(&self.settings, &self.directories[index], &mut self.files.dirty);
             format!(
-                "{place} was unmounted while it was replicated: leave its mount alone while the \
+                "{place} was unmounted while it was replicated: do not change its mount while the \
                  module runs"
             )
         } else {
-            format!("the mount over {place} was ended by another process")
+            format!("the mount over {place} was aborted by another process")
         };
         self.state.reports.events.push(VolumeEvent::Failed { error });
     }

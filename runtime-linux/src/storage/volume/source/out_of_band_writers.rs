@@ -1,4 +1,5 @@
-//! What strangers write past a source.
+//! Handles out-of-band writers on a source: processes that write to a backing directory and so
+//! bypass replication.
 
 use havre_core::replication::source::SourceInput;
 use havre_replication::driver::SourceDriver as _;
@@ -6,21 +7,22 @@ use havre_replication::driver::SourceDriver as _;
 use super::SourceDataPath;
 use crate::storage::volume::out_of_band_writers::{self, ForeignWriterReport};
 
-/// The secondary shows why it is refused, so the reason must name the node.
+/// Adds the node to `reason`, because a refused secondary displays this text.
 fn on_the_primary(reason: &str) -> String {
     format!("on the primary, {reason}")
 }
 
 impl SourceDataPath {
-    /// Lets no target in before it is known who writes past the mounts.
+    /// Refuses any target until the first scan for out-of-band writers has finished.
     pub(super) fn look_for_out_of_band_writers(mut self) -> Self {
-        let reason = "the primary looks who else writes to its copy".to_owned();
+        let reason = "the primary is checking whether other processes write to its copy".to_owned();
         let reason = self.out_of_band_writers.busy().then_some(reason);
         self.tell(SourceInput::Barred { reason });
         self
     }
 
-    /// Marks what was written past the mounts, and lets no target in while that goes on.
+    /// Marks out-of-band writes as dirty, and refuses any target for as long as such writes
+    /// continue.
     pub(super) fn take_out_of_band_writers(&mut self) -> bool {
         let mut active = false;
         while let Some(report) = self.out_of_band_writers.report() {

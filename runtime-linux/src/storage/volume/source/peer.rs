@@ -1,4 +1,4 @@
-//! What the target says to a source.
+//! Receives the target's messages on a source, and flushes the connection to the target.
 
 use havre_core::{
     effect::VolumeEvent,
@@ -44,7 +44,8 @@ impl SourceDataPath {
         active
     }
 
-    /// A target that speaks version 1 of the stream takes shorter paths only.
+    /// Limits the length of paths, because a target with stream protocol 1 accepts only shorter
+    /// paths.
     fn limit_paths(&mut self, protocol: u16) {
         let bytes = if protocol < 2 { PATH_BYTES_MAX_BEFORE } else { PATH_BYTES_MAX };
         self.sessions.iter_mut().for_each(|session| session.limit_paths(bytes));

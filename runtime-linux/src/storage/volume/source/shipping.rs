@@ -1,4 +1,5 @@
-//! Puts changes into the stream, and keeps their frames until the target has received them.
+//! Sends changes to the target, and keeps their frames for retransmission until the target has
+//! received them.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
@@ -14,7 +15,7 @@ use havre_runtime::volume::{listener::TargetConnection, stream::OutgoingFrame};
 
 use super::{PendingOperation, SourceDataPath};
 
-/// What the target has not received.
+/// The retransmit buffer: the frames that the target has not yet received.
 #[derive(Debug, Default)]
 pub(super) struct Shipping {
     kept: VecDeque<(Seq, UnreceivedFrame)>,
@@ -28,34 +29,34 @@ struct UnreceivedFrame {
     lender: Option<BufferLender>,
 }
 
-/// Who has lent a buffer to a frame.
+/// The owner of a buffer that a frame has borrowed.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum BufferLender {
     Mount(u8),
     Copy,
 }
 
-/// A payload on its way into a frame.
+/// The payload for a new frame.
 pub(super) enum FramePayload<'a> {
-    /// To be copied.
+    /// Bytes that are copied into the frame.
     Copied(&'a [u8]),
-    /// In a buffer that the lender gets back.
+    /// A range of a borrowed buffer, which is later returned to its owner.
     Lent(BufferLender, Vec<u8>, Range<usize>),
 }
 
-/// Buffers of frames that the target has, with their lenders; `None`: the buffer is lost, because
-/// the connection still has it.
+/// Buffers to return to their owners, because the target has received the frames that borrowed
+/// them. A buffer is `None` if the connection still uses it, so that it cannot be returned.
 pub(super) type ReturnedBuffers = Vec<(BufferLender, Option<Vec<u8>>)>;
 
-/// Frames whose memory is used again.
+/// The maximum number of frame buffers that are kept for reuse.
 const SPARE_MAX: usize = 64;
-/// Longest frame whose memory is worth keeping.
+/// The size of the largest frame buffer that is kept for reuse.
 const SPARE_BYTES: usize = 40 << 10;
-/// Payloads up to this length are copied: a buffer of the mount is much longer.
+/// Payloads up to this length are copied, because borrowing would tie up a much larger FUSE buffer.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
 impl Shipping {
-    /// Sends a message; an element is kept.
+    /// Sends a message. If the message is a stream element, keeps it for retransmission.
     pub(super) fn send(&mut self, message: &ToTarget, peer: &mut TargetConnection) {
         if let ToTarget::Element { seq, .. } = message {
             self.send_and_keep(*seq, message, FramePayload::Copied(&[]), peer);
@@ -64,7 +65,7 @@ impl Shipping {
         }
     }
 
-    /// Sends an element with payload, and keeps it.
+    /// Sends a stream element with a payload, and keeps it for retransmission.
     pub(super) fn send_element(
         &mut self,
         seq: Seq,
@@ -104,7 +105,7 @@ impl Shipping {
         self.kept.iter().map(|(_, kept)| kept.frame.bytes()).sum()
     }
 
-    /// Sends the kept frames that follow `after` again.
+    /// Retransmits the frames whose sequence number is greater than `after`.
     pub(super) fn resend(&mut self, after: Seq, peer: &mut TargetConnection) {
         for (seq, kept) in &self.kept {
             if *seq > after {
@@ -118,7 +119,8 @@ impl Shipping {
         let mut returned = ReturnedBuffers::new();
         while self.kept.front().is_some_and(|(seq, _)| *seq <= received) {
             let Some((_, UnreceivedFrame { frame, lender })) = self.kept.pop_front() else { break };
-            // The connection still has it only while it is being given up.
+            // The connection may still hold a reference to the frame, but only if the connection is
+            // being closed.
             let frame = Arc::into_inner(frame);
             let (head, rest) = frame.map_or((None, None), |frame| (Some(frame.head), frame.rest));
             if let Some(lender) = lender {
@@ -150,7 +152,8 @@ impl SourceDataPath {
             let path = named.last().map_or(&[][..], |place| &place.path).escape_ascii();
             let directory = self.directories[usize::from(root)].display();
             let reason = format!(
-                "{directory}/{path} needs a resync: the secondary lacks what was moved there"
+                "{directory}/{path} needs a resync: the secondary does not have the file or \
+                 directory that was moved there"
             );
             return self.give_up_stream(reason);
         }
@@ -175,10 +178,10 @@ impl SourceDataPath {
         self.shipping.send_element(seq, element, payload, &mut self.peer);
     }
 
-    /// Sends the step of a resynchronisation that the machine was told of.
+    /// Sends the resync step that is currently being submitted to the state machine.
     pub(super) fn ship_step(&mut self, seq: Seq) {
-        let step = self.copying.step.take().expect("a step is shipped while it is told");
-        // Answers come in the order of their questions, so no step needs to name its item.
+        let step = self.copying.step.take().expect("a step is shipped while it is being submitted");
+        // Replies arrive in the order of the requests, so a step need not name its item.
         let element = StreamElement::Item { item: ItemKey::default(), body: step.body };
         let payload = match step.payload.len() {
             ..=COPIED_BYTES_MAX => FramePayload::Copied(&step.payload),
@@ -187,7 +190,7 @@ impl SourceDataPath {
         self.shipping.send_element(seq, element, payload, &mut self.peer);
     }
 
-    /// Gives the lenders their buffers back.
+    /// Returns borrowed buffers to their owners.
     pub(super) fn give_back(&mut self, returned: ReturnedBuffers) {
         for (lender, buffer) in returned {
             match lender {

@@ -1,5 +1,7 @@
-//! Carries out the steps of a verification. This thread applies and ships each change at once, so
-//! between two requests the copy is exactly at the last position of the stream.
+//! Executes the source's steps of a verification, which compares the two copies.
+//!
+//! This thread applies and sends each change immediately. Between two requests, the local copy
+//! therefore contains exactly the changes that have been put into the stream.
 
 use havre_core::{replication::source::SourceInput, time::Instant};
 use havre_replication::driver::SourceDriver as _;

@@ -1,4 +1,5 @@
-//! Sends this copy's marks at the start of a resync, under every name of their files.
+//! Sends the target's dirty regions to the source at the start of a resync. A file with several
+//! hard links is reported under each of its names.
 
 use std::{io, sync::Arc};
 
@@ -9,10 +10,11 @@ use havre_runtime::volume::helper::HelperThread;
 use super::TargetDataPath;
 use crate::process::waker::Waker;
 
-/// Finding the other names of a file may take a walk through the copy, so a thread does it.
+/// The search for the other names of dirty files. It runs on a helper thread, because it may have
+/// to walk the whole directory tree.
 pub(super) struct DirtyRegionSearch {
     helper: HelperThread<(u64, io::Result<Vec<DirtyItem>>)>,
-    /// The number of the search whose result is wanted.
+    /// The number of the current search. Results of earlier searches are ignored.
     wanted: u64,
 }
 
@@ -36,12 +38,12 @@ impl TargetDataPath {
         let (number, places) =
             (self.dirty_regions_search.wanted, self.files.applier.places().clone());
         self.dirty_regions_search.helper.run(move |results| {
-            // The loop may have ended.
+            // The data path's loop may have exited.
             let _ = results.send((number, under_other_names(&places, &items)));
         });
     }
 
-    /// Says whether a search has ended.
+    /// Handles the result of a finished search. Returns whether there was a result.
     pub(super) fn take_searched_dirty_regions(&mut self) -> bool {
         let Some((number, found)) = self.dirty_regions_search.helper.result() else { return false };
         if number == self.dirty_regions_search.wanted {

@@ -1,13 +1,14 @@
-//! Decides to which replicated directories a quarantine applies, and makes that durable before the
-//! target changes anything.
+//! Decides where the next resync must quarantine files instead of overwriting or deleting them.
+//! This obligation is called the duty, and it applies to some or all of the replicated directories.
+//! The duty is made durable before the target changes anything.
 //!
 //! | reason | directories |
 //! |---|---|
-//! | the control loop says so: initial sync, forced primary, split brain | all |
-//! | a verification has found differences; files may have been renamed since | all |
-//! | the directory is new in the module, or one of its exclusions was removed | that one |
-//! | somebody unmounted it while it was replicated | that one |
-//! | its label shows that it holds another copy | that one |
+//! | the control loop requests it: initial sync, forced primary, split brain | all |
+//! | a verification found differences, and files may have been renamed since | all |
+//! | a directory is new in the module, or one of its exclusions was removed | that directory |
+//! | a directory was unmounted while it was replicated | that directory |
+//! | a directory's label shows that it holds a different copy | that directory |
 
 use std::{
     io,
@@ -34,7 +35,8 @@ use crate::storage::volume::{
     settings::VolumeSettings,
 };
 
-/// The record of what was replicated when this node last took a role.
+/// The name of the record that lists the scope: the directories and exclusions that applied when
+/// this node last replicated.
 const SCOPE: &str = "replicated-scope";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,9 +55,9 @@ impl DirectoryScope {
         }
     }
 
-    /// Whether everything that `now` replicates was certainly replicated under this scope too.
+    /// Returns `true` if it is certain that the scope `now` replicates no more than this scope did.
     fn covers(&self, now: &Self) -> bool {
-        // An expression that starts with `!` selects names, so a further one replicates more.
+        // A pattern that starts with `!` includes names, so adding one replicates more.
         let selections = |scope: &Self| -> Vec<String> {
             scope.excluded_names.iter().filter(|name| name.starts_with('!')).cloned().collect()
         };
@@ -71,8 +73,8 @@ fn scopes(settings: &VolumeSettings) -> Vec<DirectoryScope> {
     settings.rfs.directories.iter().map(DirectoryScope::of).collect()
 }
 
-/// Saves the duty for the resync that follows. It must be called before the directories are
-/// labelled, because a foreign copy cannot be recognised afterwards.
+/// Saves the duty for the next resync. Call this before new labels are written, because a foreign
+/// copy can be recognised only by its old label.
 pub(in crate::storage::volume) fn before_following(
     settings: &VolumeSettings,
     labels: &CopyLabels,
@@ -87,7 +89,7 @@ pub(in crate::storage::volume) fn before_following(
     let mut duty = pending.cloned().unwrap_or(QuarantineDuty { name, ..Default::default() });
     let is_at_risk =
         quarantine_as.is_some() || !known_results(&settings.state_dir).differences().is_empty();
-    // A damaged record was a duty too.
+    // If the record is damaged, a duty existed but its directories are unknown.
     let applies_to_all = is_at_risk && !duty.covers_history || saved.is_err();
     let (now, mut is_widened) = (scopes(settings), false);
     let before = scope_before(&records, table, &now);
@@ -104,7 +106,8 @@ pub(in crate::storage::volume) fn before_following(
     if is_widened {
         duty.covers_history |= applies_to_all;
         (duty.is_cleared, duty.question) = (false, None);
-        // A consent without a duty was given in advance, for the initial sync.
+        // Withdraw the administrator's consent only if a duty already existed. Otherwise the
+        // consent was given in advance for the initial sync, and it stays valid.
         let withdrawn = if pending.is_some() { records.withdraw_consent() } else { Ok(()) };
         withdrawn
             .and_then(|()| forget_replicated_files(&settings.state_dir))
@@ -115,7 +118,8 @@ pub(in crate::storage::volume) fn before_following(
     Ok(())
 }
 
-/// What this node replicated in its last role; empty if that is not known.
+/// Returns what this node replicated when it was last a source or target. The list is empty if that
+/// is unknown.
 fn scope_before(
     records: &QuarantineRecords,
     table: &DirtySet,
@@ -123,16 +127,17 @@ fn scope_before(
 ) -> Vec<DirectoryScope> {
     match records.read::<Vec<DirectoryScope>>(SCOPE) {
         Ok(Some(before)) if before != now => before,
-        // Earlier releases write no such record. The write-intent log knows whether the scope
-        // changed, though not how.
+        // Earlier releases do not write this record. The write-intent log shows whether the scope
+        // changed, but not how.
         Ok(_) if !table.is_rescoped() => now.to_vec(),
         _ => Vec::new(),
     }
 }
 
-/// Somebody has unmounted a replicated directory, so anything may be written there unseen. The next
-/// resync compares everything, and quarantines there as in a directory that is new in the module.
-pub(in crate::storage::volume) fn lay_bare(
+/// Records that a replicated directory was unmounted, which means that writes there may go
+/// undetected. The next resync compares everything. It also quarantines files in that directory, as
+/// if the directory were new in the module.
+pub(in crate::storage::volume) fn record_unmount(
     settings: &VolumeSettings,
     bare: &Path,
     table: &mut DirtySet,
@@ -142,11 +147,11 @@ pub(in crate::storage::volume) fn lay_bare(
     replicated.retain(|scope| scope.dir != bare);
     let marked = table.persist(&[DirtyRegionId::EVERYTHING]).map_err(io::Error::other);
     if let Err(error) = marked.and(records.write(SCOPE, &replicated)) {
-        tracing::error!(%error, "what may differ cannot be noted");
+        tracing::error!(%error, "cannot record that the copies may differ");
     }
 }
 
-/// This node's copy is the reference from now on, so it owes no quarantine.
+/// Ends any duty, because this node's copy is the authoritative one from now on.
 pub(in crate::storage::volume) fn before_serving(settings: &VolumeSettings, table: &mut DirtySet) {
     end(settings);
     note_scope(settings, &QuarantineRecords::at(&settings.state_dir), table);
@@ -160,7 +165,8 @@ pub(super) fn end(settings: &VolumeSettings) {
     }
 }
 
-/// A failure must not prevent a takeover; the next resync then quarantines needlessly.
+/// Saves what this node replicates now. A failure is only logged, because it must not prevent a
+/// takeover. After a failure, the next resync quarantines needlessly.
 fn note_scope(settings: &VolumeSettings, records: &QuarantineRecords, table: &mut DirtySet) {
     let now = scopes(settings);
     let is_noted = records.read::<Vec<DirectoryScope>>(SCOPE).ok().flatten().as_ref() == Some(&now);
@@ -170,8 +176,9 @@ fn note_scope(settings: &VolumeSettings, records: &QuarantineRecords, table: &mu
     }
 }
 
-/// Returns the unacknowledged quarantine folders when the module starts. `is_held`: a mount of an
-/// earlier daemon waits to be served, so the directories cannot be read now.
+/// Returns the quarantine folders that the administrator has not acknowledged yet. Call this when
+/// the module starts. If `is_held` is set, an earlier daemon's mount is waiting to be resumed, so
+/// the directories cannot be read now.
 pub(in crate::storage::volume) fn at_module_start(
     settings: &VolumeSettings,
     is_held: bool,
@@ -183,7 +190,7 @@ pub(in crate::storage::volume) fn at_module_start(
         && duty.question.is_some()
         && let Err(error) = records.save_duty(&QuarantineDuty { question: None, ..duty })
     {
-        tracing::warn!(%error, "the question about the quarantine stays as it was");
+        tracing::warn!(%error, "cannot reset the pending confirmation of the resync");
     }
     if is_held {
         records.unacknowledged()

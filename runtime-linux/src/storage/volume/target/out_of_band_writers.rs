@@ -1,4 +1,5 @@
-//! What strangers write to a copy that follows.
+//! Handles out-of-band writers on a target: processes that write to a backing directory despite the
+//! read-only mount over it.
 
 use std::path::PathBuf;
 
@@ -12,30 +13,31 @@ use crate::storage::volume::{
 };
 
 impl TargetDataPath {
-    /// Whether connecting to the source must wait, because no comparison would last.
+    /// Returns `true` if the target must not connect yet. The target waits until the offline scan
+    /// has finished, out-of-band writes have stopped, and the quarantine allows the resync.
     pub(super) fn waits(&self) -> bool {
         let connects = self.state.machine.state() == TargetState::Connecting;
-        self.looking.is_some()
+        self.offline_scan.is_some()
             || connects && (self.out_of_band_writers.busy() || self.quarantine.holds())
     }
 
-    /// Gives the copy up if somebody has taken a read-only cover away, because anybody may write
-    /// there from then on. The next start covers the directory again.
-    pub(in crate::storage::volume) fn look_at_mounts(&mut self) {
-        // The list may miss a line while others are taken out of it.
+    /// Reports the copy as spoiled if a read-only mount has been removed, because any process can
+    /// then write there. The next start makes the directory read-only again.
+    pub(in crate::storage::volume) fn check_mounts(&mut self) {
+        // A read of the mount table may skip a line during an unmount, so check twice.
         let is_bare = |dir: &&PathBuf| readonly::lacks_cover(dir) && readonly::lacks_cover(dir);
         let mut directories = self.settings.rfs.directories.iter().map(|config| &config.dir);
         let Some(bare) = directories.find(is_bare) else { return };
         let error = format!(
-            "{} was unmounted or made writable while it was replicated: leave its mount alone \
+            "{} was unmounted or made writable while it was replicated: do not change its mount \
              while the module runs",
             bare.display()
         );
-        duty::lay_bare(&self.settings, bare, &mut self.files.dirty);
+        duty::record_unmount(&self.settings, bare, &mut self.files.dirty);
         self.input(TargetInput::Spoiled { error });
     }
 
-    /// Marks what was written past the cover, and has it compared.
+    /// Marks out-of-band writes as dirty, and triggers a resync of them.
     pub(super) fn take_out_of_band_writers(&mut self) -> bool {
         let mut active = false;
         while let Some(report) = self.out_of_band_writers.report() {
@@ -45,7 +47,10 @@ impl TargetDataPath {
                     let dirty_regions: Vec<_> =
                         items.into_iter().map(|item| self.files.dirty.id(item)).collect();
                     if let Err(error) = self.files.dirty.persist(&dirty_regions) {
-                        tracing::error!(%error, "what strangers have written cannot be noted");
+                        tracing::error!(
+                            %error,
+                            "cannot record out-of-band writes in the write-intent log"
+                        );
                     }
                     self.input(TargetInput::Spoiled { error: reason });
                 }

@@ -1,8 +1,12 @@
-//! Carries out a quarantine duty on the target: compares the sizes of both copies before the first
-//! change, pauses the resync while a question is open, and reports what was quarantined.
+//! Runs a resync that has a quarantine duty. Such a resync must save the target's files instead of
+//! overwriting or deleting them.
+//!
+//! Before the first change, the target compares the sizes of both copies. If the sizes raise a
+//! concern, the target pauses the resync and asks the administrator for consent. After the resync,
+//! the target reports what was quarantined.
 //!
 //! ```text
-//!   measure own copy -> connect -> ask for the source's size -> send marks -> resync -> duty ends
+//!   measure own copy -> connect -> request source's size -> send dirty set -> resync -> duty ends
 //!                          ^                 | concern                          | disk nearly full
 //!                          |--- consent --- paused <----------------------------|
 //! ```
@@ -37,19 +41,20 @@ use crate::{
     },
 };
 
-/// Time between two looks for a consent while the resync is paused.
+/// How often to check for the administrator's consent while the resync is paused.
 const CONSENT_PERIOD: Duration = Duration::from_millis(500);
 
 pub(super) struct TargetQuarantine {
     records: QuarantineRecords,
     duty: Option<QuarantineDuty>,
-    /// Present until this copy is measured.
+    /// The thread that measures this node's copy. `None` once the measurement has finished.
     measurer: Option<HelperThread<Vec<CopySize>>>,
     own_sizes: Vec<CopySize>,
-    /// The version of the stream that the source has accepted.
+    /// The stream protocol version that the source has accepted.
     pub(super) protocol: u16,
     awaits_sizes: bool,
-    /// Files were quarantined, possibly by an earlier attempt, and not reported yet.
+    /// Whether there are quarantined files that have not been reported yet. They may come from an
+    /// earlier resync attempt.
     pub(super) has_event: bool,
     consent_due: Instant,
 }
@@ -65,7 +70,7 @@ impl TargetQuarantine {
         let measurer = duty.as_ref().filter(|duty| !duty.is_cleared).map(|_| {
             let (helper, mut places) =
                 (HelperThread::new("havre-measure", Arc::clone(waker)), places.clone());
-            // The loop may have ended before the result is ready.
+            // The data path's loop may exit before the result is ready.
             helper.run(move |results| drop(results.send(directory_sizes(&mut places))));
             helper
         });
@@ -81,7 +86,7 @@ impl TargetQuarantine {
         })
     }
 
-    /// Whether connecting to the source must wait.
+    /// Returns whether the target must wait before it connects to the source.
     pub(super) fn holds(&self) -> bool {
         self.measurer.is_some() || self.question().is_some()
     }
@@ -98,10 +103,15 @@ impl TargetQuarantine {
         self.question().map(|question| question.text(&self.records.module()))
     }
 
-    /// Why no step of a resync may be carried out now.
+    /// If resync steps must not be applied now, returns the reason.
     pub(super) fn refusal(&self) -> Option<String> {
         let is_early = self.duty.as_ref().is_some_and(|duty| !duty.is_cleared);
-        let early = || is_early.then(|| "the primary began the resync out of turn".to_owned());
+        let early = || {
+            is_early.then(|| {
+                "the primary began the resync before the sizes of the copies were compared"
+                    .to_owned()
+            })
+        };
         self.question_text().or_else(early)
     }
 
@@ -109,7 +119,7 @@ impl TargetQuarantine {
         self.duty.as_ref().map_or(Ok(()), |duty| self.records.save_duty(duty))
     }
 
-    /// Applies an administrator's answer, which is valid for one question only.
+    /// Applies the administrator's consent, which is valid for one question only.
     fn take_consent(&mut self) {
         let Some((duty, consent)) = self.duty.as_mut().zip(self.records.consent()) else { return };
         (duty.is_cleared, duty.question) = (true, None);
@@ -123,7 +133,8 @@ impl TargetQuarantine {
 }
 
 impl TargetDataPath {
-    /// Takes the result of measuring, and a consent; says whether there was either.
+    /// Checks whether the measurement has finished or the administrator has consented. Returns
+    /// `true` if either has happened.
     pub(super) fn turn_quarantine(&mut self, now: Instant) -> bool {
         let quarantine = &mut self.quarantine;
         if let Some(sizes) = quarantine.measurer.as_ref().and_then(HelperThread::result) {
@@ -135,13 +146,16 @@ impl TargetDataPath {
         }
         quarantine.consent_due = now + CONSENT_PERIOD;
         quarantine.take_consent();
-        // Repeated, because the control loop forgets a problem when it sees progress.
+        // Report the question again, because the control loop clears a reported problem whenever it
+        // sees progress.
         let text = quarantine.question_text();
         self.state.reports.events.extend(text.map(|reason| VolumeEvent::Trouble { reason }));
         quarantine.question().is_none()
     }
 
-    /// Begins a new stream. The source changes nothing here before it has this copy's marks.
+    /// Starts a new stream. If there is a quarantine duty, compares the sizes of the copies first.
+    /// The copy is safe during the comparison, because the source changes nothing here until it has
+    /// received the target's dirty regions.
     pub(super) fn compare_copies(&mut self) {
         let quarantine = &mut self.quarantine;
         let is_due = quarantine.duty.as_ref().is_some_and(|duty| !duty.is_cleared);
@@ -156,8 +170,8 @@ impl TargetDataPath {
         }
     }
 
-    /// Starts the resync, or pauses it with a question. `incoming` has the size of each of the
-    /// source's directories, or is empty if they are not known.
+    /// Starts the resync, or pauses it with a question for the administrator. `incoming` has the
+    /// size of each of the source's directories, or is empty if the sizes are unknown.
     pub(super) fn compare_sizes(&mut self, incoming: &[CopySize]) {
         let quarantine = &mut self.quarantine;
         let is_awaited = std::mem::take(&mut quarantine.awaits_sizes);
@@ -175,7 +189,7 @@ impl TargetDataPath {
                 duty.question = Some(QuarantineQuestion { place, concern, sides: *sides });
             }
         }
-        // A consent may have been given in advance.
+        // The administrator may have consented in advance.
         if duty.question.is_none() || quarantine.records.consent().is_some() {
             duty.is_cleared = true;
             duty.directories.retain(|dir, _| !empty.contains(&dir));
@@ -188,7 +202,7 @@ impl TargetDataPath {
         match quarantine.question_text() {
             None => self.begin_resync(),
             Some(reason) => {
-                // The source reports this too, and hangs up.
+                // The source also reports this reason, and closes the connection.
                 self.peer.send(&ToSource::Failed { reason: reason.clone() });
                 self.state.reports.events.push(VolumeEvent::Trouble { reason });
             }
@@ -210,7 +224,8 @@ impl TargetDataPath {
         self.search_dirty_regions();
     }
 
-    /// If a step failed because the quarantine fills the disk, pauses the resync and says why.
+    /// If a step failed because the quarantine is filling the disk, pauses the resync and returns
+    /// the question for the administrator.
     pub(super) fn ask_for_room(&mut self, error: &io::Error) -> Option<String> {
         let RoomShortage { root, free_bytes } = *error.get_ref()?.downcast_ref()?;
         let dir = &self.settings.rfs.directories.get(usize::from(root))?.dir;
@@ -220,7 +235,7 @@ impl TargetDataPath {
         let (place, concern) = (dir.display().to_string(), ReplacementConcern::TooLittleRoom);
         duty.question.get_or_insert(QuarantineQuestion { place, concern, sides });
         if let Err(error) = self.quarantine.save() {
-            tracing::warn!(%error, "the question about the quarantine cannot be saved");
+            tracing::warn!(%error, "cannot save the pending confirmation of the resync");
         }
         self.quarantine.question_text()
     }
@@ -233,7 +248,7 @@ impl TargetDataPath {
         }
     }
 
-    /// The resync is complete and durable.
+    /// Ends the duty. Call this when the resync is complete and durable.
     pub(super) fn end_quarantine(&mut self) {
         self.report_quarantine();
         if self.quarantine.duty.take().is_some() {

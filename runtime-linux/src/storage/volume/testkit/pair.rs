@@ -32,8 +32,8 @@ pub fn free_address() -> SocketAddr {
     listener.local_addr().expect("its address")
 }
 
-/// One node: its directory, its state, and its data path unless it is crashed.
-pub struct Node {
+/// One node: its directory, its state and its data path. A crashed node has no data path.
+pub struct TestVolume {
     pub dir: PathBuf,
     pub state: TempDir,
     pub settings: VolumeSettings,
@@ -41,7 +41,7 @@ pub struct Node {
     pub _keep: Option<TempDir>,
 }
 
-impl Node {
+impl TestVolume {
     pub fn new(
         dir: PathBuf,
         contract: BarrierAcknowledgement,
@@ -87,7 +87,7 @@ impl Node {
         self.ask_ok(VolumeRequest::Prepare);
     }
 
-    /// The daemon ends without a word; marks stay as they are on disk.
+    /// Simulates a crash of the daemon. The write-intent log stays on disk as it is.
     pub fn crash(&mut self) {
         self.running = None;
     }
@@ -99,7 +99,7 @@ impl Node {
             tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         runtime
             .block_on(async { tokio::time::timeout(WAIT_LIMIT, handle.request(request)).await })
-            .expect("orders end")
+            .expect("every request finishes")
     }
 
     #[track_caller]
@@ -108,14 +108,14 @@ impl Node {
         assert_eq!(self.ask(request), Outcome::Done, "{text}");
     }
 
-    /// Waits for news of one kind; others are dropped.
+    /// Waits for an event that `wanted` accepts, and discards the events before it.
     #[track_caller]
     pub fn wait<T>(&mut self, mut wanted: impl FnMut(&VolumeEvent) -> Option<T>) -> T {
-        let (_, event) = self.running.as_mut().expect("the node runs");
+        let (_, events) = self.running.as_mut().expect("the node runs");
         let end = Instant::now() + WAIT_LIMIT;
         let mut seen = Vec::new();
         while Instant::now() < end {
-            match event.try_recv() {
+            match events.try_recv() {
                 Ok(one) => match wanted(&one) {
                     Some(found) => return found,
                     None => seen.push(one),
@@ -123,7 +123,7 @@ impl Node {
                 Err(_) => std::thread::sleep(Duration::from_millis(1)),
             }
         }
-        panic!("what was waited for did not come; {seen:?} did");
+        panic!("the expected event did not arrive; received {seen:?}");
     }
 
     #[track_caller]
@@ -148,8 +148,8 @@ impl Node {
 }
 
 pub struct Pair {
-    pub source: Node,
-    pub target: Node,
+    pub source: TestVolume,
+    pub target: TestVolume,
     pub generation: u32,
 }
 
@@ -158,14 +158,14 @@ impl Pair {
         let listen = free_address();
         let node = || {
             let dir = tempdir().expect("tempdir");
-            let mut node = Node::new(dir.path().to_owned(), contract, write, listen);
+            let mut node = TestVolume::new(dir.path().to_owned(), contract, write, listen);
             node._keep = Some(dir);
             node
         };
         Self { source: node(), target: node(), generation: 1 }
     }
 
-    /// Both run, in sync.
+    /// Returns a pair that is running and in sync.
     pub fn running(contract: BarrierAcknowledgement, write: WriteMode) -> Self {
         let mut pair = Self::new(contract, write);
         pair.source.boot();
@@ -208,7 +208,7 @@ impl Pair {
         self.source.ask_ok(VolumeRequest::Standalone { generation });
     }
 
-    /// Waits until the copies are equal; says how many bytes were copied for that.
+    /// Waits until the copies are in sync. Returns the number of bytes that the resync copied.
     #[track_caller]
     pub fn in_sync(&mut self) -> u64 {
         let copied = self.source.wait_caught_up();
@@ -216,12 +216,12 @@ impl Pair {
         copied
     }
 
-    /// The former target is to be the source.
+    /// Exchanges the two nodes, so that the former target is the source.
     pub fn swap_roles(&mut self) {
         std::mem::swap(&mut self.source, &mut self.target);
     }
 
-    /// Ends both cleanly and compares the directories.
+    /// Stops both nodes and compares their directories.
     #[track_caller]
     pub fn assert_equal_at_the_end(mut self) {
         self.source.ask_ok(VolumeRequest::Close { clean: true });
@@ -234,7 +234,8 @@ pub fn pattern(len: usize, seed: u8) -> Vec<u8> {
     (0..len).map(|n| (n / 4096) as u8 ^ (n as u8).wrapping_mul(31) ^ seed).collect()
 }
 
-/// What an application returns at its end; one that waits for a mount may hang.
+/// Waits for an application thread and returns its result. The wait is limited, because a thread
+/// that is blocked on a mount may hang.
 #[track_caller]
 pub fn ended<T>(application: JoinHandle<T>) -> T {
     until("the end of an application", || application.is_finished());

@@ -8,7 +8,7 @@ use std::{
 
 use proptest::prelude::*;
 
-/// A recipe of a small tree.
+/// A description of a small tree.
 #[derive(Debug, Clone)]
 pub(crate) struct Recipe(Vec<(Vec<u8>, Part)>);
 
@@ -36,14 +36,14 @@ fn part() -> impl Strategy<Value = Part> {
     ]
 }
 
-/// Recipes whose paths collide often.
+/// Generates recipes whose paths often collide.
 pub(crate) fn random_tree() -> impl Strategy<Value = Recipe> {
     let path = prop::collection::vec(b'a'..b'd', 1..4);
     prop::collection::vec((path, part()), 0..14).prop_map(Recipe)
 }
 
 impl Recipe {
-    /// Makes the tree in an empty directory; parts that are impossible are left out.
+    /// Creates the tree in an empty directory, skipping parts that cannot be created.
     pub(crate) fn make(&self, root: &Path) {
         let place = |path: &[u8]| {
             path.iter().fold(root.to_owned(), |at, byte| at.join(char::from(*byte).to_string()))

@@ -1,4 +1,4 @@
-//! Changes have their effect once, and the same effect when they are performed again.
+//! Tests that replicated changes are applied correctly and are idempotent.
 
 use std::{
     fs, io,
@@ -41,7 +41,7 @@ impl Fixture {
         self.dir.path().join(name)
     }
 
-    /// Performs the change twice: the second time must change nothing.
+    /// Applies the change twice. The second time must change nothing.
     #[track_caller]
     fn twice(&mut self, change: &ReplicatedChange, payload: &[u8]) {
         self.applier.apply(change, payload).expect("performed");
@@ -70,7 +70,7 @@ fn a_file_is_created_written_and_truncated() {
 }
 
 #[test]
-fn a_create_over_a_directory_of_a_later_moment_replaces_it() {
+fn a_replayed_create_replaces_a_directory_that_was_made_later() {
     let mut it = Fixture::new();
     fs::create_dir_all(it.path("f/deep")).expect("mkdir");
     fs::write(it.path("f/deep/x"), b"x").expect("write");
@@ -109,7 +109,7 @@ fn a_renamed_directory_is_not_reached_under_its_old_name() {
 }
 
 #[test]
-fn a_name_is_taken_over_by_a_link() {
+fn a_link_replaces_an_existing_name() {
     let mut it = Fixture::new();
     fs::write(it.path("a"), b"a").expect("write");
     fs::write(it.path("b"), b"b").expect("write");
@@ -217,7 +217,7 @@ fn a_change_never_leaves_the_directory_through_a_symbolic_link() {
 }
 
 #[test]
-fn what_is_not_replicated_is_neither_made_nor_removed() {
+fn excluded_entries_are_neither_created_nor_removed() {
     let mut it = Fixture::new();
     fs::create_dir_all(it.path("lost+found/keep")).expect("mkdir");
     it.twice(&ReplicatedChange::RemoveDirectory { location: at("lost+found") }, b"");
@@ -284,7 +284,7 @@ fn any_number_of_files_without_a_name_is_written_and_may_be_named_later() {
 }
 
 #[test]
-fn a_copy_of_bytes_that_are_not_here_shows_that_the_copies_differ() {
+fn copying_a_range_beyond_the_end_of_a_file_fails() {
     let mut it = Fixture::new();
     for (name, id) in [("from", FileId(1)), ("to", FileId(2))] {
         it.twice(&ReplicatedChange::Create { location: at(name), id, access: access(0o600) }, b"");
@@ -303,7 +303,7 @@ fn a_copy_of_bytes_that_are_not_here_shows_that_the_copies_differ() {
 }
 
 #[test]
-fn a_file_that_cannot_be_removed_is_not_called_a_directory() {
+fn a_failed_unlink_of_an_immutable_file_reports_eperm() {
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
     need::root();
     let mut it = Fixture::new();

@@ -1,4 +1,5 @@
-//! What the guide calls a barrier waits for the other node, and nothing else does.
+//! Tests which calls wait for the other node. The barriers listed in the manual, such as `fsync`,
+//! must wait. Other calls must not.
 
 use std::{
     fs::{File, OpenOptions},
@@ -30,8 +31,8 @@ fn map_and_sync(path: &Path) {
     let file = write(path, 0);
     file.set_len(LEN as u64).expect("set_len");
     let (rights, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED);
-    // SAFETY: the mapping is new, as long as the file, written within its bounds by this thread
-    // alone, and taken away at the end.
+    // SAFETY: the mapping is new and as long as the file. Only this thread writes to it, within its
+    // bounds, and it is unmapped at the end of the block.
     unsafe {
         let start = rustix::mm::mmap(std::ptr::null_mut(), LEN, rights, flags, &file, 0);
         let start = start.expect("mmap");
@@ -80,10 +81,10 @@ fn what_the_guide_calls_a_barrier_waits_for_the_other_node() {
             acts.iter().map(begin).collect()
         };
         pair.target.running = None;
-        // With `Through` each write waits for receipt.
+        // With `Through`, every write waits until the target has received it.
         let others = if mode == WriteMode::Back { under_way(&OTHERS) } else { Vec::new() };
         for (_, thread) in others {
-            thread.join().expect("it waits for nobody");
+            thread.join().expect("it does not wait for the other node");
         }
         let barriers = under_way(&BARRIERS);
         thread::sleep(Duration::from_millis(300));
@@ -94,7 +95,7 @@ fn what_the_guide_calls_a_barrier_waits_for_the_other_node() {
         pair.source.wait_lost();
         pair.standalone();
         for (name, thread) in barriers {
-            assert!(thread.join().is_ok(), "{name} goes on alone");
+            assert!(thread.join().is_ok(), "{name} completes once the source is standalone");
         }
     }
 }

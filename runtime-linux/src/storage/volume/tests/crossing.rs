@@ -1,5 +1,5 @@
-//! Entries that are moved between what is replicated and what is not: for the other node they
-//! come and go, and the connection stays.
+//! Tests renames between replicated and excluded names. On the other node, the renamed entry must
+//! appear or disappear, and the connection must stay up.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -19,8 +19,8 @@ use super::{Pair, pattern, write_synced};
 /// Fails if the source lost its target.
 #[track_caller]
 fn assert_never_lost(pair: &mut Pair) {
-    let (_, event) = pair.source.running.as_mut().expect("it runs");
-    while let Ok(one) = event.try_recv() {
+    let (_, events) = pair.source.running.as_mut().expect("it runs");
+    while let Ok(one) = events.try_recv() {
         assert!(!matches!(one, VolumeEvent::PeerLost { .. }), "{one:?}");
     }
 }
@@ -54,7 +54,7 @@ fn a_file_saved_under_an_excluded_name_and_renamed_arrives_with_its_content() {
 }
 
 #[test]
-fn a_file_renamed_to_an_excluded_name_goes_and_open_files_are_followed() {
+fn a_file_renamed_to_an_excluded_name_disappears_and_open_files_are_followed() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Durable, WriteMode::Through);
     let source = |name: &str| pair.source.dir.join(name);
@@ -81,7 +81,7 @@ fn a_file_renamed_to_an_excluded_name_goes_and_open_files_are_followed() {
     pair.assert_equal_at_the_end();
 }
 
-/// Every entry below a directory, but for Havre's own.
+/// Returns every entry below a directory, except Havre's own `.havre` folder.
 fn entries(root: &Path) -> Vec<String> {
     let mut found = Vec::new();
     let mut due = vec![root.to_owned()];
@@ -103,7 +103,7 @@ fn entries(root: &Path) -> Vec<String> {
 }
 
 #[test]
-fn where_only_matches_are_replicated_directories_lead_to_them() {
+fn with_include_patterns_only_matching_files_and_directories_are_replicated() {
     need::root();
     let mut pair = Pair::new(BarrierAcknowledgement::Durable, WriteMode::Through);
     for node in [&mut pair.source, &mut pair.target] {
@@ -133,7 +133,7 @@ fn where_only_matches_are_replicated_directories_lead_to_them() {
     let expected = ["new", "new/b.mdf", "older", "older/deep", "older/deep/a.mdf", "own.log"];
     assert_eq!(entries(&pair.target.dir), expected);
     assert_never_lost(&mut pair);
-    // What is compared later follows the same rule.
+    // A later resync follows the same exclusion rule.
     pair.target.crash();
     pair.source.wait_lost();
     pair.standalone();
@@ -148,7 +148,7 @@ fn where_only_matches_are_replicated_directories_lead_to_them() {
 }
 
 #[test]
-fn a_file_arrives_from_the_directory_that_has_the_name_now() {
+fn a_file_is_read_from_the_current_directory_of_that_name() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Durable, WriteMode::Back);
     let source = |name: &str| pair.source.dir.join(name);
@@ -165,7 +165,7 @@ fn a_file_arrives_from_the_directory_that_has_the_name_now() {
 }
 
 #[test]
-fn a_file_with_another_name_that_is_not_replicated_is_replicated() {
+fn a_file_with_an_excluded_hard_link_is_replicated() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Durable, WriteMode::Through);
     let root = pair.source.dir.clone();

@@ -1,4 +1,4 @@
-//! The mounts outlive the daemon.
+//! Tests that the descriptor store keeps the mounts alive when the daemon dies.
 
 use std::{
     fs::{self, File},
@@ -23,7 +23,7 @@ fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
     let own = socket.clone();
     let descriptor_store = std::thread::spawn(move || crate::storage::descriptor_store::run(&own));
     let mut client = None;
-    until("the holder", || {
+    until("the descriptor store", || {
         client = crate::storage::descriptor_store::DescriptorStoreClient::connect(&socket).ok();
         client.is_some()
     });
@@ -69,6 +69,6 @@ fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
     let expected: Vec<u8> = (0..count).flat_map(u32::to_le_bytes).collect();
     assert!(log == expected, "every write once, in order");
     pair.assert_equal_at_the_end();
-    client.stop().expect("the holder ends");
+    client.stop().expect("the descriptor store exits");
     descriptor_store.join().expect("no panic").expect("no error");
 }

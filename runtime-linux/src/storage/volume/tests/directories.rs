@@ -1,4 +1,5 @@
-//! Walks stay inside the replicated directory, exclusions cover what the configuration names.
+//! Tests that path resolution stays inside the replicated directory, and that exclusions match the
+//! configuration.
 
 use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
@@ -50,7 +51,7 @@ fn configured_expressions_are_matched_against_every_name_of_a_path() {
 }
 
 #[test]
-fn an_exclamation_mark_leaves_only_files_that_match_and_the_way_to_them() {
+fn an_exclamation_mark_includes_only_matching_files_and_their_directories() {
     let excluded = ExcludedEntries::new(&config(&["d/old"], &[r"!\.mdf$", r"!\.ldf$", "^tmp"]));
     let excluded = excluded.expect("valid");
     for path in [&b"x.mdf"[..], b"d/e/x.ldf", b"x.txt/y.mdf"] {
@@ -82,7 +83,7 @@ fn a_symbolic_link_is_never_followed() {
 }
 
 #[test]
-fn a_path_longer_than_one_call_can_say_is_walked_in_parts() {
+fn a_path_longer_than_path_max_is_resolved_in_parts() {
     let dir = tempdir().expect("tempdir");
     let mut places = ReplicatedDirectories::new([(
         root_handle(dir.path()).expect("open"),
@@ -101,7 +102,7 @@ fn a_path_longer_than_one_call_can_say_is_walked_in_parts() {
 }
 
 #[test]
-fn a_tree_goes_however_deep_it_is_but_for_what_is_not_replicated() {
+fn a_tree_of_any_depth_is_removed_except_for_excluded_entries() {
     let dir = tempdir().expect("tempdir");
     let config = ReplicatedConfig {
         dir: dir.path().to_owned(),

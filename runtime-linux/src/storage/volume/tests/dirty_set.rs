@@ -1,4 +1,4 @@
-//! Marks come back after a restart until they are cleared.
+//! Tests that dirty regions survive a restart until they are cleared.
 
 use havre_core::replication::{
     intent::DirtyRegionId,
@@ -14,7 +14,7 @@ fn region(file: &str, index: u32) -> DirtyItem {
 }
 
 #[test]
-fn marks_and_hints_come_back_until_they_are_cleared() {
+fn dirty_regions_and_hints_survive_a_restart_until_they_are_cleared() {
     let dir = tempdir().expect("tempdir");
     let mut table = open_dirty_set(dir.path(), "marks").expect("open");
     let one = table.id(region("a", 0));
@@ -34,7 +34,7 @@ fn marks_and_hints_come_back_until_they_are_cleared() {
 }
 
 #[test]
-fn hints_are_void_when_any_mark_is_cleared() {
+fn hints_are_discarded_when_any_dirty_region_is_cleared() {
     let dir = tempdir().expect("tempdir");
     let mut table = open_dirty_set(dir.path(), "marks").expect("open");
     let (one, two) = (table.id(region("a", 0)), table.id(region("a", 1)));
@@ -53,7 +53,7 @@ fn hints_are_void_when_any_mark_is_cleared() {
 }
 
 #[test]
-fn too_many_marks_become_one_for_everything_until_they_are_cleared() {
+fn too_many_dirty_regions_are_logged_as_everything_until_they_are_cleared() {
     let dir = tempdir().expect("tempdir");
     let mut table = open_dirty_set(dir.path(), "marks").expect("open");
     table.set_scope([1; 16]).expect("durable");
@@ -70,24 +70,20 @@ fn too_many_marks_become_one_for_everything_until_they_are_cleared() {
     };
     assert!(reopen().contains(&DirtyRegionId::EVERYTHING));
     let dirty_regions = table.dirty_regions();
-    assert_eq!(dirty_regions.len(), 40_000, "single marks can still be cleared");
+    assert_eq!(dirty_regions.len(), 40_000, "individual dirty regions can still be cleared");
     table.clear(&dirty_regions);
     assert_eq!(reopen(), []);
 }
 
 #[test]
-fn everything_is_marked_when_something_else_is_replicated() {
+fn everything_is_dirty_when_the_replication_scope_changes() {
     let dir = tempdir().expect("tempdir");
     let open = || open_dirty_set(dir.path(), "marks").expect("open");
     let mut table = open();
     let dirty_region = table.id(region("a", 0));
     table.persist(&[dirty_region]).expect("durable");
     table.set_scope([1; 16]).expect("durable");
-    assert_eq!(
-        table.dirty_regions(),
-        [dirty_region],
-        "a log that does not know its directories is believed"
-    );
+    assert_eq!(table.dirty_regions(), [dirty_region], "a log without a recorded scope is trusted");
     let mut table = open();
     table.set_scope([1; 16]).expect("durable");
     assert_eq!(table.dirty_regions().len(), 1);
@@ -98,7 +94,7 @@ fn everything_is_marked_when_something_else_is_replicated() {
 }
 
 #[test]
-fn what_was_known_at_the_end_comes_back_until_it_is_forgotten_or_something_else_is_replicated() {
+fn the_shutdown_timestamp_survives_until_it_is_removed_or_the_scope_changes() {
     let dir = tempdir().expect("tempdir");
     let open = || open_dirty_set(dir.path(), "marks").expect("open");
     let known = vec![7; 28];

@@ -1,5 +1,5 @@
-//! A planned end takes everything that was written, synced or not, from files that are still open,
-//! and whoever writes on is told. `syncfs` takes the same.
+//! Tests that a planned stop saves everything that was written, even unsynced data in open files.
+//! Writes after the stop must fail. `syncfs` must save the same data as a stop.
 
 use std::{
     fs::{self, File},
@@ -20,10 +20,10 @@ use super::{Pair, ended, pattern};
 use crate::storage::volume::testkit::{Tree, assert_equal, until};
 
 const PAGE: usize = 4096;
-/// More than the kernel sends at once.
+/// More pages than the kernel writes back in one batch.
 const PAGES: usize = 400;
 
-/// Writes every other page, so that each is a request.
+/// Writes every second page, so that each page needs a separate FUSE request.
 fn write_pages(path: &Path) -> File {
     let file = File::options().create_new(true).read(true).write(true).open(path).expect("create");
     for page in 0..PAGES {
@@ -33,8 +33,8 @@ fn write_pages(path: &Path) -> File {
     file
 }
 
-/// Pages of a file that are mapped into memory. They change without a request, and the kernel hands
-/// them over at the latest when they are taken out of memory.
+/// A file whose pages are mapped into memory and modified. Modifying the pages causes no FUSE
+/// request. The kernel may delay writing them back until they are unmapped.
 struct Mapped {
     start: *mut u8,
     _file: File,
@@ -53,7 +53,7 @@ impl Mapped {
             unsafe { rustix::mm::mmap(std::ptr::null_mut(), Self::LEN, rights, flags, &file, 0) };
         let start = start.expect("mmap").cast::<u8>();
         for page in 0..PAGES {
-            // SAFETY: this is within the mapping, which nobody else uses.
+            // SAFETY: the address is within the mapping, which no other code uses.
             unsafe { start.add(page * PAGE).write(page as u8 | 1) };
         }
         Self { start, _file: file }
@@ -62,7 +62,7 @@ impl Mapped {
 
 impl Drop for Mapped {
     fn drop(&mut self) {
-        // SAFETY: nobody uses it any more.
+        // SAFETY: the mapping is no longer used.
         let _ = unsafe { rustix::mm::munmap(self.start.cast(), Self::LEN) };
     }
 }
@@ -73,7 +73,7 @@ fn a_stop_takes_what_was_written_to_files_that_are_still_open() {
     for mode in [WriteMode::Back, WriteMode::Through] {
         let mut pair = Pair::running(BarrierAcknowledgement::Received, mode);
         let written = write_pages(&pair.source.path("written"));
-        // Taken out of memory after the end: that would wait for this process while it serves.
+        // Unmap only after the stop, because unmapping would wait for this process's own mount.
         let mapped = Mapped::new(&pair.source.path("mapped"));
         pair.source.ask_ok(VolumeRequest::Close { clean: true });
         pair.target.ask_ok(VolumeRequest::Close { clean: false });
@@ -86,19 +86,20 @@ fn a_stop_takes_what_was_written_to_files_that_are_still_open() {
         let is_there = |page: &usize| map.get(page * PAGE) == Some(&(*page as u8 | 1));
         assert_eq!((0..PAGES).filter(is_there).count(), PAGES, "mapped pages, {mode:?}");
         assert_equal(&Tree::read(&pair.source.dir), &Tree::read(&pair.target.dir));
-        written.write_at(b"late", 0).expect_err("nobody takes it");
+        written.write_at(b"late", 0).expect_err("a write after the stop fails");
         drop(mapped);
     }
 }
 
 #[test]
-fn syncfs_takes_what_was_written_to_files_that_are_still_open() {
+fn syncfs_saves_what_was_written_to_files_that_are_still_open() {
     need::root();
     need::that(syncfs_is_barrier(), "Linux 6.18 or newer, with loop devices");
     for mode in [WriteMode::Back, WriteMode::Through] {
         let pair = Pair::running(BarrierAcknowledgement::Durable, mode);
         let mut written = write_pages(&pair.source.path("written"));
-        // More than the kernel sends by itself before its request.
+        // The kernel writes back some data automatically before it sends the `syncfs` request.
+        // Write more than that amount.
         written.write_all(&pattern(48 << 20, 3)).expect("write");
         let mapped = Mapped::new(&pair.source.path("mapped"));
         let times =
@@ -142,7 +143,7 @@ fn what_a_process_writes_during_a_stop_is_kept_or_refused() {
 }
 
 #[test]
-fn a_source_whose_target_left_keeps_more_at_its_end_than_may_wait_for_that() {
+fn a_source_that_lost_its_target_saves_writes_beyond_its_send_window_on_stop() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     pair.target.crash();
@@ -150,12 +151,12 @@ fn a_source_whose_target_left_keeps_more_at_its_end_than_may_wait_for_that() {
     let path = pair.source.path("big");
     let content = pattern(32 << 20, 5);
     let written = content.clone();
-    // The kernel may stop the writer until the mount has taken something.
+    // The kernel may throttle the writer until the mount has accepted some data.
     let writer = std::thread::spawn(move || fs::write(path, written));
     std::thread::sleep(std::time::Duration::from_millis(300));
     pair.source.ask(VolumeRequest::Close { clean: true });
     let result = ended(writer);
-    assert_eq!(crate::fuse::mounted_at(&pair.source.dir).expect("the list"), None);
+    assert_eq!(crate::fuse::mounted_at(&pair.source.dir).expect("the mount table"), None);
     let kept = fs::read(pair.source.path("big")).expect("there");
     assert!(result.is_err() || kept == content, "{} bytes are kept", kept.len());
 }

@@ -1,4 +1,4 @@
-//! Disks that are full, and disks that lose what was written.
+//! Tests with full disks, failed syncs, and other processes that interfere with the mounts.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -15,10 +15,10 @@ use havre_replication::files::intent_log::AppendError;
 use rustix::{fs::FallocateFlags, io::Errno};
 use tempfile::{TempDir, tempdir};
 
-use super::{Node, Pair, SyncTrust, ended, pattern, start, write_synced};
+use super::{Pair, SyncTrust, TestVolume, ended, pattern, start, write_synced};
 use crate::storage::volume::intent_log::open_log;
 
-/// A small file system of its own, so that it can be full.
+/// A small separate file system that a test can fill.
 struct SmallDisk {
     mount: PathBuf,
     _image: TempDir,
@@ -49,7 +49,7 @@ impl SmallDisk {
         Self { mount, _image: image }
     }
 
-    /// Has every write to it wait, or go on.
+    /// Freezes or thaws the file system. Writes block while it is frozen.
     fn freeze(&self, frozen: bool) {
         let command = if frozen { "--freeze" } else { "--unfreeze" };
         let status = std::process::Command::new("fsfreeze").arg(command).arg(&self.mount).status();
@@ -64,11 +64,11 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-fn a_full_disk_of_the_target_costs_the_replica_and_not_the_application() {
+fn a_full_disk_on_the_target_stops_replication_but_not_the_application() {
     need::root();
     let disk = SmallDisk::new(24 << 20);
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
-    pair.target = Node::new(
+    pair.target = TestVolume::new(
         disk.mount.clone(),
         BarrierAcknowledgement::Received,
         WriteMode::Back,
@@ -104,15 +104,15 @@ fn a_full_disk_of_the_target_costs_the_replica_and_not_the_application() {
     drop(disk);
 }
 
-/// Bytes that are marked and equal on both nodes when a sync fails.
-const MARKED: u64 = 4 << 20;
+/// When the sync fails, this many bytes are marked as dirty although they are equal on both nodes.
+const DIRTY_BYTES: u64 = 4 << 20;
 
 #[test]
 fn what_a_target_could_not_sync_is_written_again_although_it_reads_as_equal() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Durable, WriteMode::Back);
     fs::create_dir(pair.source.path("d")).expect("mkdir");
-    write_synced(&pair.source.path("d/big"), &pattern(MARKED as usize, 1));
+    write_synced(&pair.source.path("d/big"), &pattern(DIRTY_BYTES as usize, 1));
     pair.target.settings.trust.fail_next(1);
     let path = pair.source.path("d/small");
     let writer = std::thread::spawn(move || write_synced(&path, b"small"));
@@ -120,7 +120,7 @@ fn what_a_target_could_not_sync_is_written_again_although_it_reads_as_equal() {
     pair.standalone();
     ended(writer);
     pair.target.wait(|event| matches!(event, VolumeEvent::Failed { .. }).then_some(()));
-    // The next daemon of this machine knows it too.
+    // The failure is still known after the daemon restarts.
     pair.target.crash();
     let note = pair.target.state.path().join("unsynced");
     pair.target.settings.trust = SyncTrust::noted_in(note.clone());
@@ -128,7 +128,7 @@ fn what_a_target_could_not_sync_is_written_again_although_it_reads_as_equal() {
     pair.admit(false);
     pair.follow();
     let copied = pair.in_sync();
-    assert!(copied >= MARKED, "{copied} bytes were written again");
+    assert!(copied >= DIRTY_BYTES, "{copied} bytes were written again");
     assert!(pair.target.settings.trust.holds() && !note.exists(), "all is on the disk now");
     pair.assert_equal_at_the_end();
 }
@@ -138,16 +138,16 @@ fn a_source_whose_sync_failed_stops_and_is_written_again_by_the_other_node() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Durable, WriteMode::Back);
     fs::create_dir(pair.source.path("d")).expect("mkdir");
-    write_synced(&pair.source.path("d/big"), &pattern(MARKED as usize, 2));
+    write_synced(&pair.source.path("d/big"), &pattern(DIRTY_BYTES as usize, 2));
     let mut file = File::create(pair.source.path("d/small")).expect("create");
     file.write_all(b"small").expect("write");
     pair.source.settings.trust.fail_next(1);
     assert!(file.sync_all().is_err(), "the application learns that its data are not safe");
-    assert!(file.sync_all().is_err(), "a later sync does not say otherwise");
+    assert!(file.sync_all().is_err(), "a later sync fails too");
     drop(file);
     pair.source.wait(|event| matches!(event, VolumeEvent::Failed { .. }).then_some(()));
     assert!(!pair.source.settings.trust.holds());
-    // The other node takes over, and this one follows.
+    // The other node takes over, and this node becomes the target.
     pair.source.ask_ok(VolumeRequest::Close { clean: false });
     pair.swap_roles();
     pair.generation += 1;
@@ -155,13 +155,13 @@ fn a_source_whose_sync_failed_stops_and_is_written_again_by_the_other_node() {
     pair.admit(false);
     pair.follow();
     let copied = pair.in_sync();
-    assert!(copied >= MARKED, "{copied} bytes were written again");
+    assert!(copied >= DIRTY_BYTES, "{copied} bytes were written again");
     assert!(pair.target.settings.trust.holds());
     pair.assert_equal_at_the_end();
 }
 
 #[test]
-fn a_source_that_cannot_trust_its_cache_keeps_every_mark() {
+fn a_source_that_cannot_trust_its_cache_keeps_every_dirty_region() {
     need::root();
     for trusts in [true, false] {
         let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
@@ -192,7 +192,8 @@ fn an_application_gets_enospc_and_the_replica_stays_equal() {
     for write in [WriteMode::Back, WriteMode::Through] {
         let mut pair = Pair::new(BarrierAcknowledgement::Durable, write);
         let listen = pair.source.settings.listen;
-        pair.source = Node::new(disk.mount.clone(), BarrierAcknowledgement::Durable, write, listen);
+        pair.source =
+            TestVolume::new(disk.mount.clone(), BarrierAcknowledgement::Durable, write, listen);
         pair.source.boot();
         pair.serve();
         pair.admit(true);
@@ -208,22 +209,22 @@ fn an_application_gets_enospc_and_the_replica_stays_equal() {
             .expect("the disk has no room for 64 MiB");
         assert_eq!(error.kind(), std::io::ErrorKind::StorageFull, "{write:?}: {error}");
         drop(file);
-        // A write that fails moves the modification time nevertheless.
+        // Even a failed write updates the modification time.
         for _ in 0..2 {
             let result = refused.write_all(&pattern(1 << 20, 7)).and_then(|()| refused.sync_all());
             assert!(result.is_err(), "{write:?}: the disk is full");
         }
-        // The kernel's cache must not go on showing what no copy has.
+        // The page cache must not keep showing data that neither node has stored.
         let is_gone = |_| {
             std::thread::sleep(std::time::Duration::from_millis(20));
             let shown = fs::read(pair.source.path("refused")).expect("read");
             shown.iter().skip(1 << 20).all(|byte| *byte == 0)
         };
         assert!((0..500).any(is_gone), "{write:?}: refused bytes are still read");
-        // ext4 reserves what it has and makes the file longer before it fails.
+        // ext4 allocates the remaining space and extends the file before it fails.
         let reserved = rustix::fs::fallocate(&refused, FallocateFlags::empty(), 0, 64 << 20);
         assert_eq!(reserved, Err(Errno::NOSPC), "{write:?}");
-        fs::remove_file(&path).expect("room is made");
+        fs::remove_file(&path).expect("space is freed");
         write_synced(&pair.source.path("after"), &pattern(1 << 20, 9));
         fs::remove_file(pair.source.path("after")).expect("unlink");
         write_synced(&pair.source.path("small"), b"the application goes on");
@@ -233,7 +234,7 @@ fn an_application_gets_enospc_and_the_replica_stays_equal() {
 }
 
 #[test]
-fn a_sync_tells_of_a_write_for_which_there_was_only_room_in_part() {
+fn a_sync_reports_a_write_that_fitted_only_partly() {
     need::root();
     let disk = SmallDisk::new(16 << 20);
     let housekeeping = disk.mount.join(".havre");
@@ -242,8 +243,12 @@ fn a_sync_tells_of_a_write_for_which_there_was_only_room_in_part() {
     while ballast.write_all(&[1; 4096]).is_ok() {}
     let mut pair = Pair::new(BarrierAcknowledgement::Durable, WriteMode::Back);
     let listen = pair.source.settings.listen;
-    pair.source =
-        Node::new(disk.mount.clone(), BarrierAcknowledgement::Durable, WriteMode::Back, listen);
+    pair.source = TestVolume::new(
+        disk.mount.clone(),
+        BarrierAcknowledgement::Durable,
+        WriteMode::Back,
+        listen,
+    );
     pair.source.boot();
     pair.serve();
     pair.admit(true);
@@ -253,8 +258,8 @@ fn a_sync_tells_of_a_write_for_which_there_was_only_room_in_part() {
     file.sync_all().expect("fsync");
     let len = ballast.metadata().expect("stat").len();
     ballast.set_len(len - (100 << 10)).expect("truncate");
-    ballast.sync_all().expect("the room is free from now on");
-    file.write_all(&pattern(200 << 10, 4)).expect("the cache takes it");
+    ballast.sync_all().expect("the space is free from now on");
+    file.write_all(&pattern(200 << 10, 4)).expect("the cache accepts it");
     let error = file.sync_all().expect_err("there is no room for half of it");
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull, "{error}");
     File::open(&disk.mount).expect("open").sync_all().expect("the target has what came before");
@@ -271,30 +276,35 @@ fn a_target_that_writes_later_gets_the_modification_times_of_the_source() {
     let disk = SmallDisk::new(16 << 20);
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     let listen = pair.source.settings.listen;
-    pair.target =
-        Node::new(disk.mount.clone(), BarrierAcknowledgement::Received, WriteMode::Back, listen);
+    pair.target = TestVolume::new(
+        disk.mount.clone(),
+        BarrierAcknowledgement::Received,
+        WriteMode::Back,
+        listen,
+    );
     pair.source.boot();
     pair.serve();
     pair.admit(true);
     pair.follow();
     pair.in_sync();
     disk.freeze(true);
-    // Written within the clock tick of their creation: the kernel has no new time to tell.
+    // Write each file in the same clock tick as its creation, so that the kernel reports no new
+    // modification time.
     let written = (0..20).try_for_each(|n| fs::write(pair.source.path(&format!("f{n}")), b"new"));
     std::thread::sleep(std::time::Duration::from_millis(50));
     disk.freeze(false);
-    written.expect("nobody waits for the target");
+    written.expect("writes do not wait for the target");
     pair.assert_equal_at_the_end();
     drop(disk);
 }
 
 #[test]
-fn a_mount_that_is_taken_away_while_files_are_open_is_noticed() {
+fn a_lazy_unmount_with_open_files_is_detected() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     let file = File::create(pair.source.path("f")).expect("create");
     let other = tempdir().expect("tempdir");
-    // Other mounts come and go.
+    // Mounting and unmounting elsewhere must have no effect.
     rustix::mount::mount_bind(other.path(), other.path()).expect("mount");
     crate::fuse::unmount(other.path()).expect("unmount");
     file.sync_all().expect("it is served");
@@ -318,7 +328,7 @@ fn a_directory_that_is_reached_by_a_symbolic_link_is_served_and_freed() {
         std::os::unix::fs::symlink(format!("real-{name}"), &link).expect("symlink");
         fs::create_dir(fs::read_link(&link).map(|real| place.path().join(real)).expect("link"))
             .expect("mkdir");
-        *node = Node::new(link, BarrierAcknowledgement::Durable, WriteMode::Back, listen);
+        *node = TestVolume::new(link, BarrierAcknowledgement::Durable, WriteMode::Back, listen);
     }
     pair.source.boot();
     pair.serve();
@@ -332,7 +342,7 @@ fn a_directory_that_is_reached_by_a_symbolic_link_is_served_and_freed() {
     pair.source.ask_ok(VolumeRequest::Close { clean: true });
     pair.target.ask_ok(VolumeRequest::Close { clean: false });
     for node in [&pair.source, &pair.target] {
-        assert_eq!(crate::fuse::mounted_at(&node.dir).expect("the list"), None);
+        assert_eq!(crate::fuse::mounted_at(&node.dir).expect("the mount table"), None);
         fs::write(node.path("x"), b"").expect("a plain directory");
     }
 }
@@ -357,17 +367,17 @@ fn a_file_system_inside_a_replicated_directory_is_refused_by_name() {
 fn a_directory_that_another_daemon_of_this_machine_replicates_is_left_alone() {
     need::root();
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
-    // Nobody listens there: the path only tells one daemon from another.
+    // No store listens there. The path only distinguishes the two daemons.
     pair.source.settings.descriptor_store = Some("/nowhere/one".into());
     pair.source.boot();
     pair.serve();
     let (dir, listen) = (pair.source.dir.clone(), pair.source.settings.listen);
-    let mut other = Node::new(dir, BarrierAcknowledgement::Received, WriteMode::Back, listen);
+    let mut other = TestVolume::new(dir, BarrierAcknowledgement::Received, WriteMode::Back, listen);
     other.settings.descriptor_store = Some("/nowhere/two".into());
     other.running = Some(start(other.settings.clone()).expect("a data path"));
     let refused = other.ask(VolumeRequest::Prepare);
     let Outcome::Failed(text) = &refused else { panic!("{refused:?}") };
-    assert!(text.contains("is replicated by another daemon of this machine already"), "{text}");
+    assert!(text.contains("is already replicated by another daemon of this machine"), "{text}");
     write_synced(&pair.source.path("f"), b"unharmed");
     assert_eq!(fs::read(pair.source.path("f")).expect("it is served"), b"unharmed");
     pair.source.ask_ok(VolumeRequest::Close { clean: true });
@@ -375,11 +385,11 @@ fn a_directory_that_another_daemon_of_this_machine_replicates_is_left_alone() {
 }
 
 #[test]
-fn marks_find_room_on_a_full_disk_that_copies_on_write() {
+fn the_write_intent_log_works_on_a_full_copy_on_write_disk() {
     const CAPACITY: u64 = 128 << 10;
     need::root();
     let disk = SmallDisk::formatted(128 << 20, "mkfs.btrfs", &["-q"]);
-    // As an earlier release left it, and as it begins in a compressed directory.
+    // Test a log that an earlier release created, and a new log in a compressed directory.
     let (old, compressed) = (disk.mount.join("old"), disk.mount.join("compressed"));
     for directory in [&old, &compressed] {
         fs::create_dir(directory).expect("mkdir");
@@ -399,12 +409,12 @@ fn marks_find_room_on_a_full_disk_that_copies_on_write() {
     for log in &mut logs {
         for _ in 0..2 {
             let full = loop {
-                if let Err(error) = log.append(&["a mark"]) {
+                if let Err(error) = log.append(&["a record"]) {
                     break error;
                 }
             };
-            assert!(matches!(full, AppendError::Full), "it needs no room: {full}");
-            log.replace(&["a mark"]).expect("it needs no room");
+            assert!(matches!(full, AppendError::Full), "it needs no free space: {full}");
+            log.replace(&["a record"]).expect("it needs no free space");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What is marked when names go, come and are taken again: after a cut the copies become equal.
+//! Tests dirty tracking when names are removed, created and reused. After a disconnection, a resync
+//! must make the copies equal.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -14,11 +15,11 @@ use tempfile::tempdir;
 
 use super::{Pair, pattern, write_synced};
 
-/// Three regions.
+/// The size of three regions.
 const LARGE: usize = 12 << 20;
 
 impl Pair {
-    /// The source goes on without its target.
+    /// Crashes the target, and lets the source continue standalone.
     #[track_caller]
     fn cut(&mut self) {
         self.target.crash();
@@ -26,7 +27,7 @@ impl Pair {
         self.standalone();
     }
 
-    /// The source starts anew, without a mark and without a target.
+    /// Restarts the source with no dirty regions and no target.
     #[track_caller]
     fn restart_clean(&mut self) {
         self.source.ask_ok(VolumeRequest::Close { clean: true });
@@ -60,7 +61,7 @@ fn a_rename_that_the_target_has_carried_out_is_not_repeated() {
 }
 
 #[test]
-fn a_change_made_under_a_name_that_goes_is_found_under_another() {
+fn a_change_made_through_a_deleted_link_is_found_under_another_link() {
     need::root();
     for other_is_known in [true, false] {
         let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Through);
@@ -86,7 +87,7 @@ fn a_change_made_under_a_name_that_goes_is_found_under_another() {
 }
 
 #[test]
-fn what_takes_a_free_name_is_compared_as_a_whole() {
+fn a_file_that_reuses_a_name_is_compared_in_full() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     let root = pair.source.dir.clone();
@@ -120,7 +121,7 @@ fn what_takes_a_free_name_is_compared_as_a_whole() {
 }
 
 #[test]
-fn a_directory_that_is_replicated_from_now_on_is_copied() {
+fn a_newly_added_directory_is_copied() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     write_synced(&pair.source.path("f"), b"in sync");
@@ -145,7 +146,7 @@ fn a_directory_that_is_replicated_from_now_on_is_copied() {
 }
 
 #[test]
-fn an_open_pipe_that_has_lost_its_known_name_does_not_change_under_its_other_one() {
+fn an_open_pipe_cannot_be_changed_after_its_only_known_link_is_removed() {
     need::root();
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     let [known, other] = ["known", "other"].map(|name| pair.source.path(name));

@@ -1,4 +1,5 @@
-//! Files that are changed while the module is stopped are equal after the next start.
+//! Tests changes that are made to files while the module is stopped. After the next start, the
+//! files must be equal on both nodes.
 
 use std::os::unix::fs::MetadataExt as _;
 
@@ -8,7 +9,7 @@ use havre_replication::files::dirty_set::DirtySet;
 use super::*;
 use crate::storage::volume::offline_changes::tests::IMPATIENT;
 
-/// In sync with some files, then stopped.
+/// Returns a stopped pair. Before the stop, both nodes had some files and were in sync.
 fn stopped() -> Pair {
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     let path = |name| pair.source.path(name);
@@ -19,7 +20,7 @@ fn stopped() -> Pair {
         write_synced(&path(name).join("gone"), b"x");
     }
     write_synced(&path("data/large"), &pattern(9 << 20, 1));
-    // Times that are set late, too.
+    // Leave one write unsynced, to also test modification times that are applied late.
     fs::write(path("data/log"), b"not synced").expect("write");
     close(&mut pair);
     pair
@@ -40,12 +41,12 @@ fn start_again(pair: &mut Pair) -> u64 {
     pair.in_sync()
 }
 
-fn table(node: &Node) -> DirtySet {
-    node.settings.open_dirty_set().expect("the marks")
+fn table(node: &TestVolume) -> DirtySet {
+    node.settings.open_dirty_set().expect("the write-intent log")
 }
 
-/// What a technician does, and an upgrade of the application.
-fn change(node: &Node) {
+/// Makes the changes that are typical of manual maintenance and of an application upgrade.
+fn change(node: &TestVolume) {
     fs::write(node.path("conf/lib/f"), b"CONF").expect("write");
     fs::remove_file(node.path("conf/gone")).expect("unlink");
     fs::write(node.path("conf/added"), b"added").expect("write");
@@ -83,7 +84,7 @@ fn what_is_changed_on_a_stopped_primary_reaches_the_secondary() {
 }
 
 #[test]
-fn what_is_changed_on_a_stopped_secondary_is_taken_back() {
+fn changes_on_a_stopped_secondary_are_reverted() {
     need::root();
     let mut pair = stopped();
     change(&pair.target);
@@ -94,7 +95,7 @@ fn what_is_changed_on_a_stopped_secondary_is_taken_back() {
 }
 
 #[test]
-fn a_long_search_keeps_no_application_waiting_and_ends_before_the_copies_count_as_equal() {
+fn a_long_scan_does_not_block_the_application_and_finishes_before_the_nodes_are_in_sync() {
     need::root();
     let mut pair = stopped();
     change(&pair.source);
@@ -117,14 +118,14 @@ fn a_long_search_keeps_no_application_waiting_and_ends_before_the_copies_count_a
 }
 
 #[test]
-fn what_others_write_after_a_crash_reaches_the_other_node_or_is_taken_back() {
+fn offline_changes_after_a_crash_are_replicated_or_reverted() {
     need::root();
     let mut pair = stopped();
     start_again(&mut pair);
     for node in [&mut pair.source, &mut pair.target] {
         let (handle, _) = node.running.take().expect("the node runs");
         handle.die();
-        // What a reboot leaves behind: nothing over the directories.
+        // Simulate a reboot, after which nothing is mounted over the directories.
         crate::fuse::unmount(&node.dir).expect("unmounted");
     }
     fs::write(pair.source.path("conf/lib/f"), b"CONF").expect("write");
@@ -140,7 +141,7 @@ fn what_others_write_after_a_crash_reaches_the_other_node_or_is_taken_back() {
 }
 
 #[test]
-fn a_directory_that_lost_its_data_is_served_by_order_only_and_copied_whole() {
+fn a_directory_that_lost_its_data_is_served_only_if_forced_and_is_resynchronised_in_full() {
     need::root();
     let mut pair = stopped();
     for entry in fs::read_dir(&pair.source.dir).expect("readable") {
@@ -153,7 +154,7 @@ fn a_directory_that_lost_its_data_is_served_by_order_only_and_copied_whole() {
     let generation = generation(9);
     let served = pair.source.ask(VolumeRequest::Serve { generation, held: false });
     assert!(matches!(served, Outcome::Failed(_)), "{served:?}");
-    // The other node serves, and this one is its copy from then on.
+    // The other node becomes the source, and this node is resynchronised from it.
     std::mem::swap(&mut pair.source, &mut pair.target);
     let (source, target) = (pair.source.settings.listen, pair.target.settings.listen);
     assert_eq!(source, target, "one address serves both");

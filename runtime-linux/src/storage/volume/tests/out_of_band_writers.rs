@@ -1,5 +1,6 @@
-//! Others who write past a data path: prevented where that is possible, found and repaired where it
-//! is not. They are children of the test: nobody else on the machine is looked at.
+//! Tests out-of-band writers, which are processes that bypass the data path. Their writes are
+//! prevented where possible. Otherwise the writes are detected and the copies are repaired. The
+//! writers are child processes of the test, and no other process on the machine is scanned.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -11,7 +12,7 @@ use havre_harness::need;
 
 use super::*;
 
-/// A shell that does what it is told.
+/// A shell that runs the commands that the test sends to it.
 struct Shell {
     child: Child,
     commands: ChildStdin,
@@ -28,13 +29,13 @@ impl Shell {
         Self { child, commands, answers }
     }
 
-    /// A shell with mounts of its own, as in a container: what is mounted outside later is not seen
-    /// there.
+    /// Starts a shell in a private mount namespace, as in a container. Later mounts outside the
+    /// namespace are not visible in it.
     fn apart() -> Self {
         Self::start("unshare", &["--mount", "--propagation", "private", "sh"])
     }
 
-    /// Whether the command succeeded.
+    /// Runs the command in a subshell, and returns whether it succeeded.
     #[track_caller]
     fn run(&mut self, command: &str) -> bool {
         writeln!(self.commands, "({command}); echo $?").expect("the shell listens");
@@ -43,7 +44,7 @@ impl Shell {
         answer.trim() == "0"
     }
 
-    /// Runs the command in the shell itself, so that what it opens stays open.
+    /// Runs the command in the shell itself, so that any file opened by the command stays open.
     #[track_caller]
     fn keep(&mut self, command: &str) {
         writeln!(self.commands, "{command}; echo $?").expect("the shell listens");
@@ -60,8 +61,8 @@ impl Drop for Shell {
     }
 }
 
-/// A pair whose data paths look for strangers, as those of daemons do.
-fn watchful() -> Pair {
+/// Returns a pair whose data paths detect out-of-band writers, as they do in a daemon.
+fn detecting_pair() -> Pair {
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     for node in [&mut pair.source, &mut pair.target] {
         node.settings.descriptor_store = Some(node.state.path().join("no-holder"));
@@ -72,20 +73,21 @@ fn watchful() -> Pair {
 fn begin(pair: &mut Pair) {
     pair.source.boot();
     pair.serve();
-    // Whatever was there before is copied, however long ago it was made.
+    // Use a full resync, so that existing files are copied regardless of their age.
     pair.admit(true);
     pair.follow();
     pair.in_sync();
 }
 
 #[test]
-fn a_container_from_before_writes_to_the_mount_and_cannot_write_to_the_cover() {
+fn an_existing_container_writes_through_the_source_mount_and_cannot_write_on_the_target() {
     need::root();
-    let mut pair = watchful();
+    let mut pair = detecting_pair();
     let elsewhere = tempdir().expect("tempdir");
     let mut containers = [Shell::apart(), Shell::apart(), Shell::apart()];
     let [plain, bound, second] = &mut containers;
-    // One sees the directory under its own name, one a part of it under another.
+    // One container sees the directory at its normal path. Another sees a subdirectory at a
+    // different path.
     fs::create_dir(pair.source.path("part")).expect("mkdir");
     let (source, target) = (pair.source.dir.display(), pair.target.dir.display());
     let (source, target) = (source.to_string(), target.to_string());
@@ -103,14 +105,17 @@ fn a_container_from_before_writes_to_the_mount_and_cannot_write_to_the_cover() {
     pair.source.ask_ok(VolumeRequest::Close { clean: true });
     pair.target.ask_ok(VolumeRequest::Close { clean: false });
     assert_equal(&Tree::read(&pair.source.dir), &Tree::read(&pair.target.dir));
-    assert!(bound.run(&format!("echo bare >{part}/bare")), "nothing is left there");
-    assert_eq!(fs::read(pair.source.path("part/bare")).expect("beneath"), b"bare\n");
+    assert!(bound.run(&format!("echo bare >{part}/bare")), "no mount is left there");
+    assert_eq!(
+        fs::read(pair.source.path("part/bare")).expect("in the backing directory"),
+        b"bare\n"
+    );
     assert!(second.run(&format!("echo bare >{target}/bare")));
 }
 
-/// Waits for a sentence that names somebody.
+/// Waits for a warning that contains `name`.
 #[track_caller]
-fn named(node: &mut Node, name: &str) {
+fn named(node: &mut TestVolume, name: &str) {
     node.wait(|event| match event {
         VolumeEvent::Warning(text) => text.contains(name).then_some(()),
         _ => None,
@@ -118,9 +123,9 @@ fn named(node: &mut Node, name: &str) {
 }
 
 #[test]
-fn what_was_open_before_is_found_when_it_is_written_to_and_compared() {
+fn writes_to_files_opened_before_the_start_are_detected_and_resynchronised() {
     need::root();
-    let mut pair = watchful();
+    let mut pair = detecting_pair();
     for node in [&pair.source, &pair.target] {
         write_synced(&node.path("log"), b"same\n");
     }
@@ -148,7 +153,7 @@ fn what_was_open_before_is_found_when_it_is_written_to_and_compared() {
     pair.follow();
     pair.in_sync();
     assert_eq!(fs::read(pair.target.path("log")).expect("there"), b"same\n");
-    // On the source, whatever is written anew from there too.
+    // On the source, out-of-band writes are replicated, including newly created files.
     here.keep("echo right >&5; mkdir new; echo x >new/file");
     let reason = pair.source.wait_lost();
     assert!(reason.contains(&format!("sh (pid {})", here.child.id())), "{reason}");
@@ -158,12 +163,12 @@ fn what_was_open_before_is_found_when_it_is_written_to_and_compared() {
     pair.in_sync();
     assert_eq!(fs::read(pair.target.path("log")).expect("there"), b"same\nright\n");
     assert_eq!(fs::read(pair.target.path("new/file")).expect("there"), b"x\n");
-    // Their ends count as writes, so they come last.
+    // Stop the shells last, because closing their files counts as a write.
     pair.assert_equal_at_the_end();
     drop(shells);
 }
 
-/// Lets the source's copy be compared after another process has changed it.
+/// Resynchronises after an out-of-band write has disconnected the target.
 fn resync_after_loss(pair: &mut Pair) {
     pair.source.wait_lost();
     pair.standalone();
@@ -173,9 +178,9 @@ fn resync_after_loss(pair: &mut Pair) {
 }
 
 #[test]
-fn changes_of_names_and_attributes_past_the_mount_are_replicated_and_seen_by_the_application() {
+fn out_of_band_metadata_changes_are_replicated_and_seen_by_the_application() {
     need::root();
-    let mut pair = watchful();
+    let mut pair = detecting_pair();
     fs::create_dir(pair.source.path("old")).expect("mkdir");
     for name in ["old/open", "mode", "gone", "text"] {
         write_synced(&pair.source.path(name), b"same\n");
@@ -208,9 +213,10 @@ fn changes_of_names_and_attributes_past_the_mount_are_replicated_and_seen_by_the
 #[test]
 fn a_file_that_another_process_can_map_is_watched_before_it_is_mapped() {
     need::root();
-    let mut pair = watchful();
+    let mut pair = detecting_pair();
     write_synced(&pair.source.path("f"), b"old");
-    // This process counts as the daemon, so only the file's time can tell of its change.
+    // The watch treats this process as the daemon, and ignores its writes. Only the file's
+    // modification time can therefore reveal the change.
     let file = File::options().read(true).write(true).open(pair.source.path("f")).expect("open");
     let mut shell = Shell::start("sh", &[]);
     shell.keep(&format!("exec 5<>{}", pair.source.path("f").display()));
@@ -267,7 +273,8 @@ fn a_hard_link_between_two_replicated_directories_is_named_and_never_in_sync() {
     drop(pair);
 }
 
-/// Gives the source a directory with the file `f`, which is the only entry of its parent.
+/// Creates the source's replicated directory as the only entry of `parent`, and puts the file `f`
+/// into it.
 fn with_parent(pair: &mut Pair, parent: &Path) {
     pair.source.dir = parent.join("data");
     fs::create_dir_all(&pair.source.dir).expect("mkdir");
@@ -278,7 +285,7 @@ fn with_parent(pair: &mut Pair, parent: &Path) {
 #[test]
 fn a_write_through_a_later_bind_mount_of_the_parent_is_compared_also_after_a_lazy_unmount() {
     need::root();
-    let mut pair = watchful();
+    let mut pair = detecting_pair();
     let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
     with_parent(&mut pair, parent.path());
     begin(&mut pair);
@@ -289,7 +296,7 @@ fn a_write_through_a_later_bind_mount_of_the_parent_is_compared_also_after_a_laz
     shell.keep(&format!("cd {}/data && echo new >f", view.path().display()));
     resync_after_loss(&mut pair);
     assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
-    // The next role leaves the mount alone too.
+    // The next role must not cover the bind mount either.
     pair.source.ask_ok(VolumeRequest::Close { clean: true });
     pair.generation += 1;
     begin(&mut pair);
@@ -310,7 +317,7 @@ fn a_mount_that_was_unmounted_lazily_before_the_start_is_watched() {
         ("exec 5>VIEW/data/f", "echo new >&5"),
     ];
     for (hold, write) in uses {
-        let mut pair = watchful();
+        let mut pair = detecting_pair();
         let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
         with_parent(&mut pair, parent.path());
         rustix::mount::mount_bind(parent.path(), view.path()).expect("mount");
@@ -327,7 +334,7 @@ fn a_mount_that_was_unmounted_lazily_before_the_start_is_watched() {
 #[test]
 fn a_write_through_a_hard_link_outside_the_directory_is_compared() {
     need::root();
-    let mut pair = watchful();
+    let mut pair = detecting_pair();
     let parent = tempdir().expect("tempdir");
     with_parent(&mut pair, parent.path());
     let outside = parent.path().join("outside");
@@ -336,7 +343,8 @@ fn a_write_through_a_hard_link_outside_the_directory_is_compared() {
     let mut shell = Shell::start("sh", &[]);
     for (name, text) in [("f", "new"), ("renamed", "last")] {
         fs::rename(pair.source.path("f"), pair.source.path(name)).expect("rename");
-        // This process counts as the daemon, which writes there if the link is in another module.
+        // The second write comes from this process, which counts as the daemon. The daemon would
+        // make such a write if the outside link were in another module.
         match name {
             "f" => shell.keep(&format!("echo {text} >{}", outside.display())),
             _ => fs::write(&outside, text).expect("write"),
@@ -350,7 +358,7 @@ fn a_write_through_a_hard_link_outside_the_directory_is_compared() {
 fn a_later_mapping_through_a_detached_mount_or_an_outside_link_is_found() {
     need::root();
     for is_linked in [false, true] {
-        let mut pair = watchful();
+        let mut pair = detecting_pair();
         let [parent, view] = [(); 2].map(|()| tempdir().expect("tempdir"));
         with_parent(&mut pair, parent.path());
         let mut shell = Shell::start("sh", &[]);
@@ -362,7 +370,7 @@ fn a_later_mapping_through_a_detached_mount_or_an_outside_link_is_found() {
             crate::fuse::unmount(view.path()).expect("unmount");
         }
         begin(&mut pair);
-        // What is open for reading and writing can be mapped at any time.
+        // A file that is open for reading and writing can be mapped at any time.
         shell.keep("exec 5<>f");
         pair.source.wait_lost();
     }
@@ -371,7 +379,7 @@ fn a_later_mapping_through_a_detached_mount_or_an_outside_link_is_found() {
 #[test]
 fn a_change_of_the_link_count_from_outside_is_no_change_of_the_file() {
     need::root();
-    let mut pair = watchful();
+    let mut pair = detecting_pair();
     let parent = tempdir().expect("tempdir");
     with_parent(&mut pair, parent.path());
     let mut shell = Shell::start("sh", &[]);
@@ -386,7 +394,7 @@ fn a_change_of_the_link_count_from_outside_is_no_change_of_the_file() {
 fn an_outside_link_is_watched_if_its_file_was_excluded_or_the_link_is_made_later() {
     need::root();
     for is_later in [false, true] {
-        let mut pair = watchful();
+        let mut pair = detecting_pair();
         let parent = tempdir().expect("tempdir");
         with_parent(&mut pair, parent.path());
         let mut shell = Shell::start("sh", &[]);
@@ -408,7 +416,7 @@ fn an_outside_link_is_watched_if_its_file_was_excluded_or_the_link_is_made_later
 #[test]
 fn a_hard_link_between_two_modules_is_named_until_it_is_replaced() {
     need::root();
-    let [mut pair, mut other] = [(); 2].map(|()| watchful());
+    let [mut pair, mut other] = [(); 2].map(|()| detecting_pair());
     write_synced(&pair.source.path("f"), b"both");
     fs::hard_link(pair.source.path("f"), other.source.path("g")).expect("link");
     begin(&mut pair);
@@ -423,9 +431,10 @@ fn a_hard_link_between_two_modules_is_named_until_it_is_replaced() {
     pair.in_sync();
 }
 
-/// Runs a test on a directory of a file system that `mount` mounts at `$m`, below `$t`.
+/// Runs `test` with the source's directory on a separate file system. The argument `mount` is a
+/// shell command. It must mount that file system at `$m`, and may use the temporary directory `$t`.
 fn on_file_system(mount: &str, test: impl FnOnce(&mut Pair, &mut Shell)) {
-    let (mut pair, top) = (watchful(), tempdir().expect("tempdir"));
+    let (mut pair, top) = (detecting_pair(), tempdir().expect("tempdir"));
     let (mut shell, at) = (Shell::start("sh", &[]), top.path().join("m"));
     shell.keep(&format!("t={}; m=$t/m; mkdir $m && {mount}", top.path().display()));
     with_parent(&mut pair, &at);
@@ -437,7 +446,7 @@ fn on_file_system(mount: &str, test: impl FnOnce(&mut Pair, &mut Shell)) {
 }
 
 #[test]
-fn a_rename_past_the_mount_is_noticed_in_a_btrfs_subvolume() {
+fn an_out_of_band_rename_is_detected_in_a_btrfs_subvolume() {
     need::root();
     need::programs(&["mkfs.btrfs"]);
     let mount = "truncate -s 512M $t/disk && mkfs.btrfs -q $t/disk >&2 && mount $t/disk $m && \
@@ -451,7 +460,7 @@ fn a_rename_past_the_mount_is_noticed_in_a_btrfs_subvolume() {
 }
 
 #[test]
-fn no_secondary_is_admitted_while_another_process_can_write_unseen() {
+fn no_secondary_is_admitted_while_another_process_can_write_undetected() {
     need::root();
     let mount = "mkdir $t/l $t/u $t/w && \
         mount -t overlay o -o lowerdir=$t/l,upperdir=$t/u,workdir=$t/w $m";

@@ -1,4 +1,4 @@
-//! When a resync quarantines files, and when it pauses for a confirmation.
+//! Tests when a resync quarantines files, and when it pauses for a confirmation.
 
 use havre_harness::need;
 use havre_runtime::volume::quarantine::{QuarantineConsent, QuarantineRecords};
@@ -13,14 +13,15 @@ fn running_pair() -> Pair {
     Pair::running(BarrierAcknowledgement::Received, WriteMode::Back)
 }
 
-/// The content of a file in any quarantine folder of the node's first directory.
-fn quarantined(node: &Node, name: &str) -> Option<Vec<u8>> {
+/// Returns the content of a file in any quarantine folder of the node's first directory.
+fn quarantined(node: &TestVolume, name: &str) -> Option<Vec<u8>> {
     let mut folders = fs::read_dir(node.path(".havre/diverged")).ok()?.flatten();
     folders.find_map(|folder| fs::read(folder.path().join(name)).ok())
 }
 
 impl Pair {
-    /// Stops both, changes something, and resynchronises without any hint from the control loop.
+    /// Stops both nodes, runs `change`, and resynchronises. The control loop does not request a
+    /// quarantine.
     fn restart_after(&mut self, change: impl FnOnce(&mut Self)) {
         self.source.ask_ok(VolumeRequest::Close { clean: true });
         self.target.ask_ok(VolumeRequest::Close { clean: false });
@@ -132,7 +133,7 @@ fn an_empty_copy_replaces_a_full_one_only_after_a_confirmation() {
     }
 }
 
-/// A file system of 48 MiB, until it is dropped.
+/// A tmpfs of 48 MiB that is unmounted on drop.
 struct SmallDisk(TempDir);
 
 impl Drop for SmallDisk {
@@ -157,7 +158,7 @@ fn a_quarantine_pauses_before_it_fills_the_disk() {
     pair.begin_initial_sync();
     pair.admit(true);
     assert!(pair.wait_for_question().contains("may fill the secondary's disk"));
-    // The administrator hoped that most of the data were equal.
+    // The administrator confirms, expecting most of the data to be equal.
     pair.confirm(QuarantineConsent::Quarantine);
     pair.target.wait(|event| match event {
         VolumeEvent::Failed { error } => error.contains("may fill").then_some(()),
@@ -172,7 +173,7 @@ fn a_quarantine_pauses_before_it_fills_the_disk() {
 }
 
 #[test]
-fn a_directory_with_excluded_files_gives_way_to_a_file_of_its_name() {
+fn a_directory_with_excluded_files_is_quarantined_when_a_file_needs_its_name() {
     need::root();
     let mut pair = running_pair();
     pair.restart_after(|pair| {
@@ -185,7 +186,7 @@ fn a_directory_with_excluded_files_gives_way_to_a_file_of_its_name() {
 }
 
 #[test]
-fn renaming_the_parent_of_an_excluded_path_copies_its_content_and_spares_the_secondarys() {
+fn renaming_the_parent_of_an_excluded_path_copies_it_and_keeps_the_secondarys_files() {
     need::root();
     let mut pair = running_pair();
     pair.restart_after(|pair| {

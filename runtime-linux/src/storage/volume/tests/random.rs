@@ -14,7 +14,7 @@ use havre_harness::need;
 
 use super::{Pair, pattern};
 
-/// Numbers that look random, from a seed that a failing run prints.
+/// A pseudo-random number generator. A failing run prints its seed.
 struct Dice(u64);
 
 impl Dice {
@@ -25,7 +25,7 @@ impl Dice {
     }
 }
 
-/// One random operation somewhere in a small tree; impossible ones fail, as in life.
+/// Performs one random operation in a small tree. Impossible operations fail and are ignored.
 fn random_operation(root: &Path, dice: &mut Dice) {
     let name = |dice: &mut Dice| {
         let mut path = root.to_owned();
@@ -74,7 +74,7 @@ fn random_operation(root: &Path, dice: &mut Dice) {
     }
 }
 
-fn torment(seed: u64) {
+fn run_seed(seed: u64) {
     println!("seed {seed}");
     let mut dice = Dice(seed);
     let contract =
@@ -95,7 +95,8 @@ fn torment(seed: u64) {
             random_operation(&root, &mut dice);
         }
         match dice.below(4) {
-            // Both end in order: no mark is left, and the source will know each changed page.
+            // Both nodes stop cleanly. No region stays dirty, and the source tracks each changed
+            // page.
             3 => {
                 pair.source.ask_ok(VolumeRequest::Close { clean: true });
                 pair.target.ask_ok(VolumeRequest::Close { clean: false });
@@ -130,7 +131,7 @@ fn torment(seed: u64) {
         }
         pair.admit(false);
         pair.follow();
-        // While it is resynchronised.
+        // Continue the operations during the resync.
         for _ in 0..dice.below(30) {
             random_operation(&root, &mut dice);
         }
@@ -147,7 +148,7 @@ fn random_operations_with_crashes_at_random_points_end_in_equal_trees() {
     need::root();
     let base = std::env::var("HAVRE_SEED").ok().and_then(|seed| seed.parse().ok());
     match base {
-        Some(seed) => torment(seed),
-        None => (1..=9).for_each(torment),
+        Some(seed) => run_seed(seed),
+        None => (1..=9).for_each(run_seed),
     }
 }

@@ -1,4 +1,4 @@
-//! Two directories become equal, and only what differs is sent.
+//! Tests that a resync makes two directories equal and sends only the differences.
 
 use std::{
     collections::VecDeque,
@@ -18,7 +18,7 @@ use havre_replication::files::{
     directories::ReplicatedDirectories,
     dirty_set::DirtySet,
     exclusions::ExcludedEntries,
-    history::{CopyOrder, DirtyChanges},
+    history::{CopyRequest, DirtyChanges},
     quarantine::{FileQuarantine, ReplicatedFiles},
     resync::{CopyStop, CopyTally, ResyncSource, ResyncTarget, StepLink, copy_size},
 };
@@ -33,7 +33,7 @@ use crate::storage::volume::{
     testkit::{Tree, assert_equal},
 };
 
-/// Carries steps to a fixer at once, through their encoding.
+/// A link that encodes and decodes each step and passes it directly to a [`ResyncTarget`].
 struct Direct {
     places: ReplicatedDirectories,
     performer: ResyncTarget,
@@ -42,9 +42,9 @@ struct Direct {
     written: u64,
     asked: u32,
     answers: VecDeque<StepAnswer>,
-    /// Most questions that were open at once.
+    /// The largest number of requests that were outstanding at the same time.
     open_most: usize,
-    /// Called after each step that has compared or written.
+    /// A hook that is called after each step that compares or writes.
     look: Option<Box<dyn FnMut()>>,
 }
 
@@ -78,7 +78,7 @@ impl StepLink for Direct {
     }
 
     fn answer(&mut self) -> Result<StepAnswer, CopyStop> {
-        Ok(self.answers.pop_front().expect("something was asked"))
+        Ok(self.answers.pop_front().expect("a request is outstanding"))
     }
 }
 
@@ -130,13 +130,13 @@ impl Pair {
     }
 
     #[track_caller]
-    fn copy_all(&mut self, commands: &[CopyOrder]) -> CopyTally {
+    fn copy_all(&mut self, commands: &[CopyRequest]) -> CopyTally {
         let tally = self.copier.copy(commands, &mut self.link).expect("copied");
-        assert!(self.link.answers.is_empty(), "the next item would take them for its own");
+        assert!(self.link.answers.is_empty(), "the next item would get these replies");
         tally
     }
 
-    /// Writes into the source's file as an application does, under the mark of that region.
+    /// Writes to the source's file as an application does, and marks the region as dirty.
     fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> (DirtyRegionId, DirtyItem) {
         let file = fs::File::options().write(true).open(self.source(path)).expect("open");
         std::os::unix::fs::FileExt::write_all_at(&file, bytes, offset).expect("write");
@@ -200,7 +200,7 @@ fn holes_stay_holes() {
     it.assert_equal();
 }
 
-/// Whether a file has these bytes at this place and nothing else but holes up to `size`.
+/// Asserts that the file has length `size`, and contains only holes apart from the given `pieces`.
 #[track_caller]
 fn assert_only(file: &Path, size: u64, pieces: &[(u64, &[u8])]) {
     use std::os::unix::fs::FileExt as _;
@@ -222,7 +222,7 @@ fn assert_only(file: &Path, size: u64, pieces: &[(u64, &[u8])]) {
 }
 
 #[test]
-fn a_huge_file_with_little_in_it_costs_few_questions() {
+fn a_huge_sparse_file_needs_few_requests() {
     use std::os::unix::fs::FileExt as _;
     const SIZE: u64 = 1 << 40;
     let places = [0, 100 << 30, SIZE - 4];
@@ -237,13 +237,13 @@ fn a_huge_file_with_little_in_it_costs_few_questions() {
             old.write_all_at(b"old", 5 << 30).expect("write");
         }
         it.copy(&DirtyItem::File { file: at("f") });
-        assert!(it.link.asked <= 4, "{} questions", it.link.asked);
+        assert!(it.link.asked <= 4, "{} requests", it.link.asked);
         assert_only(&it.target("f"), SIZE, &places.map(|at| (at, &b"data"[..])));
     }
 }
 
 #[test]
-fn holes_between_much_data_are_passed_over_without_questions() {
+fn holes_are_skipped_without_requests() {
     use std::os::unix::fs::FileExt as _;
     const SIZE: u64 = 400 << 20;
     let mut it = Pair::new();
@@ -258,7 +258,7 @@ fn holes_between_much_data_are_passed_over_without_questions() {
 }
 
 #[test]
-fn a_file_that_is_removed_meanwhile_is_left() {
+fn a_file_that_is_removed_during_the_resync_is_skipped() {
     let mut it = Pair::new();
     for path in [it.source("f"), it.target("f")] {
         fs::write(path, pattern(40 << 20, 1)).expect("write");
@@ -266,11 +266,11 @@ fn a_file_that_is_removed_meanwhile_is_left() {
     let path = it.source("f");
     it.link.look = Some(Box::new(move || drop(fs::remove_file(&path))));
     it.copy(&DirtyItem::File { file: at("f") });
-    assert!(it.link.asked <= 2, "{} questions about a file that is gone", it.link.asked);
+    assert!(it.link.asked <= 2, "{} requests about a deleted file", it.link.asked);
 }
 
 #[test]
-fn nobody_reads_a_file_before_it_has_its_mode() {
+fn new_content_is_not_exposed_under_the_old_mode() {
     need::root();
     for item in [DirtyItem::Region { file: at("f"), index: 0 }, everything()] {
         let mut it = Pair::new();
@@ -327,13 +327,13 @@ fn entries_of_other_kinds_are_replaced_and_surplus_ones_removed() {
 }
 
 #[test]
-fn names_of_one_file_stay_names_of_one_file() {
+fn hard_links_are_preserved() {
     let mut it = Pair::new();
     fs::create_dir(it.source("d")).expect("mkdir");
     fs::write(it.source("d/a"), pattern(100_000, 3)).expect("write");
     fs::hard_link(it.source("d/a"), it.source("b")).expect("link");
     fs::write(it.source("c"), b"own").expect("write");
-    // On the target other names belong together.
+    // On the target, a different pair of names is hard-linked.
     fs::write(it.target("b"), b"x").expect("write");
     fs::hard_link(it.target("b"), it.target("c")).expect("link");
     it.copy(&everything());
@@ -394,7 +394,7 @@ fn extended_attributes_become_equal() {
 }
 
 #[test]
-fn what_differs_is_kept_aside_once() {
+fn a_file_that_differs_is_quarantined_once() {
     let mut it = Pair::new();
     it.quarantine(ReplicatedFiles::default());
     fs::create_dir_all(it.target("gone/deep")).expect("mkdir");
@@ -429,7 +429,7 @@ fn the_size_of_a_copy_leaves_out_what_is_not_replicated() {
 }
 
 #[test]
-fn names_of_one_file_stay_together_whatever_is_there_already() {
+fn hard_links_are_preserved_whatever_the_target_already_has() {
     for there in [&[][..], &["a"], &["b"], &["a", "b"]] {
         let mut it = Pair::new();
         fs::write(it.source("a"), b"").expect("write");
@@ -444,7 +444,7 @@ fn names_of_one_file_stay_together_whatever_is_there_already() {
 }
 
 #[test]
-fn a_name_does_not_join_the_file_that_took_the_place_of_its_own() {
+fn a_hard_link_is_not_made_to_a_file_that_has_replaced_the_original() {
     let directories = ["a", "b", "c"];
     for replaced in directories {
         let mut it = Pair::new();

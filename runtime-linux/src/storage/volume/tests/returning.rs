@@ -1,4 +1,5 @@
-//! What a return sends and compares: known pages must never hide another difference.
+//! Tests what a resync sends and compares when a target comes back. If the source knows which pages
+//! have changed, it sends only those pages. This optimisation must never hide another difference.
 
 use havre_harness::need;
 
@@ -6,12 +7,14 @@ use super::*;
 
 const MIB: u64 = 1 << 20;
 
-/// In sync over a file of 12 MiB without any mark, and then the source alone.
-fn parted() -> Pair {
+/// Returns a pair that has a 12 MiB file on both nodes and no dirty regions. Only the source is
+/// running.
+fn disconnected_pair() -> Pair {
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     write_synced(&pair.source.path("big"), &pattern(12 << 20, 3));
     part(&mut pair);
-    // The target keeps the marks of the last writes until its next resync.
+    // Resynchronise once more, because the target keeps the dirty regions of the last writes until
+    // its next resync.
     pair.admit(false);
     pair.follow();
     pair.in_sync();
@@ -26,13 +29,13 @@ fn part(pair: &mut Pair) {
     pair.serve();
 }
 
-fn change(node: &Node, offset: u64) {
+fn change(node: &TestVolume, offset: u64) {
     let file = OpenOptions::new().write(true).open(node.path("big")).expect("open");
     file.write_all_at(b"changed", offset).expect("write");
     file.sync_all().expect("fsync");
 }
 
-fn come_back(mut pair: Pair, full: bool) -> u64 {
+fn resync_and_compare(mut pair: Pair, full: bool) -> u64 {
     pair.admit(full);
     pair.follow();
     let copied = pair.in_sync();
@@ -43,13 +46,13 @@ fn come_back(mut pair: Pair, full: bool) -> u64 {
 #[test]
 fn only_the_pages_that_changed_are_sent() {
     need::root();
-    let pair = parted();
+    let pair = disconnected_pair();
     [5 * MIB, 6 * MIB, 9 * MIB].into_iter().for_each(|offset| change(&pair.source, offset));
-    assert_eq!(come_back(pair, false), 3 * 4096);
+    assert_eq!(resync_and_compare(pair, false), 3 * 4096);
 }
 
 #[test]
-fn the_target_has_the_marks_of_the_last_writes_in_its_own_log() {
+fn the_target_logs_the_dirty_regions_of_the_last_writes() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     write_synced(&pair.source.path("new"), b"written after a snapshot");
@@ -58,21 +61,21 @@ fn the_target_has_the_marks_of_the_last_writes_in_its_own_log() {
 }
 
 #[test]
-fn what_the_other_node_changed_in_the_same_region_is_mended_too() {
+fn the_other_nodes_changes_in_the_same_region_are_repaired_too() {
     need::root();
-    let mut pair = parted();
+    let mut pair = disconnected_pair();
     change(&pair.source, 5 * MIB);
-    // As a primary that has failed, with a write that never arrived.
+    // Simulate a failed primary with a write that never reached the other node.
     pair.target.ask_ok(VolumeRequest::Serve { generation: generation(9), held: false });
     change(&pair.target, 7 * MIB);
     pair.target.ask_ok(VolumeRequest::Close { clean: false });
-    assert_eq!(come_back(pair, false), 2 * (64 << 10));
+    assert_eq!(resync_and_compare(pair, false), 2 * (64 << 10));
 }
 
 #[test]
-fn what_was_shipped_and_never_arrived_is_not_forgotten_over_later_pages() {
+fn a_lost_write_is_resynchronised_although_later_pages_are_tracked() {
     need::root();
-    let mut pair = parted();
+    let mut pair = disconnected_pair();
     change(&pair.source, 4 * MIB);
     pair.admit(false);
     pair.follow();
@@ -84,20 +87,20 @@ fn what_was_shipped_and_never_arrived_is_not_forgotten_over_later_pages() {
     drop(file);
     pair.standalone();
     change(&pair.source, 6 * MIB);
-    come_back(pair, false);
+    resync_and_compare(pair, false);
 }
 
 #[test]
 fn a_new_file_is_sent_once_although_each_of_its_regions_is_marked() {
     need::root();
-    let pair = parted();
+    let pair = disconnected_pair();
     fs::create_dir(pair.source.path("new")).expect("mkdir");
     write_synced(&pair.source.path("new/film"), &pattern(13 << 20, 4));
-    assert_eq!(come_back(pair, false), 13 * MIB);
+    assert_eq!(resync_and_compare(pair, false), 13 * MIB);
 }
 
 #[test]
-fn the_cap_holds_within_one_file() {
+fn the_bandwidth_limit_applies_within_one_file() {
     need::root();
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     pair.source.settings.rfs.resync_bytes_per_second_max = Some(256 << 10);

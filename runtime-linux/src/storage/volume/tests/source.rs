@@ -1,4 +1,4 @@
-//! The source by itself: the test is its loop.
+//! Tests a source without its thread. Each test drives the source's loop itself.
 
 use std::{
     fs,
@@ -17,11 +17,11 @@ use havre_replication::driver::{SourceDriver as _, TargetDriver as _};
 
 use super::{
     super::{source::SourceDataPath, target::TargetDataPath},
-    Node, Pair, WAIT_LIMIT, assert_equal, generation, pattern,
+    Pair, TestVolume, WAIT_LIMIT, assert_equal, generation, pattern,
 };
 use crate::{process::waker::Waker, storage::volume::testkit::Tree};
 
-fn start(node: &Node) -> SourceDataPath {
+fn start(node: &TestVolume) -> SourceDataPath {
     let waker = Arc::new(Waker::new().expect("a descriptor"));
     let made = SourceDataPath::start(
         &node.settings,
@@ -33,8 +33,8 @@ fn start(node: &Node) -> SourceDataPath {
 }
 
 #[test]
-fn a_target_that_stands_still_stops_the_reading_of_a_resynchronisation() {
-    /// More than the window, and more than the reading thread has ready.
+fn a_stalled_target_stops_the_source_from_reading_ahead() {
+    /// More than the send window, and more than the reading thread buffers.
     const KEPT_MAX: usize = 16 << 20;
     need::root();
     let pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
@@ -67,7 +67,7 @@ fn a_target_that_stands_still_stops_the_reading_of_a_resynchronisation() {
         let active = source.turn() | target.turn();
         assert!(
             begun.elapsed() < 3 * WAIT_LIMIT,
-            "it does not go on: {:?}",
+            "the resync makes no progress: {:?}",
             source.state.reports.events
         );
         if !active {
@@ -80,7 +80,7 @@ fn a_target_that_stands_still_stops_the_reading_of_a_resynchronisation() {
 }
 
 #[test]
-fn a_mount_that_somebody_takes_away_is_told_once_and_waited_for_no_more() {
+fn an_external_unmount_is_reported_once_and_the_mount_is_no_longer_polled() {
     need::root();
     let node = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back).source;
     let mut source = start(&node);
@@ -91,7 +91,7 @@ fn a_mount_that_somebody_takes_away_is_told_once_and_waited_for_no_more() {
     let begun = Instant::now();
     while source.state.reports.events.is_empty() {
         source.turn();
-        assert!(begun.elapsed() < WAIT_LIMIT, "nobody noticed");
+        assert!(begun.elapsed() < WAIT_LIMIT, "the unmount was not detected");
     }
     assert!(!source.turn(), "nothing is left to do");
     let [VolumeEvent::Failed { error }] = &source.state.reports.events[..] else {
@@ -100,11 +100,11 @@ fn a_mount_that_somebody_takes_away_is_told_once_and_waited_for_no_more() {
     assert!(error.contains("was unmounted while it was replicated"), "{error}");
     assert_eq!(source.descriptors().len(), polled - 1, "it would always be ready");
     let table = source.end(&node.settings);
-    assert!(table.is_everything(), "what was written beneath is not known");
+    assert!(table.is_everything(), "writes to the backing directory are unknown");
 }
 
 #[test]
-fn what_lies_on_another_file_system_is_told_when_it_is_asked_for() {
+fn a_nested_file_system_is_reported_when_it_is_accessed() {
     need::root();
     let node = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back).source;
     let inside = node.path("inside");
@@ -119,9 +119,9 @@ fn what_lies_on_another_file_system_is_told_when_it_is_asked_for() {
     }
     let error = application.join().expect("no panic");
     assert_eq!(error.kind(), std::io::ErrorKind::CrossesDevices);
-    let event = std::mem::take(&mut source.state.reports.events);
+    let events = std::mem::take(&mut source.state.reports.events);
     source.end(&node.settings);
     crate::fuse::unmount(&inside).expect("unmount");
-    let [VolumeEvent::Warning(text)] = &event[..] else { panic!("{event:?}") };
+    let [VolumeEvent::Warning(text)] = &events[..] else { panic!("{events:?}") };
     assert!(text.contains(": inside is another file system"), "{text}");
 }

@@ -1,4 +1,5 @@
-//! Backup programs take a file whose change time has moved for a changed one.
+//! Tests that a restart does not alter change times (`ctime`), because backup programs treat a file
+//! with a new change time as modified.
 
 use std::{
     fs::{self, File, Permissions},
@@ -51,7 +52,7 @@ fn a_restart_moves_the_change_time_only_of_a_file_that_was_changed_meanwhile() {
             change(&path, &File::create(&path).expect("create")).expect(name);
         }
         let before = change_times();
-        // Longer than a tick of the clock that stamps files.
+        // Sleep for longer than a tick of the clock that file times come from.
         std::thread::sleep(Duration::from_millis(20));
         for _ in 0..2 {
             pair.source.ask_ok(VolumeRequest::Close { clean: true });
@@ -59,7 +60,7 @@ fn a_restart_moves_the_change_time_only_of_a_file_that_was_changed_meanwhile() {
             assert_eq!(change_times(), before, "{mode:?}");
         }
         pair.source.ask_ok(VolumeRequest::Close { clean: true });
-        fs::write(directory.join(CHANGES[1].0), "NEW").expect("a write beneath the mount");
+        fs::write(directory.join(CHANGES[1].0), "NEW").expect("a write to the backing directory");
         pair.serve();
         assert!(change_times()[1] > before[1]);
     }

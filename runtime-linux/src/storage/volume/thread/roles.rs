@@ -1,4 +1,5 @@
-//! Checks the replicated directories, and begins and ends the roles of the data path on them.
+//! Checks the replicated directories, and starts and stops the data path's roles (source or
+//! target).
 
 use havre_core::{
     config::module::ReplicatedConfig,
@@ -21,7 +22,7 @@ use crate::storage::volume::{
 };
 
 impl VolumeThread {
-    /// Ends the role, after which others may change the directories.
+    /// Stops the current role. Other processes may change the directories afterwards.
     pub(super) fn leave(&mut self) {
         let served = !matches!(self.roles.role, DataPathRole::Idle);
         let until = served.then(KnownCopyState::now);
@@ -32,16 +33,19 @@ impl VolumeThread {
         }
         if let Some(until) = until
             && let Some(table) = &mut self.table
-            // One that is there is older: its search was broken off, and is still needed.
+            // Keep an existing timestamp: its offline scan was interrupted and must be repeated.
             && table.known().is_none()
             && let known = KnownCopyState::of(&self.settings, until).encode()
             && let Err(error) = table.set_known(Some(known))
         {
-            tracing::warn!(%error, "later changes by others will not be noticed");
+            tracing::warn!(
+                %error,
+                "cannot save the shutdown time: offline changes will not be detected"
+            );
         }
     }
 
-    /// Ends the role and takes its marks.
+    /// Stops the current role and takes back its dirty set.
     fn become_idle(&mut self) {
         match std::mem::take(&mut self.roles.role) {
             DataPathRole::Idle => {}
@@ -57,7 +61,7 @@ impl VolumeThread {
         }
 
         let opened = self.settings.open_dirty_set();
-        let mut table = opened.map_err(|error| VolumeError::during("intent log", error))?;
+        let mut table = opened.map_err(|error| VolumeError::during("write-intent log", error))?;
         table.set_scope(self.settings.scope())?;
         if !self.settings.trust.holds() {
             table.rewrite()?;
@@ -73,14 +77,15 @@ impl VolumeThread {
         }
     }
 
-    /// `Some`: the directories can be used and hold another copy than the record tells of.
+    /// Checks that the directories are usable. Returns a message if they do not hold the copy that
+    /// this node has on record.
     fn prepare(&mut self) -> Result<Option<String>, VolumeError> {
         usable::check_limits()?;
         for config in &self.settings.rfs.directories {
             if mounting::is_held(&self.settings, &config.dir) {
                 continue;
             }
-            // Left by a daemon that died without a holder: whoever waits there is told so.
+            // Remove any mount that a dead daemon left behind, so that requests waiting on it fail.
             mounting::close(&self.settings, &config.dir);
             readonly::uncover(&config.dir);
             usable::check(&self.settings, config)?;
@@ -88,25 +93,28 @@ impl VolumeThread {
         let foreign = self.look()?;
         let table = self.take_table()?;
         self.table = Some(table);
-        // A mount that waits to be served again would make this thread wait for itself.
+        // Do not read through a mount that is waiting to be resumed, because this thread would
+        // deadlock.
         let held = |dir: &std::path::Path| mounting::is_held(&self.settings, dir);
         let is_held = self.settings.rfs.directories.iter().any(|config| held(&config.dir));
         if !is_held {
             self.probed.uncovered();
         }
         let kept = duty::at_module_start(&self.settings, is_held);
-        // Nobody listens only while the daemon ends.
-        let _ = self.event.send(VolumeEvent::QuarantinedFiles(kept));
+        // Sending fails only while the daemon is exiting.
+        let _ = self.events.send(VolumeEvent::QuarantinedFiles(kept));
         Ok(foreign)
     }
 
-    /// The directories over which no mount of an earlier daemon lies.
+    /// Returns the configured directories, except those where the descriptor store still keeps an
+    /// earlier daemon's mount.
     fn bare(&self) -> Vec<ReplicatedConfig> {
         let held = |config: &&ReplicatedConfig| mounting::is_held(&self.settings, &config.dir);
         self.settings.rfs.directories.iter().filter(|config| !held(config)).cloned().collect()
     }
 
-    /// Which copy lies in the directories; `Some`: not the one that the record tells of.
+    /// Checks the labels of the directories. Returns a message if the directories do not hold the
+    /// copy that this node has on record.
     fn look(&mut self) -> Result<Option<String>, VolumeError> {
         self.labels.settle();
         let mut foreign = Vec::new();
@@ -120,8 +128,9 @@ impl VolumeThread {
         Ok((!foreign.is_empty()).then(|| foreign.join("; ")))
     }
 
-    /// Mounts of an earlier daemon, which this one will not serve: kept by a holder, or dead
-    /// because the guard has ended them since [`prepare`](Self::prepare) left them alone.
+    /// Closes the mounts that an earlier daemon left, when this daemon is not going to resume them.
+    /// The descriptor store may still hold these mounts. Alternatively, [`prepare`](Self::prepare)
+    /// left them in place and the watchdog has aborted them since.
     pub(super) fn end_left_mounts(&self) {
         for config in &self.settings.rfs.directories {
             if mounting::is_ours(&self.settings, &config.dir) {
@@ -150,7 +159,7 @@ impl VolumeThread {
             Ok(foreign) => foreign.is_some(),
             Err(error) => return self.set_role(Err((table, error))),
         };
-        if let Err(error) = self.know_copy(&mut table, &bare, foreign) {
+        if let Err(error) = self.label_directories(&mut table, &bare, foreign) {
             return self.set_role(Err((table, error)));
         }
         duty::before_serving(&self.settings, &mut table);
@@ -178,7 +187,7 @@ impl VolumeThread {
         let known = looked.and_then(|()| self.look()).and_then(|foreign| {
             let (settings, labels) = (&self.settings, &self.labels);
             duty::before_following(settings, labels, &mut table, generation, quarantine_as)?;
-            self.know_copy(&mut table, &directories, foreign.is_some())
+            self.label_directories(&mut table, &directories, foreign.is_some())
         });
         let known = known.and_then(|()| {
             if full { Ok(table.persist(&[DirtyRegionId::EVERYTHING])?) } else { Ok(()) }
@@ -190,9 +199,10 @@ impl VolumeThread {
         self.set_role(made.map(|target| DataPathRole::Target(Box::new(target))))
     }
 
-    /// Labels directories before a role begins on them, while nothing is mounted over them. What
-    /// this node cannot know of them is compared later.
-    fn know_copy(
+    /// Labels the directories before a role starts, while nothing is mounted over them. If some
+    /// content may have changed without this node's knowledge, also ensures that it is compared
+    /// later.
+    fn label_directories(
         &mut self,
         table: &mut DirtySet,
         directories: &[ReplicatedConfig],
@@ -204,7 +214,7 @@ impl VolumeThread {
             && directories.len() == self.settings.rfs.directories.len()
             && let Some(known) = self.labels.known(&self.settings)
         {
-            // Others may have written since.
+            // The last data path was killed, and other processes may have written since.
             table.set_known(Some(known.encode()))?;
         }
         self.labels.begin(directories, foreign);

@@ -1,5 +1,5 @@
-//! Flushes end, with their own results, also when there are more than the ring has room for, and
-//! where no ring can be made.
+//! Tests that every flush completes with its own result, even if the ring overflows or `io_uring`
+//! is unavailable.
 
 use std::{collections::BTreeSet, fs::File, io::Write as _};
 
@@ -39,7 +39,7 @@ fn each_flush_is_reported_once() {
         for token in 0..600 {
             ring.flush(token, Arc::clone(&file), token % 2 == 0).expect("queued");
         }
-        while !ring.flying.is_empty() {
+        while !ring.in_flight.is_empty() {
             let (token, result) = wait(&mut ring, waker);
             result.expect("flushed");
             assert!(done.insert(token));
@@ -60,7 +60,7 @@ fn a_flush_that_is_impossible_reports_an_error() {
 }
 
 #[test]
-fn a_request_that_the_kernel_refuses_does_not_keep_back_those_behind_it() {
+fn a_rejected_request_does_not_block_later_requests() {
     let waker = Arc::new(Waker::new().expect("a descriptor"));
     let mut ring = FlushRing::new(&waker);
     let FlushMethod::Kernel(inner) = &mut ring.way else {

@@ -1,7 +1,9 @@
-//! Changes through a hard link that lies outside the replicated directories (`cp -al`).
+//! Detects changes that are made to replicated files through outside hard links. These are links
+//! outside the replicated directories, such as those that `cp -al` creates.
 //!
-//! No such link can be made through a mount or a cover, so a walk is needed only at the start and
-//! after another process has made names.
+//! A walk of the directories finds the files that have such links. A new hard link cannot cross
+//! Havre's mount over a directory. A walk is therefore needed only at the start, and again after an
+//! out-of-band writer has created names.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -17,32 +19,37 @@ use havre_replication::{
 use super::{FanotifyGroup, parse, record};
 use crate::storage::volume::{fs::descriptor, handles::KernelHandle, users::OwnProcesses};
 
-/// Entries of the walk after which the kernel's events are taken, so that they do not pile up.
+/// During the walk, pending events are read each time this many entries have been visited.
+/// Otherwise the events would pile up.
 const ENTRIES_PER_TAKE: u64 = 4_096;
 
-/// An event names its file, and before that the name by which the file was reached.
+/// With these flags, each event identifies its file. It also gives the directory and the name that
+/// were used to reach the file.
 const REPORTS: libc::c_uint = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
 
 #[derive(Debug)]
 pub(in crate::storage::volume) struct LinkWatch {
     group: FanotifyGroup,
     own: OwnProcesses,
-    /// The files with a name outside, each with the name inside that it had last.
+    /// Maps each file that has an outside link to its last known name in the replicated
+    /// directories.
     files: HashMap<KernelHandle, Location>,
-    /// The same files as the walk met them.
+    /// The same files, with the identity and name that the walk found.
     pub(in crate::storage::volume) met: Vec<(FileIdentity, Location)>,
-    /// Files that other processes have changed, and their pids; zero if that is not known.
+    /// The files that other processes have changed, each with the writer's PID. The PID is zero if
+    /// the writer is unknown.
     changed: HashSet<(KernelHandle, u32)>,
 }
 
 impl LinkWatch {
-    /// Walks the directories while `go_on` says so; `None` if no file has a name outside.
+    /// Walks the directories and starts the watch. The walk stops early if `go_on` returns `false`.
+    /// Returns `None` if no file has an outside link.
     pub(in crate::storage::volume) fn begin(
         places: &ReplicatedDirectories,
         own: OwnProcesses,
         go_on: impl Fn() -> bool,
     ) -> io::Result<Option<Self>> {
-        // The watch comes first, so that no change is missed during the walk.
+        // Start the watch first, so that no change is missed during the walk.
         let group = FanotifyGroup::of_file_systems(places, REPORTS, 0);
         let (files, met, changed) = Default::default();
         let mut watch = group.map(|group| Self { group, own, files, met, changed });
@@ -80,7 +87,8 @@ impl LinkWatch {
         Ok(Some(watch))
     }
 
-    /// Counts the files as changed that an earlier watch did not know.
+    /// Takes over from an earlier watch. Files that the earlier watch did not know count as
+    /// changed.
     pub(in crate::storage::volume) fn succeed(&mut self, earlier: Option<Self>) {
         let known = earlier.map(|earlier| earlier.files).unwrap_or_default();
         let new = self.files.keys().filter(|file| !known.contains_key(file));
@@ -96,18 +104,20 @@ impl LinkWatch {
             };
             let directory = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME).map(|it| it.0);
             let counts = if self.own.writes_as(event.pid) {
-                // The daemon writes through an outside link if that lies in another module.
+                // The daemon's own write counts only if it went through an outside link. That
+                // happens if the link is in another module.
                 self.files.contains_key(&file)
                     && directory.is_some_and(|it| it.find(places).is_none())
             } else {
-                // The kernel reports a change of the link count as one of attributes, by no name.
+                // Ignore a change of the link count, which is reported as `FAN_ATTRIB` without a
+                // name.
                 directory.is_some() || event.mask != libc::FAN_ATTRIB
             };
             self.changed.extend(counts.then_some((file, event.pid)));
         })
     }
 
-    /// The places that were changed since the last call, and by whom.
+    /// Returns the files that were changed since the last call, each with the writer's PID.
     pub(in crate::storage::volume) fn take(
         &mut self,
         places: &ReplicatedDirectories,
@@ -120,7 +130,8 @@ impl LinkWatch {
         Ok(changes)
     }
 
-    /// A replicated name of a watched file. It costs a walk if the last one is gone or excluded.
+    /// Returns a replicated name of a watched file. Walks the directory if the last known name is
+    /// gone or excluded.
     pub(in crate::storage::volume) fn place_of(
         &mut self,
         places: &ReplicatedDirectories,
@@ -138,7 +149,7 @@ impl LinkWatch {
             now = Some(place).filter(is_it);
             now.is_none()
         })?;
-        // A file that was not met stays watched: it may have moved during the walk.
+        // If the walk did not find the file, keep watching it. It may have moved during the walk.
         self.files.extend(now.clone().map(|place| (handle, place)));
         Ok(now)
     }

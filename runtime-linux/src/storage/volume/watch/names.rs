@@ -1,6 +1,8 @@
-//! Changes of content, names and attributes in the replicated directories, by whatever mount.
+//! Detects changes to content, names and attributes in the replicated directories, through any
+//! mount.
 //!
-//! The kernel reports these only for a whole file system, and names the directory by a file handle.
+//! The kernel reports these changes only for a whole file system, and identifies the parent
+//! directory by a file handle.
 
 use std::{collections::HashMap, ffi::OsStr, io, os::unix::ffi::OsStrExt as _, path::PathBuf};
 
@@ -12,12 +14,12 @@ use crate::storage::volume::{
     handles::KernelHandle,
 };
 
-/// A change that somebody made in a replicated directory.
+/// A change that another process made in a replicated directory.
 #[derive(Debug)]
 pub(in crate::storage::volume) struct WatchedChange {
-    /// The number of the replicated directory, and the path there.
+    /// The index of the replicated directory, and the path within it.
     pub(in crate::storage::volume) place: (usize, PathBuf),
-    /// Whether a directory has got this name, with whatever is in it.
+    /// Whether a directory was created at this path or moved here, possibly with contents.
     pub(in crate::storage::volume) is_new_directory: bool,
     pub(in crate::storage::volume) pid: u32,
 }
@@ -26,20 +28,23 @@ pub(in crate::storage::volume) struct WatchedChange {
 #[derive(Debug)]
 pub(in crate::storage::volume) struct NameWatch {
     group: FanotifyGroup,
-    /// Set when a change may have given a replicated file a hard link outside.
+    /// Set when a change may have created an outside hard link to a replicated file.
     pub(in crate::storage::volume) has_seen_link: bool,
 }
 
 impl NameWatch {
+    /// Starts watching.
+    ///
     /// # Errors
-    /// The kernel has no fanotify, or the file system has no file handles.
+    /// Fails if the kernel has no fanotify, or the file system does not support file handles.
     pub(in crate::storage::volume) fn new(places: &ReplicatedDirectories) -> io::Result<Self> {
         let names = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE | libc::FAN_ONDIR;
         let group = FanotifyGroup::of_file_systems(places, libc::FAN_REPORT_DFID_NAME, names)?;
         Ok(Self { group, has_seen_link: false })
     }
 
-    /// Returns the changes since the last call, except those of processes that are `own`.
+    /// Returns the changes since the last call. Omits a change if `is_own` returns `true` for the
+    /// process that made it.
     pub(in crate::storage::volume) fn take(
         &mut self,
         places: &ReplicatedDirectories,
@@ -72,7 +77,7 @@ impl NameWatch {
     }
 }
 
-/// Whether an entry outside the replicated directories has several hard links.
+/// Returns whether an entry outside the replicated directories has several hard links.
 fn is_linked(places: &ReplicatedDirectories, directory: &KernelHandle, name: &OsStr) -> bool {
     let mut opened = places.roots().filter_map(|root| directory.open(descriptor(root)).ok());
     opened.any(|dir| handle(dir).status(name.as_bytes()).is_ok_and(|it| it.is_linked()))

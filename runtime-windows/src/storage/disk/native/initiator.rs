@@ -1,8 +1,9 @@
-//! Windows' iSCSI initiator, through its library: the secret is on no command line. Neither target
-//! nor login is persistent, so a node that boots attaches nothing by itself.
+//! Controls Windows' iSCSI initiator through its library, so that the CHAP secret never appears on
+//! a command line. Neither the target nor the login is persistent, so a node attaches nothing
+//! automatically when it boots.
 //!
-//! Sources: iscsidsc.h and iscsierr.h of the Windows SDK; the order of calls and their arguments
-//! agree with OpenStack's os-win.
+//! Sources: iscsidsc.h and iscsierr.h of the Windows SDK. The order of the calls and their
+//! arguments agree with OpenStack's os-win.
 
 use std::{
     ffi::{CStr, c_void},
@@ -36,10 +37,11 @@ const CONNECTION_FAILED: u32 = 0xEFFF_0003;
 const AUTHENTICATION_FAILED: u32 = 0xEFFF_0009;
 const SERVICE_NOT_RUNNING: u32 = 0xEFFF_003E;
 const DEVICE_BUSY: u32 = 0xEFFF_0040;
-/// Which login options are given: user, secret, kind of authentication.
+/// These flags say which login options are given: user, secret and authentication type.
 const CHAP_OPTIONS: u32 = 0x20 | 0x40 | 0x80;
 const ANY_PORT: u32 = u32::MAX;
-/// A list may grow between the question for its length and that for its content.
+/// The maximum number of attempts to read a list. One call gets the list's length and a second call
+/// gets its contents, and the list may grow in between.
 const LIST_TRIES: u32 = 8;
 
 type Unused = *const c_void;
@@ -66,10 +68,12 @@ type LogIn = unsafe extern "system" fn(
     connection: &mut SessionId,
 ) -> u32;
 
+/// Looks up a function in the initiator's library.
+///
 /// # Safety
-/// `F` is the type of the function.
+/// `F` must be the type of a pointer to that function.
 unsafe fn function<F: Copy>(name: &CStr) -> Result<F> {
-    // SAFETY: the caller vouches for the type.
+    // SAFETY: the caller guarantees the type.
     unsafe { win32::optional("iscsidsc.dll", name) }.map_err(|_| {
         anyhow!(
             "this system has no iSCSI initiator (iscsidsc.dll), which replicated directories \
@@ -78,46 +82,56 @@ unsafe fn function<F: Copy>(name: &CStr) -> Result<F> {
     })
 }
 
-fn answer(code: u32) -> Result<()> {
+fn check_code(code: u32) -> Result<()> {
     match code {
         0 => Ok(()),
         SERVICE_NOT_RUNNING => bail!(
             "the iSCSI initiator service is stopped: run `sc.exe config MSiSCSI start= auto` and \
              `sc.exe start MSiSCSI`"
         ),
-        ERROR_ACCESS_DENIED => bail!("the iSCSI initiator refuses: run this as administrator"),
-        CONNECTION_FAILED => bail!("no connection: let security software allow it on 127.0.0.1"),
-        AUTHENTICATION_FAILED => bail!("the secret is refused: stop the module and start it"),
+        ERROR_ACCESS_DENIED => {
+            bail!("the iSCSI initiator denies access: run this as administrator")
+        }
+        CONNECTION_FAILED => bail!(
+            "the iSCSI initiator cannot connect: allow connections to \
+            127.0.0.1 in the security software"
+        ),
+        AUTHENTICATION_FAILED => {
+            bail!("the iSCSI secret was rejected: stop the module and start it again")
+        }
         DEVICE_BUSY => bail!("a program has a disk open"),
-        0x1_0000.. => bail!("the iSCSI initiator says {code:#X}: see the System event log"),
+        0x1_0000.. => {
+            bail!("the iSCSI initiator reports error {code:#X}: see the System event log")
+        }
         _ => bail!("iSCSI initiator: {}", io::Error::from_raw_os_error(code.cast_signed())),
     }
 }
 
-/// Calls `fill` with more room until that suffices. It returns its code and the entries it needs.
+/// Calls `fill` with a growing buffer until the buffer is large enough. `fill` returns its error
+/// code and the number of entries that it needs.
 fn listed<T: Default + Clone>(mut fill: impl FnMut(&mut [T]) -> (u32, usize)) -> Result<Vec<T>> {
     let mut entries = vec![T::default()];
     for _ in 0..LIST_TRIES {
         match fill(&mut entries) {
             (ERROR_INSUFFICIENT_BUFFER, needed) => entries.resize(needed + 1, T::default()),
-            (code, _) => return answer(code).map(|()| entries),
+            (code, _) => return check_code(code).map(|()| entries),
         }
     }
     bail!("the lists of the iSCSI initiator keep changing")
 }
 
 pub(super) fn session(target: &str) -> Result<Option<SessionId>> {
-    // SAFETY: this is its type.
+    // SAFETY: `ListSessions` is the signature of this function.
     let list: ListSessions = unsafe { function(c"GetIScsiSessionListW") }?;
     let mut count = 0;
-    let sessions = listed(|room| {
-        let mut bytes = bytes_of(room);
-        // SAFETY: there are that many bytes, for the entries and for the names behind them.
-        let code = unsafe { list(&mut bytes, &mut count, room.as_mut_ptr()) };
+    let sessions = listed(|buffer| {
+        let mut bytes = bytes_of(buffer);
+        // SAFETY: the buffer has `bytes` bytes, for the entries and for the names that follow them.
+        let code = unsafe { list(&mut bytes, &mut count, buffer.as_mut_ptr()) };
         (code, bytes as usize / size_of::<ISCSI_SESSION_INFOW>())
     })?;
     let is_ours = |name: *mut u16| {
-        // SAFETY: a name that is given lies in `sessions`, and ends in a zero.
+        // SAFETY: a non-null name points into `sessions` and is zero-terminated.
         let text = || unsafe { std::slice::from_raw_parts(name, lstrlenW(name) as usize) };
         !name.is_null() && from_wide(text()).eq_ignore_ascii_case(target)
     };
@@ -128,13 +142,13 @@ pub(super) fn session(target: &str) -> Result<Option<SessionId>> {
 
 pub(super) fn disks(target: &str) -> Result<Vec<SessionDisk>> {
     let Some(session) = session(target)? else { return Ok(Vec::new()) };
-    // SAFETY: this is its type.
+    // SAFETY: `ListDevices` is the signature of this function.
     let list: ListDevices = unsafe { function(c"GetDevicesForIScsiSessionW") }?;
     let mut count = 0;
-    let devices = listed(|room| {
-        count = room.len() as u32;
-        // SAFETY: there is room for that many entries.
-        (unsafe { list(&session, &mut count, room.as_mut_ptr()) }, count as usize)
+    let devices = listed(|buffer| {
+        count = buffer.len() as u32;
+        // SAFETY: the buffer has space for `count` entries.
+        (unsafe { list(&session, &mut count, buffer.as_mut_ptr()) }, count as usize)
     })?;
     let disk = |found: &ISCSI_DEVICE_ON_SESSIONW| {
         let device = from_wide(&found.DeviceInterfaceName);
@@ -158,11 +172,11 @@ pub(super) fn log_in(access: &DiskAccess) -> Result<()> {
         Password: secret.as_mut_ptr(),
         ..Default::default()
     };
-    // SAFETY: these are their types; the name ends in a zero, user and secret have those lengths,
-    // and what is null may be left out.
-    answer(unsafe {
-        // Only a known target can be logged in to. That it is known already is no fault, and any
-        // other shows at the login.
+    // SAFETY: the types are the signatures of these functions. The name is zero-terminated, the
+    // user and the secret have the stated lengths, and every null argument is optional.
+    check_code(unsafe {
+        // A login needs a registered target. Ignore the result: the target may already be
+        // registered, and any real error also makes the login fail.
         let add: AddTarget = function(c"AddIScsiStaticTargetW")?;
         add(target.as_ptr(), null(), 0, false, null(), null(), null());
         function::<LogIn>(c"LoginIScsiTargetW")?(
@@ -185,10 +199,10 @@ pub(super) fn log_in(access: &DiskAccess) -> Result<()> {
 
 pub(super) fn log_out(target: &str) -> Result<()> {
     let Some(session) = session(target)? else { return Ok(()) };
-    // SAFETY: these are their types, and the name ends in a zero.
+    // SAFETY: the types are the signatures of these functions, and the name is zero-terminated.
     unsafe {
-        answer(function::<LogOut>(c"LogoutIScsiTarget")?(&session))?;
-        // A name that stays in the list does no harm.
+        check_code(function::<LogOut>(c"LogoutIScsiTarget")?(&session))?;
+        // Ignore the result, because a target that stays registered does no harm.
         function::<RemoveTarget>(c"RemoveIScsiStaticTargetW")?(wide(target).as_ptr());
     }
     Ok(())
@@ -201,9 +215,9 @@ mod tests {
     #[test]
     fn a_list_that_grows_meanwhile_is_read_whole() -> Result<()> {
         let mut lengths = [3, 9, 9].into_iter();
-        let entries = listed(|room: &mut [u8]| {
-            let needed = lengths.next().expect("three questions suffice");
-            let filled = room.get_mut(..needed).map(|room| room.fill(7));
+        let entries = listed(|buffer: &mut [u8]| {
+            let needed = lengths.next().expect("three calls suffice");
+            let filled = buffer.get_mut(..needed).map(|buffer| buffer.fill(7));
             (filled.map_or(ERROR_INSUFFICIENT_BUFFER, |()| 0), needed)
         })?;
         assert!(entries.starts_with(&[7; 9]));

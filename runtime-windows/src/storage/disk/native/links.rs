@@ -1,6 +1,7 @@
-//! Junctions and other reparse points. Source: [MS-FSCC] 2.1.2.5.
+//! Creates and copies junctions and other reparse points. Source: [MS-FSCC] 2.1.2.5.
 //!
-//! Unlike a symbolic link, a junction is followed by the server, so it works in a share too.
+//! Unlike a symbolic link, a junction is resolved by the file server, so it also works in a network
+//! share.
 
 use std::{
     fs::{self, File, Metadata},
@@ -22,11 +23,11 @@ use windows_sys::Win32::{
 };
 
 use crate::{
-    storage::image::control::{control, tell},
+    storage::image::control::{control, send_control},
     win32::wide,
 };
 
-/// Opens a file, a folder or a link, and not what that leads to.
+/// Opens a file, a folder or a link. A link is not followed.
 pub(crate) fn open_itself(path: &Path, access: u32) -> io::Result<File> {
     let flags = FILE_FLAG_BACKUP_SEMANTICS | FILE_FLAG_OPEN_REPARSE_POINT;
     File::options().access_mode(access).custom_flags(flags).open(path)
@@ -47,7 +48,7 @@ pub(crate) fn copy(from: &Path, to: &Path, facts: &Metadata) -> io::Result<()> {
 }
 
 fn set(path: &Path, data: &[u8]) -> io::Result<()> {
-    tell(&open_itself(path, GENERIC_WRITE)?, FSCTL_SET_REPARSE_POINT, data)
+    send_control(&open_itself(path, GENERIC_WRITE)?, FSCTL_SET_REPARSE_POINT, data)
 }
 
 fn junction_data(to: &Path) -> io::Result<Vec<u8>> {
@@ -55,7 +56,8 @@ fn junction_data(to: &Path) -> io::Result<Vec<u8>> {
     let followed = Vec::from_iter(r"\??\".encode_utf16().chain(shown.iter().copied()));
     let (first, second) = (2 * followed.len(), 2 * shown.len());
     let mut data = IO_REPARSE_TAG_MOUNT_POINT.to_le_bytes().to_vec();
-    // Length of the rest, a reserved field, offset and length of each name without its zero.
+    // The fields are the length of the remaining data, a reserved field, and the offset and length
+    // of each name. The lengths exclude the terminating zero.
     for field in [8 + first + second, 0, 0, first - 2, first, second - 2] {
         data.extend(u16::try_from(field).or(Err(io::ErrorKind::InvalidFilename))?.to_le_bytes());
     }

@@ -1,4 +1,4 @@
-# Formats or extends (HAVRE_ACTION) the disk with the number HAVRE_DISK, if it is ours.
+# Formats or extends (HAVRE_ACTION) the disk with the number HAVRE_DISK, if it belongs to Havre.
 Update-HostStorageCache
 $disk = Get-Disk -Number $env:HAVRE_DISK
 $serial = ([string]$disk.SerialNumber).Trim()
@@ -11,12 +11,12 @@ if ($env:HAVRE_ACTION -eq 'format') {
     }
     $disk | Initialize-Disk -PartitionStyle GPT
     $partition = New-Partition -DiskPath $disk.Path -UseMaximumSize
-    # Else the other node would give it a letter.
+    # Without this setting, the other node would assign a drive letter to the partition.
     $partition | Set-Partition -NoDefaultDriveLetter $true
     $null = $partition | Format-Volume -FileSystem NTFS -NewFileSystemLabel Havre -Confirm:$false
 } else {
     $disk | Update-Disk
     $partition = $disk | Get-Partition | Sort-Object Offset | Select-Object -Last 1
-    # Get-PartitionSupportedSize would first search the whole volume for how far it can shrink.
+    # Avoid Get-PartitionSupportedSize, which scans the whole volume to see how far it can shrink.
     $partition | Resize-Partition -Size ($disk.Size - $partition.Offset - 2MB)
 }

@@ -1,4 +1,4 @@
-//! Adoption loses nothing, whatever fails and wherever it is interrupted.
+//! Tests that adoption loses no data, whichever step fails or is interrupted.
 
 use std::{
     cell::RefCell,
@@ -34,25 +34,27 @@ fn files_arrive_with_rights_and_times_and_the_old_ones_are_kept() -> Result<()> 
     File::options().write(true).open(site.place.dir.join(FILE))?.set_modified(long_ago)?;
     security::seal(&site.place.dir.join("tables"))?;
     let rights = security::read(&site.place.dir.join("tables"))?;
-    let told = RefCell::new(String::new());
-    site.adopt(&|line| told.borrow_mut().push_str(&line))?;
+    let messages = RefCell::new(String::new());
+    site.adopt(&|line| messages.borrow_mut().push_str(&line))?;
     assert_adopted(&site);
     let data = site.host.newest_data();
-    assert_eq!(fs::read_dir(&data)?.count(), 2, "nothing of Windows is among them");
+    assert_eq!(fs::read_dir(&data)?.count(), 2, "Windows' own folders are not in the data folder");
     assert_eq!(fs::metadata(data.join(&deep).join("file"))?.len(), 3 << 20);
     assert_eq!(fs::metadata(data.join(FILE))?.modified()?, long_ago);
     assert!(security::read(&data.join("tables"))? == rights);
     assert!(security::read(&data.join(deep))? != rights);
-    assert!(["copied 3.0 MiB of 3.0 MiB", "before-1"].iter().all(|it| told.borrow().contains(it)));
-    assert_refused(site.adopt(&drop), "is there already");
+    assert!(
+        ["copied 3.0 MiB of 3.0 MiB", "before-1"].iter().all(|it| messages.borrow().contains(it))
+    );
+    assert_refused(site.adopt(&drop), "already exists");
     Ok(())
 }
 
 fn with_a_fault_at_every_step(fault: ModelFault) -> Result<()> {
     let steps = TestSite::adopted()?.host.plan(None);
     for (step, name) in steps.into_iter().enumerate() {
-        if fault == ModelFault::Death && QUESTIONS.contains(&name) {
-            // It would leave the same as at the next call.
+        if fault == ModelFault::Death && QUERIES.contains(&name) {
+            // An interruption here would leave the same state as an interruption at the next call.
             continue;
         }
         println!("{fault:?} at step {step}, {name}");
@@ -64,11 +66,11 @@ fn with_a_fault_at_every_step(fault: ModelFault) -> Result<()> {
         }
         assert!(!site.place.image().exists());
         assert!(has_rows(&site.place.dir) || has_rows(&site.place.before(1)));
-        let went_on = fs::write(site.place.dir.join("newer"), "rows").is_ok();
+        let was_written = fs::write(site.place.dir.join("newer"), "rows").is_ok();
         site.host.plan(None);
         site.adopt(&drop)?;
         assert_adopted(&site);
-        assert_eq!(site.host.newest_data().join("newer").exists(), went_on);
+        assert_eq!(site.host.newest_data().join("newer").exists(), was_written);
     }
     Ok(())
 }
@@ -91,13 +93,16 @@ fn a_copy_that_differs_never_becomes_the_disk() -> Result<()> {
     };
     assert_refused(meddle("copied", &site.place.data().join(FILE)), "its copy differs");
     assert_untouched(&site);
-    assert_refused(meddle("making", &site.place.dir.join("late")), "files changed meanwhile");
+    assert_refused(
+        meddle("creating", &site.place.dir.join("late")),
+        "files changed during the copy",
+    );
     assert_untouched(&site);
     Ok(())
 }
 
 #[test]
-fn what_is_in_use_or_not_the_data_is_refused_before_a_disk_is_made() -> Result<()> {
+fn a_busy_or_wrong_directory_is_refused_before_a_disk_is_created() -> Result<()> {
     let site = TestSite::new()?;
     let DiskPlace { dir, .. } = &site.place;
     for (obstacle, words) in [
@@ -115,7 +120,7 @@ fn what_is_in_use_or_not_the_data_is_refused_before_a_disk_is_made() -> Result<(
     site.host.link(dir, &site.place.data())?;
     assert_refused(site.adopt(&drop), "without a disk");
     site.host.link(dir, site.root.path())?;
-    assert_refused(site.adopt(&drop), "leads to");
+    assert_refused(site.adopt(&drop), "is a link to");
     assert_refused(
         DiskPlace::of(Path::new(r"C:\"), &[]).look(&*site.host).map(drop),
         "whole drive",
@@ -125,9 +130,9 @@ fn what_is_in_use_or_not_the_data_is_refused_before_a_disk_is_made() -> Result<(
 }
 
 #[test]
-fn disk_and_drive_must_have_room_for_the_files() {
+fn disk_and_drive_must_have_space_for_the_files() {
     let drive = DriveRoom { free: 2 << 30, total: (8 << 30) + 512 };
     assert_eq!(size_for(1 << 30, drive, None).ok(), Some(8 << 30));
     assert_refused(size_for(1 << 30, drive, Some(1 << 30)).map(drop), "larger --size");
-    assert_refused(size_for(2 << 30, drive, None).map(drop), "make room");
+    assert_refused(size_for(2 << 30, drive, None).map(drop), "free some space");
 }

@@ -1,4 +1,4 @@
-//! The daemon's orders, and what they make Windows do.
+//! Tests which Windows operations each of the daemon's requests causes.
 
 use std::{
     cell::RefCell,
@@ -35,7 +35,7 @@ const CLOSE: VolumeRequest = VolumeRequest::Close { clean: true };
 
 struct TestDaemon {
     volume: WindowsVolume,
-    event: Rc<RefCell<String>>,
+    events: Rc<RefCell<String>>,
 }
 
 impl TestDaemon {
@@ -48,10 +48,10 @@ impl TestDaemon {
             ..ReplicatedConfig::default()
         });
         change(&mut settings);
-        let event = Rc::<RefCell<String>>::default();
-        let heard = Rc::clone(&event);
-        let tell = move |event: VolumeEvent| heard.borrow_mut().push_str(&format!("{event:?}"));
-        Ok(Self { volume: WindowsVolume::start(settings, site.host.clone(), tell)?, event })
+        let events = Rc::<RefCell<String>>::default();
+        let log = Rc::clone(&events);
+        let report = move |event: VolumeEvent| log.borrow_mut().push_str(&format!("{event:?}"));
+        Ok(Self { volume: WindowsVolume::start(settings, site.host.clone(), report)?, events })
     }
 
     async fn command(&self, request: VolumeRequest) -> Result<()> {
@@ -75,17 +75,19 @@ async fn until(holds: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(120), waiting).await.expect("it comes to pass");
+    tokio::time::timeout(Duration::from_secs(120), waiting)
+        .await
+        .expect("the condition holds in time");
 }
 
 fn served(site: &TestSite) -> Option<DiskAccess> {
     DiskAccess::read(&site.root.path().join("notes")).expect("the notes are readable")
 }
 
-/// The calls that changed something, since the last question.
+/// Returns the state-changing calls that were made since the call list was last reset.
 fn changes(site: &TestSite) -> String {
     let mut calls = site.host.plan(None);
-    calls.retain(|call| !QUESTIONS.contains(call));
+    calls.retain(|call| !QUERIES.contains(call));
     calls.join(" ")
 }
 
@@ -130,11 +132,12 @@ fn after_a_failure_at_any_step_the_target_closes_and_the_module_can_start_again(
 }
 
 #[test]
-fn a_daemon_resumes_beneath_its_mount_but_a_module_that_starts_mounts_anew() -> Result<()> {
+fn a_restarted_daemon_keeps_the_mount_but_a_starting_module_mounts_again() -> Result<()> {
     run(TestSite::adopted()?, async |site, daemon| {
         daemon.command(SERVE).await?;
         drop(daemon);
-        // A module has a fixed port. Here each daemon takes a free one, and the model follows it.
+        // A real module has a fixed port. Here each daemon takes a free port, so the test updates
+        // the port in the model.
         let daemon = TestDaemon::start(site, |_| {})?;
         assert!(daemon.volume.mounts_outlived());
         changes(site);
@@ -142,7 +145,7 @@ fn a_daemon_resumes_beneath_its_mount_but_a_module_that_starts_mounts_anew() -> 
         let (resumed, ()) = tokio::join!(daemon.command(SERVE), async {
             until(|| site.host.state().calls.contains(&"set_online")).await;
             let portal = served(site).expect("it serves").portal;
-            site.host.state().session.as_mut().expect("it stands").portal = portal;
+            site.host.state().session.as_mut().expect("the session exists").portal = portal;
             site.host.release();
         });
         resumed?;
@@ -164,7 +167,7 @@ fn a_fence_is_answered_while_windows_hangs_at_any_step_and_nothing_stays_mounted
                 until(|| site.host.state().calls.contains(&step)).await;
                 daemon.command(Fence).await.inspect(|()| site.host.release())
             });
-            assert_refused(fenced.and(serving), "lost the right");
+            assert_refused(fenced.and(serving), "no longer permitted");
             until(|| site.host.state().session.is_none() && !site.place.data().exists()).await;
             daemon.command(CLOSE).await?;
             assert!(!changes(site).contains("flush"), "{step}");
@@ -215,7 +218,7 @@ fn a_secondary_sets_its_own_files_aside_each_time_and_a_refused_primary_does_not
         assert!(
             has_rows(&site.place.before(1)) && site.place.before(2).join("reinstalled").exists()
         );
-        until(|| daemon.event.borrow().contains("before-2")).await;
+        until(|| daemon.events.borrow().contains("before-2")).await;
         Ok(())
     })
 }
@@ -238,7 +241,7 @@ fn a_lost_disk_a_missing_file_and_a_dead_initiator_are_reported() -> Result<()> 
         daemon.command(SERVE).await?;
         fs::remove_file(site.place.data().join(FILE))?;
         fs::remove_dir_all(site.place.data())?;
-        until(|| daemon.event.borrow().contains("Failed { error: \"Windows has lost")).await;
+        until(|| daemon.events.borrow().contains("Failed { error: \"Windows has lost")).await;
         fs::create_dir(site.place.data())?;
         daemon.command(CLOSE).await?;
         assert_refused(daemon.command(SERVE).await, "<tocheck>");

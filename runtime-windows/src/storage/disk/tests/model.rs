@@ -1,7 +1,9 @@
-//! Windows' initiator, disk driver and NTFS as far as the sequences rely on them, for one disk.
+//! A model of Windows' iSCSI initiator, disk driver and NTFS for one disk. It covers only the
+//! behaviour that the attach and detach sequences rely on.
 //!
-//! It logs in to the real target. A file system is a folder, which mounting moves into place; its
-//! number and size are in the disk's first block. A junction is a file that holds a path.
+//! The model logs in to the real target. A file system is modelled as a folder, which mounting
+//! moves into place. The file system's number and size are stored in the disk's first block. A
+//! junction is modelled as a file that contains a path.
 
 use std::{
     fs,
@@ -22,23 +24,24 @@ use crate::storage::disk::host::{DiskHost, DiskPartition, SessionDisk};
 pub(super) enum ModelFault {
     Once,
     Lasting,
-    /// The caller ends on the spot, and cleans nothing up.
+    /// The caller dies immediately and cleans nothing up.
     Death,
 }
 
 #[derive(Default)]
 pub(super) struct ModelState {
     pub(super) calls: Vec<&'static str>,
-    /// At which of the calls, and what.
+    /// The index of the call that fails, and how it fails.
     pub(super) fault: Option<(usize, ModelFault)>,
-    /// A call of this name blocks.
+    /// If set, the call with this name blocks.
     pub(super) held: Option<&'static str>,
     pub(super) is_impatient: bool,
-    /// Questions for disks that find none yet.
+    /// This many further queries for disks will find no disk.
     pub(super) late: u32,
     pub(super) session: Option<DiskAccess>,
     pub(super) is_dirty: bool,
-    /// Number and end of the file system, while the disk is online; zeros on an empty disk.
+    /// The number and the end offset of the file system, while the disk is online. Both are zero on
+    /// a blank disk.
     table: Option<[u64; 2]>,
     is_in_use: bool,
     mounted: Option<String>,
@@ -46,7 +49,7 @@ pub(super) struct ModelState {
 }
 
 impl ModelState {
-    /// Like Windows, it connects again with the secret of the login.
+    /// Connects to the target. Like Windows, the model reconnects with the secret from the login.
     fn connection(&self) -> Result<IscsiInitiator> {
         Ok(IscsiInitiator::connect(self.session.as_ref().context("no session")?, 0)?)
     }
@@ -79,7 +82,8 @@ impl ModelHost {
         self.state.lock().expect("no rule was broken")
     }
 
-    /// Counts calls anew, and returns those until now.
+    /// Sets the next fault and resets the list of calls. Returns the calls that were made until
+    /// now.
     pub(super) fn plan(&self, fault: Option<(usize, ModelFault)>) -> Vec<&'static str> {
         let mut state = self.state();
         state.fault = fault;
@@ -91,7 +95,8 @@ impl ModelHost {
         self.released.notify_all();
     }
 
-    /// The files that were put on the disk formatted last, while it is not mounted.
+    /// Returns the data folder of the disk that was formatted last. The path is valid only while
+    /// that disk is not mounted.
     pub(super) fn newest_data(&self) -> PathBuf {
         self.root.join(self.state().formats.to_string()).join("data")
     }

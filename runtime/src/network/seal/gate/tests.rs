@@ -1,4 +1,4 @@
-//! Tests of gates and notices, with real seals.
+//! Tests of the run gate and its notices, with real encryption.
 
 use std::{cell::RefCell, net::SocketAddr};
 
@@ -64,7 +64,8 @@ impl Member {
         self.gate.receive(now, &mut self.sealer, &self.outbox, &self.peers, &datagram)
     }
 
-    /// Sends a message. Returns whether it was admitted, and the outcome of the answering notice.
+    /// Sends a message to `other`. Returns whether the message was admitted, and the outcome of any
+    /// notice that `other` sent back.
     fn tell(&mut self, ms: u64, other: &mut Self) -> (bool, Option<GateOutcome>) {
         let bytes = self.sealer.seal(other.sealer.identity.node, &MESSAGE).expect("small");
         let outcome = other.receive(ms, self.address, bytes);
@@ -77,42 +78,45 @@ impl Member {
 #[test]
 fn a_clone_is_refused_reported_and_kept_from_the_data_port() {
     let (mut real, mut clone, mut peer) = (member(ONE, 1, 1), member(ONE, 9, 5), member(TWO, 1, 2));
-    let mut told = None;
+    let mut last_outcome = None;
     for ms in (0..2_000).step_by(200) {
         assert_eq!(real.tell(ms, &mut peer), (true, None));
         let (is_admitted, answer) = clone.tell(ms, &mut peer);
         assert!(!is_admitted);
-        told = answer;
+        last_outcome = answer;
     }
     let addresses = RivalAddresses { holder: at(1).ip(), duplicate: at(5).ip() };
-    assert_eq!(told, Some(GateOutcome::Duplicate { says: TWO, addresses, is_outranked: true }));
+    assert_eq!(
+        last_outcome,
+        Some(GateOutcome::Duplicate { says: TWO, addresses, is_outranked: true })
+    );
     let [report] = &peer.gate.take_reports()[..] else { panic!("it is logged once") };
     assert!(report.starts_with("two machines claim to be node1: 10.0.0.1 and 10.0.0.5"));
     let now = Instant::from_millis(2_000);
     assert_eq!(peer.gate.problems(now).count(), 1);
-    assert_eq!(peer.gate.problems(now + PRESENT).count(), 0);
+    assert_eq!(peer.gate.problems(now + SHOWN_FOR).count(), 0);
     peer.gate.publish_refusals(now, &peer.peers);
     assert!(peer.peers.is_refused(ONE, at(5).ip()) && !peer.peers.is_refused(ONE, at(1).ip()));
 }
 
 #[test]
-fn a_node_with_an_old_run_number_takes_a_new_one_and_its_recordings_stay_refused() {
+fn a_node_with_an_old_run_number_is_renumbered_and_replays_stay_rejected() {
     let (mut before, mut peer) = (member(ONE, 9, 1), member(TWO, 1, 2));
     assert!(before.tell(0, &mut peer).0);
     let mut restored = member(ONE, 3, 1);
     let recorded = restored.sealer.seal(TWO, &MESSAGE).expect("small");
     assert_eq!(peer.receive(100, at(1), recorded.clone()), Err(Rejected::OldRun));
-    let notice = peer.outbox.0.borrow_mut().pop().expect("it is told");
+    let notice = peer.outbox.0.borrow_mut().pop().expect("a notice was sent");
     for _ in 0..2 {
         assert_eq!(restored.receive(100, at(2), notice.clone()), Ok(GateOutcome::Handled));
-        assert_eq!(restored.sealer.run, 10, "a repeated notice is void");
+        assert_eq!(restored.sealer.run, 10, "a replayed notice has no effect");
     }
     assert_eq!(restored.tell(200, &mut peer), (true, None));
     assert_eq!(peer.receive(300, at(1), recorded), Err(Rejected::Replayed));
 }
 
 #[test]
-fn a_run_number_that_is_used_twice_repeats_no_nonce_and_is_let_in() {
+fn a_reused_run_number_repeats_no_nonce_and_is_admitted() {
     for _ in 0..20 {
         let (mut first, mut again) = (member(ONE, 9, 1), member(ONE, 9, 1));
         assert_ne!(first.sealer.counter, again.sealer.counter);
@@ -124,13 +128,13 @@ fn a_run_number_that_is_used_twice_repeats_no_nonce_and_is_let_in() {
 }
 
 #[test]
-fn a_node_whose_memory_was_restored_learns_of_it_but_no_replay_makes_it_think_so() {
+fn a_memory_rollback_is_detected_and_a_replay_cannot_fake_one() {
     let (mut node, mut peer) = (member(ONE, 9, 1), member(TWO, 1, 2));
     let snapshot = node.sealer.counter;
     let recorded = node.sealer.seal(TWO, &MESSAGE).expect("small");
     assert!(peer.receive(0, at(1), recorded.clone()).is_ok());
     assert_eq!(peer.receive(0, at(1), recorded.clone()), Err(Rejected::Replayed));
-    assert!(peer.outbox.0.borrow().is_empty(), "the network's repetitions are not answered");
+    assert!(peer.outbox.0.borrow().is_empty(), "a copy made by the network triggers no notice");
     (0..100).for_each(|ms| assert!(node.tell(ms, &mut peer).0));
     assert_eq!(peer.receive(100, at(1), recorded), Err(Rejected::Replayed));
     let notice = peer.outbox.0.borrow_mut().pop().expect("it may have been restored");
@@ -177,7 +181,7 @@ fn the_bytes_of_a_notice_never_change() {
 
 proptest! {
     #[test]
-    fn any_bytes_in_the_form_of_a_notice_are_survived(
+    fn random_bytes_with_a_notice_header_are_rejected(
         mut bytes in prop::collection::vec(any::<u8>(), 90..100),
     ) {
         let notice = member(ONE, 1, 1).sealer.seal_notice(TWO, 1, RunNotice::Renumber { above: 1 });

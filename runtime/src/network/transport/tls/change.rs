@@ -1,8 +1,9 @@
-//! Certificates while they are changed: members of the new authority and of the old one trust each
-//! other, and each is shown the certificate that it can check.
+//! Selects and verifies TLS certificates during a key change. Some members then have certificates
+//! from the new CA (certificate authority), and others from the old CA. All members trust each
+//! other, and each peer is sent the certificate that it can verify.
 //!
-//! A server names the authorities that it knows (RFC 8446, section 4.2.4). A client names them as
-//! application protocols (RFC 7301), of which the server selects none.
+//! A server lists the CAs that it trusts in the handshake (RFC 8446, section 4.2.4). A client lists
+//! its CAs as ALPN protocol names (RFC 7301), and the server selects none of those protocols.
 
 use std::sync::Arc;
 
@@ -22,13 +23,14 @@ use rustls::{
 
 use crate::network::cluster::change::KeyChange;
 
-/// The protocol name by which a client says that it knows an authority.
+/// Returns the ALPN protocol name with which a client announces that it trusts a CA.
 pub(super) fn knows(authority: &CertificateDer<'_>) -> Vec<u8> {
     let digest = blake3::hash(authority);
     format!("havre-knows-{}", &digest.to_hex()[..16]).into_bytes()
 }
 
-/// A value for the present certificates, and one for those before the change.
+/// A pair of values: one for the current certificates, and one for the certificates from before the
+/// key change.
 #[derive(Debug, Clone)]
 pub(super) struct PresentOrEarlier<T> {
     pub(super) present: T,
@@ -42,13 +44,14 @@ impl<T> PresentOrEarlier<T> {
     }
 }
 
-/// A certificate to show, and by which names a peer says that it knows the authority behind it.
+/// A certificate that this node can present. A peer that trusts the certificate's CA announces one
+/// of the two names below.
 #[derive(Debug, Clone)]
 pub(super) struct OfferedCertificate {
     pub(super) key: Arc<CertifiedKey>,
-    /// The name that clients use: see [`knows`].
+    /// The name that clients announce. See [`knows`].
     pub(super) known_as: Vec<u8>,
-    /// The name that servers use.
+    /// The name that servers announce.
     pub(super) authority: DistinguishedName,
 }
 
@@ -56,7 +59,7 @@ impl ResolvesServerCert for PresentOrEarlier<OfferedCertificate> {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let mut known = hello.alpn().into_iter().flatten();
         let earlier = self.earlier().filter(|earlier| {
-            // A client that knows both authorities is shown the present certificate.
+            // A client that trusts both CAs is sent the current certificate.
             let mut found = false;
             known.all(|name| {
                 found |= name == earlier.known_as;
@@ -118,7 +121,7 @@ impl ServerCertVerifier for PresentOrEarlier<Arc<WebPkiServerVerifier>> {
     }
 }
 
-/// Checks the certificates of clients, and names both authorities to them.
+/// Verifies client certificates, and announces both CAs to clients.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) verifiers: PresentOrEarlier<Arc<dyn ClientCertVerifier>>,

@@ -1,4 +1,4 @@
-//! Tests of mutual authentication, over streams in memory.
+//! Tests of mutual authentication, over in-memory streams.
 
 use havre_core::ids::ClusterId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 use crate::network::cluster::authority::ClusterCa;
 
-/// The present year of the tests' certificates.
+/// The year in which the tests' certificates are issued.
 const YEAR: i32 = 2026;
 
 fn nodes() -> Vec<String> {
@@ -23,9 +23,9 @@ fn authority(year: i32) -> ClusterCa {
     ClusterCa::create(ClusterId(1), year).expect("creates")
 }
 
-/// What the connecting and the accepting side make of each other; `Ok` is the name of the peer
-/// as the accepting side saw it, after one byte went each way.
-fn meet(
+/// Performs a handshake and exchanges one byte in each direction. Returns the results of the client
+/// and of the server. The server's result contains the client's node id.
+fn handshake(
     client: &StreamSecurity,
     server: &StreamSecurity,
     expected: u16,
@@ -59,15 +59,15 @@ fn meet(
 fn two_members_talk_and_know_each_other() {
     let authority = authority(YEAR);
     let (one, two) = (member(&authority, "node1"), member(&authority, "Node_2"));
-    assert_eq!(meet(&one, &two, 1), (Ok(()), Ok(NodeId(0))));
-    assert_eq!(meet(&two, &one, 0), (Ok(()), Ok(NodeId(1))));
+    assert_eq!(handshake(&one, &two, 1), (Ok(()), Ok(NodeId(0))));
+    assert_eq!(handshake(&two, &one, 0), (Ok(()), Ok(NodeId(1))));
 }
 
 #[test]
 fn a_member_that_answers_for_another_is_refused() {
     let authority = authority(YEAR);
     let (one, three) = (member(&authority, "node1"), member(&authority, "node3"));
-    let (client, _) = meet(&one, &three, 1);
+    let (client, _) = handshake(&one, &three, 1);
     assert_eq!(client, Err(TlsError::WrongNode { expected: "Node_2".to_owned() }));
 }
 
@@ -75,11 +75,11 @@ fn a_member_that_answers_for_another_is_refused() {
 fn another_clusters_node_is_refused_by_both_sides() {
     let (ours, theirs) = (authority(YEAR), authority(YEAR));
     let (one, foreign) = (member(&ours, "node1"), member(&theirs, "Node_2"));
-    let (client, server) = meet(&one, &foreign, 1);
+    let (client, server) = handshake(&one, &foreign, 1);
     let client = client.expect_err("foreign server").to_string();
     assert!(client.contains("not a member of this cluster"), "{client}");
     assert!(server.is_err());
-    let (client, server) = meet(&foreign, &one, 0);
+    let (client, server) = handshake(&foreign, &one, 0);
     assert!(client.is_err());
     let server = server.expect_err("foreign client").to_string();
     assert!(!server.is_empty(), "{server}");
@@ -87,14 +87,15 @@ fn another_clusters_node_is_refused_by_both_sides() {
 
 #[test]
 fn a_client_with_a_foreign_certificate_under_our_root_is_refused() {
-    // Trusts our authority, so that it goes on, but shows a certificate of another one.
+    // The client trusts our CA, so it continues the handshake, but its certificate is from another
+    // CA.
     let (ours, theirs) = (authority(YEAR), authority(YEAR));
     let issued = theirs.issue("node1").expect("issues");
     let forged =
         StreamSecurity::new(ours.certificate(), &issued.pem, &issued.key_pem, nodes(), "node1")
             .expect("well formed");
     let two = member(&ours, "Node_2");
-    let (client, server) = meet(&forged, &two, 1);
+    let (client, server) = handshake(&forged, &two, 1);
     assert!(matches!(server, Err(TlsError::NotThisCluster { .. })), "{server:?}");
     let client = client.expect_err("refused by the server");
     assert!(matches!(client, TlsError::NotAccepted { .. }), "{client:?}");
@@ -102,10 +103,10 @@ fn a_client_with_a_foreign_certificate_under_our_root_is_refused() {
 }
 
 #[test]
-fn an_expired_certificate_is_named_with_its_end() {
+fn an_expired_certificate_is_reported_with_its_expiry_date() {
     let old = authority(1990);
     let (one, two) = (member(&old, "node1"), member(&old, "Node_2"));
-    let (client, server) = meet(&one, &two, 1);
+    let (client, server) = handshake(&one, &two, 1);
     let text = client.expect_err("expired").to_string();
     assert!(text.contains("2010-12-31") && text.contains("set the clock"), "{text}");
     assert!(server.is_err());
@@ -117,11 +118,11 @@ fn an_expired_certificate_is_named_with_its_end() {
 fn a_member_outside_of_the_configuration_is_refused() {
     let authority = authority(YEAR);
     let (outsider, two) = (member(&authority, "node9"), member(&authority, "Node_2"));
-    assert_eq!(meet(&outsider, &two, 1).1, Err(TlsError::UnknownNode));
+    assert_eq!(handshake(&outsider, &two, 1).1, Err(TlsError::UnknownNode));
 }
 
 #[test]
-fn damaged_certificates_lead_to_join() {
+fn a_damaged_certificate_suggests_joining_again() {
     let authority = authority(YEAR);
     let issued = authority.issue("node1").expect("issues");
     let damaged = &issued.pem[..issued.pem.len() / 2];
@@ -172,7 +173,7 @@ fn members_trust_each_other_while_their_certificates_are_changed() {
     let ((old1, both1), (old3, both3)) = (installed("node1"), installed("node3"));
     let only_new = bundle(&new, "node3").stream_security().expect("good");
     let talk = |one: &StreamSecurity, other: &StreamSecurity| {
-        let (to, back) = (meet(one, other, 1), meet(other, one, 0));
+        let (to, back) = (handshake(one, other, 1), handshake(other, one, 0));
         (to.0.and(to.1.map(drop)), back.0.and(back.1.map(drop)))
     };
     for other in [&old3, &both3, &only_new] {
@@ -182,7 +183,11 @@ fn members_trust_each_other_while_their_certificates_are_changed() {
     crate::network::cluster::ClusterMembership::finish_change(&dir.path().join("node1"))
         .expect("finishes");
     std::thread::sleep(std::time::Duration::from_secs(2));
-    assert_eq!(talk(&both1, &both3), (Ok(()), Ok(())), "as far as it runs already");
+    assert_eq!(
+        talk(&both1, &both3),
+        (Ok(()), Ok(())),
+        "a running node still accepts the new certificates"
+    );
     assert_eq!(talk(&both1, &only_new), (Ok(()), Ok(())));
     let (to, back) = talk(&both1, &old3);
     assert!(to.is_err() && back.is_err(), "{to:?} {back:?}");

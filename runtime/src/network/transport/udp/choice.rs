@@ -1,27 +1,31 @@
-//! Chooses among several addresses of a node, without any I/O.
+//! Chooses among the addresses to which a node's name resolves. This file performs no I/O.
 //!
-//! A name may resolve to addresses in several networks, and to one that only its own machine has
-//! (Debian and Ubuntu write 127.0.1.1 for the machine's own name into /etc/hosts). Nodes that know
-//! the same addresses of each other choose the same network, each for itself.
+//! A name may resolve to addresses in several networks. It may also resolve to an address that only
+//! the machine itself can reach: Debian and Ubuntu map the machine's own name to 127.0.1.1 in
+//! /etc/hosts. If two nodes resolve each other's names to the same addresses, they independently
+//! choose the same network.
 
 use std::{cmp::Reverse, net::IpAddr};
 
-/// Which address of one family a node listens on, on a network where it is known by a name.
+/// The inputs for choosing this node's listening address on one network. A choice is needed if
+/// `cluster.xml` gives a host name for the node instead of an address.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AddressChoice<'a> {
-    /// The addresses to which its name resolves.
+    /// The addresses to which this node's name resolves.
     pub(super) named: &'a [IpAddr],
     /// The addresses of the other members.
     pub(super) members: &'a [IpAddr],
-    /// What it listens on now.
+    /// The address on which this node listens now.
     pub(super) present: Option<IpAddr>,
-    /// What other networks of `cluster.xml` use.
+    /// The addresses that other networks of `cluster.xml` already use.
     pub(super) taken: &'a [IpAddr],
 }
 
 impl AddressChoice<'_> {
-    /// The address nearest to a member, among those that the name resolves to and that this machine
-    /// has; if there is none, the present one. `has` says whether the machine has an address.
+    /// Chooses the address of one IP family. The candidates are the addresses in `named` that this
+    /// machine has, according to `has`. The winner is the candidate that shares the longest prefix
+    /// with another member's address. If there is no candidate, the current address is kept as long
+    /// as the machine still has it.
     pub(super) fn make(&self, is_v4: bool, has: &impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
         let near = |own: IpAddr| self.members.iter().map(|m| common_bits(own, *m)).max();
         let named = self.named.iter().copied();
@@ -30,13 +34,14 @@ impl AddressChoice<'_> {
         best.or_else(|| self.present.filter(|own| own.is_ipv4() == is_v4 && has(*own)))
     }
 
-    /// Whether another machine may know this node by this address.
+    /// Returns whether the address is usable: it is not a loopback address, and no other network
+    /// uses it.
     pub(super) fn is_free(&self, own: IpAddr) -> bool {
         !own.is_loopback() && !self.taken.contains(&own)
     }
 }
 
-/// How many leading bits two addresses share; 0 for those of two families.
+/// Returns the number of leading bits that two addresses share, or 0 if their families differ.
 fn common_bits(one: IpAddr, other: IpAddr) -> u32 {
     match (one, other) {
         (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
@@ -45,8 +50,9 @@ fn common_bits(one: IpAddr, other: IpAddr) -> u32 {
     }
 }
 
-/// The addresses to which datagrams for a member go: for each family that this node listens on, the
-/// one nearest to its own; all of them while the member is silent.
+/// Returns the destination addresses for datagrams to a member. Each of this node's addresses
+/// selects the member's address that shares the longest prefix with it. If the member is not
+/// responding, all its addresses are returned.
 pub(super) fn ways(own: &[IpAddr], member: &[IpAddr], is_heard: bool) -> Vec<IpAddr> {
     if !is_heard {
         return member.to_vec();
@@ -90,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_machine_does_not_have_is_not_chosen_and_the_present_one_is_kept() {
+    fn a_missing_address_is_not_chosen_and_the_current_one_is_kept() {
         let (named, members) = (ips(&["10.0.0.11"]), ips(&["10.0.0.12"]));
         let present = Some(ips(&["10.0.0.31"])[0]);
         let choice = AddressChoice { named: &named, members: &members, present, taken: &[] };
@@ -100,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_member_is_looked_for_everywhere_and_one_that_is_heard_near_by() {
+    fn an_unresponsive_member_is_tried_at_all_addresses_and_a_live_one_at_the_nearest() {
         let member = ips(&["192.168.5.12", "10.0.0.12", "fd00::12"]);
         assert_eq!(ways(&ips(&["10.0.0.11"]), &member, false), member);
         assert_eq!(ways(&ips(&["10.0.0.11"]), &member, true), ips(&["10.0.0.12"]));

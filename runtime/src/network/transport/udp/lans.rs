@@ -1,5 +1,6 @@
-//! What `cluster.xml` says of the networks, as addresses: those on which this node listens, and
-//! those of the other members.
+//! Turns the networks in `cluster.xml` into socket addresses: the addresses on which this node
+//! listens, and the addresses of the other members. The result is recomputed in periodic checks,
+//! because names may resolve differently over time.
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,10 +22,10 @@ use crate::{
     node::net::{OwnAddresses, PROBE_LINK, Peers},
 };
 
-/// Checks in a row without an answer after which a member counts as silent.
-const SILENT_LOOKS: u32 = 2;
+/// If a member has not replied for this many consecutive checks, it counts as not responding.
+const UNANSWERED_CHECKS_MAX: u32 = 2;
 
-/// How `cluster.xml` names a member on a network.
+/// A member's address or host name on one network, as `cluster.xml` gives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Host {
     Address(IpAddr),
@@ -61,7 +62,8 @@ struct LocalNetwork {
     id: LinkId,
     name: String,
     port: u16,
-    /// This node; `None`: any address will do, as towards the witness.
+    /// This node's address or name. If `None`, any local address may be used. That is the case for
+    /// traffic to the witness.
     own: Option<Host>,
     members: Vec<Member>,
 }
@@ -80,18 +82,18 @@ pub(super) struct LocalNetworks {
     lans: Vec<LocalNetwork>,
     names: HostNames,
     peers: Peers,
-    /// Checks without an answer since each member was last heard. Members never heard are not in
-    /// it.
+    /// For each member and network, the number of checks since the member's last reply. Members
+    /// that have never replied have no entry.
     heard: RefCell<BTreeMap<(NodeId, LinkId), u32>>,
-    /// Checks in which the witness has not answered.
+    /// The total number of checks in which the witness did not reply.
     unanswered: Cell<u32>,
 }
 
-/// What a check has found out.
+/// The result of one check.
 pub(super) struct AddressPlan {
-    /// Where each socket is to listen.
+    /// The address to which each socket should be bound.
     pub(super) locals: Vec<Option<SocketAddr>>,
-    /// What an administrator must repair.
+    /// The problems that an administrator must fix.
     pub(super) problems: Vec<String>,
     pub(super) own: OwnAddresses,
 }
@@ -128,7 +130,7 @@ impl LocalNetworks {
         Self { node, lans, names, peers, ..Self::default() }
     }
 
-    /// Every name that must be asked for.
+    /// Returns all host names that must be resolved.
     pub(super) fn names(&self) -> Vec<&str> {
         let own = self.lans.iter().filter_map(|lan| lan.own.as_ref());
         let members = self.lans.iter().flat_map(|lan| &lan.members).map(|member| &member.host);
@@ -152,13 +154,15 @@ impl LocalNetworks {
         self.lans.iter().find(|lan| lan.id == link).map_or("?", |lan| &lan.name)
     }
 
-    /// The network of each socket: one per family. The last two are those for probes.
+    /// Returns the network of each socket. Every network has two sockets, one for each IP family.
+    /// The last two sockets are for the probes that detect a cloned machine.
     pub(super) fn sockets(&self) -> impl Iterator<Item = LinkId> {
         self.lans.iter().map(|lan| lan.id).chain([PROBE_LINK]).flat_map(|link| [link; 2])
     }
 
-    /// Finds out where to listen, and where the members are. `present` says where the socket of
-    /// that number listens now, `has` whether this machine has an address.
+    /// Determines the addresses on which to listen, and updates the addresses of the other members.
+    /// `present` returns the current address of the socket with a given index. `has` returns
+    /// whether this machine has an address.
     pub(super) fn look(
         &self,
         present: &dyn Fn(usize) -> Option<IpAddr>,
@@ -171,7 +175,7 @@ impl LocalNetworks {
             let any = unspecified(is_v4);
             (is_needed && has(any)).then_some(SocketAddr::new(any, 0))
         }));
-        let mut wanted = AddressPlan { locals, problems: Vec::new(), own };
+        let mut plan = AddressPlan { locals, problems: Vec::new(), own };
         let fixed = self.lans.iter().filter_map(|lan| match lan.own {
             Some(Host::Address(addr)) => Some(addr),
             _ => None,
@@ -179,7 +183,7 @@ impl LocalNetworks {
         let mut taken: Vec<IpAddr> = fixed.collect();
         for (index, lan) in self.in_order() {
             let members: Vec<Vec<IpAddr>> =
-                lan.members.iter().map(|member| self.addresses(lan, member, &mut wanted)).collect();
+                lan.members.iter().map(|member| self.addresses(lan, member, &mut plan)).collect();
             let all: Vec<IpAddr> = members.concat();
             let own = match &lan.own {
                 Some(Host::Address(addr)) => vec![*addr],
@@ -190,7 +194,7 @@ impl LocalNetworks {
                         present,
                         KnownAddresses { members: &all, taken: &taken },
                         has,
-                        &mut wanted,
+                        &mut plan,
                     )
                 }
                 None => all.iter().map(|member| unspecified(member.is_ipv4())).collect(),
@@ -203,7 +207,7 @@ impl LocalNetworks {
             }
             for addr in &own {
                 let place = index * 2 + usize::from(addr.is_ipv6());
-                wanted.locals[place] = Some(SocketAddr::new(*addr, port));
+                plan.locals[place] = Some(SocketAddr::new(*addr, port));
             }
             for (member, addresses) in lan.members.iter().zip(members) {
                 let is_heard = lan.own.is_some() && self.is_heard(member.node, lan.id);
@@ -215,10 +219,10 @@ impl LocalNetworks {
                 self.peers.place(member.node, lan.id, places.collect());
             }
         }
-        wanted
+        plan
     }
 
-    /// Compares the addresses that `cluster.xml` gives this node with those of this machine.
+    /// Determines which of this node's addresses in `cluster.xml` are missing from this machine.
     fn configured_addresses(&self, has: &impl Fn(IpAddr) -> bool) -> OwnAddresses {
         let mut own = OwnAddresses::default();
         for lan in &self.lans {
@@ -238,8 +242,9 @@ impl LocalNetworks {
         own
     }
 
-    /// The networks with their indices. Those where this node's own name has fewer addresses come
-    /// first, so that no other network takes their only one.
+    /// Returns the networks with their indices, sorted by the number of addresses to which this
+    /// node's name resolves. Networks with fewer addresses choose first, so that another network
+    /// cannot take their only address.
     fn in_order(&self) -> Vec<(usize, &LocalNetwork)> {
         let mut lans: Vec<(usize, &LocalNetwork)> = self.lans.iter().enumerate().collect();
         lans.sort_by_key(|(_, lan)| match lan.own.as_ref().and_then(Host::name) {
@@ -249,18 +254,19 @@ impl LocalNetworks {
         lans
     }
 
-    /// The addresses of a member. Its name is asked for again while it is silent.
+    /// Returns the addresses of a member. While the member is not responding, its name is resolved
+    /// again.
     fn addresses(
         &self,
         lan: &LocalNetwork,
         member: &Member,
-        wanted: &mut AddressPlan,
+        plan: &mut AddressPlan,
     ) -> Vec<IpAddr> {
         let name = match &member.host {
             Host::Address(addr) => return vec![*addr],
             Host::Name(name) => name,
         };
-        self.listen_to(member.node, lan.id);
+        self.update_liveness(member.node, lan.id);
         let known = self.names.known(name);
         if !self.is_heard(member.node, lan.id) || known.addresses.is_empty() {
             self.names.ask(name);
@@ -269,19 +275,19 @@ impl LocalNetworks {
             known.addresses.iter().copied().partition(IpAddr::is_loopback);
         if others.is_empty() && member.node == NodeId::WITNESS {
             if loopback.is_empty() && known.asked {
-                wanted.problems.push(unknown(&member.name, name, known.error.as_deref()));
+                plan.problems.push(unknown(&member.name, name, known.error.as_deref()));
             }
-            // The witness may run on this machine, for a trial.
+            // In a trial setup, the witness may run on this machine.
             return loopback;
         }
         if member.node == NodeId::WITNESS {
             return self.one_witness(others);
         }
         if others.is_empty() && known.asked && !self.is_heard(member.node, lan.id) {
-            wanted.problems.push(match loopback.first() {
+            plan.problems.push(match loopback.first() {
                 Some(addr) => format!(
-                    "network {}: the name \"{name}\" of {} leads to {addr}, which is always this \
-                     machine itself: correct /etc/hosts, or write the IP address in cluster.xml",
+                    "network {}: the name \"{name}\" of {} resolves to the loopback address \
+                     {addr}: correct /etc/hosts, or write the IP address in cluster.xml",
                     lan.name, member.name
                 ),
                 None => unknown(&member.name, name, known.error.as_deref()),
@@ -290,8 +296,8 @@ impl LocalNetworks {
         others
     }
 
-    /// Notes whether a member has answered since the last check.
-    fn listen_to(&self, node: NodeId, link: LinkId) {
+    /// Records whether a member has replied since the last check.
+    fn update_liveness(&self, node: NodeId, link: LinkId) {
         let answered = self.peers.was_heard(node, link);
         let mut heard = self.heard.borrow_mut();
         match answered {
@@ -308,35 +314,37 @@ impl LocalNetworks {
 
     fn is_heard(&self, node: NodeId, link: LinkId) -> bool {
         let heard = self.heard.borrow();
-        heard.get(&(node, link)).is_some_and(|looks| *looks < SILENT_LOOKS)
+        heard.get(&(node, link)).is_some_and(|looks| *looks < UNANSWERED_CHECKS_MAX)
     }
 
-    /// One address of the witness, the same on all nodes as long as it answers: if its name
-    /// resolves to two machines, they must not both grant the right to run.
+    /// Chooses a single address for the witness. All nodes choose the same address as long as the
+    /// witness replies there. The witness's name may resolve to two machines, and they must not
+    /// both grant a lease.
     fn one_witness(&self, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
-        // A node without IPv6 must not spend its turns on addresses that it cannot reach.
+        // Skip unreachable addresses, such as IPv6 addresses on a node without IPv6.
         if addresses.len() > 1 && addresses.iter().any(|addr| towards(*addr).is_some()) {
             addresses.retain(|addr| towards(*addr).is_some());
         }
         addresses.sort_unstable();
-        let turn = usize::try_from(self.unanswered.get() / SILENT_LOOKS).unwrap_or(0);
+        let turn = usize::try_from(self.unanswered.get() / UNANSWERED_CHECKS_MAX).unwrap_or(0);
         let chosen = addresses.get(turn % addresses.len().max(1)).copied();
         chosen.into_iter().collect()
     }
 
-    /// Where this node listens on a network on which it is known by a name: at most one address of
-    /// each family.
+    /// Returns this node's listening addresses on a network that identifies the node by a host
+    /// name. There is at most one address for each IP family.
     fn own_addresses(
         &self,
         NamedNetwork { lan, name }: NamedNetwork<'_>,
         present: [Option<IpAddr>; 2],
         KnownAddresses { members, taken }: KnownAddresses<'_>,
         has: &impl Fn(IpAddr) -> bool,
-        wanted: &mut AddressPlan,
+        plan: &mut AddressPlan,
     ) -> Vec<IpAddr> {
         let known = self.names.known(name);
         let choice = |present| AddressChoice { named: &known.addresses, members, present, taken };
-        // The unspecified address is the last resort below: anything else is better.
+        // Do not keep a wildcard address. It is used only as the last resort, at the end of this
+        // function.
         let present = present.map(|own| own.filter(|own| !own.is_unspecified()));
         let by_name = [(true, present[0]), (false, present[1])];
         let found: Vec<IpAddr> = by_name
@@ -351,8 +359,8 @@ impl LocalNetworks {
         if !found.is_empty() {
             return found;
         }
-        // The name gives no usable address: take the one from which this machine reaches the
-        // members. That is also where they hear this node.
+        // The name resolves to no usable address. Use the source address from which this machine
+        // reaches the members, because the members see this node at that address.
         let heard = lan.members.iter().flat_map(|member| self.peers.on(member.node, lan.id));
         let reached = members.iter().copied().chain(heard.map(|address| address.ip()));
         let own = reached.filter_map(towards).filter(|own| choice(None).is_free(*own)).min();
@@ -360,34 +368,36 @@ impl LocalNetworks {
             return own.into_iter().collect();
         }
         if known.asked && !lan.members.iter().any(is_heard) {
-            wanted.problems.push(astray(lan, name, &known));
+            plan.problems.push(own_name_problem(lan, name, &known));
         }
-        // No member's address is known either, but the members may know this node: listen on every
-        // address. With several networks that is impossible, because they share the port.
+        // No member's address is known either, but the members may know this node's address, so
+        // listen on all addresses. This works only with a single network, because all networks
+        // share the port.
         let is_alone = self.lans.iter().filter(|lan| lan.own.is_some()).count() == 1;
         is_alone.then(|| unspecified(true)).into_iter().collect()
     }
 }
 
-/// The problem that this node's own name leads to no address that it has.
-fn astray(lan: &LocalNetwork, name: &str, known: &HostAddresses) -> String {
+/// Returns the problem to report when this node's own name resolves to none of this machine's
+/// addresses.
+fn own_name_problem(lan: &LocalNetwork, name: &str, known: &HostAddresses) -> String {
     let addresses: Vec<String> = known.addresses.iter().map(IpAddr::to_string).collect();
-    let leads = match &known.error {
-        _ if !addresses.is_empty() => format!("leads to {}", addresses.join(", ")),
+    let resolution = match &known.error {
+        _ if !addresses.is_empty() => format!("resolves to {}", addresses.join(", ")),
         Some(error) => format!("has no address ({error})"),
         None => "has no address".to_owned(),
     };
     format!(
-        "network {}: this node's own name \"{name}\" {leads}, and no network card has that: repair \
-         name resolution, or write the IP address in cluster.xml",
+        "network {}: this node's own name \"{name}\" {resolution}, which matches no network \
+         interface here: repair name resolution, or write the IP address in cluster.xml",
         lan.name
     )
 }
 
 fn unknown(member: &str, name: &str, error: Option<&str>) -> String {
     format!(
-        "cannot find the address of \"{name}\" ({}), by which cluster.xml knows {member}: use an \
-         IP address there, or repair name resolution",
+        "cannot find the address of \"{name}\" ({}), which is the name of {member} in \
+         cluster.xml: write an IP address in cluster.xml, or repair name resolution",
         error.unwrap_or("no address")
     )
 }

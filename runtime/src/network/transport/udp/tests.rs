@@ -47,7 +47,7 @@ fn on_runtime(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn datagrams_travel_on_each_network_and_say_on_which_they_came() {
+fn datagrams_arrive_on_each_network_with_its_link_id() {
     on_runtime(async {
         let config = config(&[["127.0.0.1", "127.0.0.2"], ["127.0.1.1", "127.0.1.2"]]);
         let one = open(&config, 0);
@@ -95,7 +95,7 @@ fn a_port_in_use_and_a_missing_address_are_told_apart_and_tried_again() {
         assert_eq!(net.local_address(), None);
         let [taken, missing] = &net.problems()[..] else { panic!("{:?}", net.problems()) };
         assert!(taken.contains("is in use on 127.0.0.1: stop the other program"), "{taken}");
-        assert!(missing.contains("192.0.2.1: set it"), "{missing}");
+        assert!(missing.contains("192.0.2.1: add that address"), "{missing}");
         drop(outsider);
         assert!(net.look().is_none());
         assert_eq!(net.local_address(), Some(SocketAddr::from(([127, 0, 0, 1], config.port))));
@@ -126,7 +126,7 @@ fn the_witness_is_reached_through_a_socket_of_its_own() {
 }
 
 #[test]
-fn a_name_without_address_is_named() {
+fn the_error_for_an_unresolvable_name_contains_the_name() {
     let error = resolve("no-such-host.invalid", 1).expect_err("reserved by RFC 2606");
     assert!(error.to_string().contains("no-such-host.invalid"), "{error}");
     let found = resolve("[::1]", 9).expect("a literal");
@@ -134,12 +134,12 @@ fn a_name_without_address_is_named() {
 }
 
 #[test]
-fn names_that_nobody_knows_keep_no_node_and_no_witness_from_starting() {
+fn unresolvable_names_are_reported_and_do_not_prevent_startup() {
     on_runtime(async {
         let mut config = config(&[["127.0.0.1", "two.invalid"], ["one.invalid", "127.0.0.2"]]);
         config.witness = Some(WitnessAddress { addr: "three.invalid".to_owned(), port: 1 });
-        let told = std::rc::Rc::new(RefCell::new(Vec::new()));
-        let log = std::rc::Rc::clone(&told);
+        let reported = std::rc::Rc::new(RefCell::new(Vec::new()));
+        let log = std::rc::Rc::clone(&reported);
         let net = open(&config, 0);
         let net = net.telling(move |text| log.borrow_mut().push(text.to_owned()));
         // Lookups of unknown names may be slow.
@@ -154,15 +154,16 @@ fn names_that_nobody_knows_keep_no_node_and_no_witness_from_starting() {
             let known = problems.iter().any(|text| text.contains(name) && text.contains("repair"));
             assert!(known, "{name}: {problems:?}");
         }
-        assert!(told.borrow().is_empty(), "it may end by itself");
+        assert!(reported.borrow().is_empty(), "a new problem is not reported yet");
         let later = Instant::now() + WAIT_LIMIT;
         net.note(later, problems.clone());
         net.note(later, problems.clone());
-        assert_eq!(*told.borrow(), problems);
+        assert_eq!(*reported.borrow(), problems);
     });
 }
 
-/// A node with names, two of which lead where `memory` says.
+/// Runs `test` on a two-node network that is configured by name. `memory` is the content of the
+/// saved address file, and `has` lists this machine's addresses.
 fn named(memory: &str, has: &[&str], test: impl FnOnce(&LocalNetworks, &dyn Fn() -> AddressPlan)) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("names");
@@ -178,7 +179,7 @@ fn ips(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<String> {
 }
 
 #[test]
-fn a_node_listens_where_its_name_leads_but_never_where_only_itself_can_reach_it() {
+fn a_node_listens_on_its_resolved_address_but_never_on_loopback() {
     let memory = "one.invalid 127.0.1.1 10.0.0.11 fd00::11\ntwo.invalid 10.0.0.12\n";
     named(memory, &["127.0.1.1", "10.0.0.11"], |lans, look| {
         let wanted = look();
@@ -189,7 +190,7 @@ fn a_node_listens_where_its_name_leads_but_never_where_only_itself_can_reach_it(
 }
 
 #[test]
-fn a_member_with_several_addresses_is_asked_on_the_near_one_once_it_is_heard() {
+fn only_the_nearest_address_is_used_once_a_member_replies() {
     let memory = "one.invalid 10.0.0.11\ntwo.invalid 192.168.5.12 10.0.0.12 127.0.1.1\n";
     named(memory, &["10.0.0.11"], |lans, look| {
         look();
@@ -199,7 +200,7 @@ fn a_member_with_several_addresses_is_asked_on_the_near_one_once_it_is_heard() {
         lans.peers().heard(NodeId(1), LinkId(0), SocketAddr::from(([10, 0, 0, 12], port)));
         look();
         assert_eq!(to(), ["10.0.0.12"]);
-        // Silence: it may be anywhere.
+        // Once the member stops responding, all its addresses are tried again.
         for _ in 0..5 {
             lans.peers().along(NodeId(1), Route::All);
             look();
@@ -209,7 +210,7 @@ fn a_member_with_several_addresses_is_asked_on_the_near_one_once_it_is_heard() {
 }
 
 #[test]
-fn a_member_whose_name_leads_to_this_machine_is_a_mistake_that_is_told() {
+fn a_member_name_that_resolves_to_loopback_is_reported() {
     let memory = "one.invalid 10.0.0.11\ntwo.invalid 127.0.1.1\n";
     named(memory, &["10.0.0.11"], |lans, look| {
         lans.names_for_tests().wait(&["two.invalid"], Duration::from_secs(60));

@@ -1,6 +1,7 @@
-//! Images in memory, on disks that lose power, fill up and take their time.
+//! Images in memory, on simulated disks that can lose power, fill up and delay writes.
 //!
-//! The real file holds only the number of its disk, so that it can be renamed like an image.
+//! The real file holds only the number of its simulated disk, so that it can be renamed like an
+//! image.
 
 use std::{
     collections::BTreeMap,
@@ -22,12 +23,12 @@ type Blocks = BTreeMap<u64, Vec<u8>>;
 pub(super) struct DiskState {
     pub(super) blocks: Blocks,
     pub(super) bytes: u64,
-    /// For each block that is not durable: what is.
+    /// The durable content of each block that has changed since the last flush.
     durable: BTreeMap<u64, Option<Vec<u8>>>,
     pub(super) is_off: bool,
     pub(super) is_full: bool,
     writes: u64,
-    /// How often it was asked for a hole.
+    /// The number of calls to `is_hole`.
     pub(super) probes: u64,
 }
 
@@ -53,7 +54,7 @@ impl MemoryImage {
         lock(&self.0)
     }
 
-    /// Any of the blocks that were not flushed are lost.
+    /// Restores power. A random subset of the blocks that were not flushed is lost.
     pub(super) fn power_on(&self, rng: &mut Rng) {
         let mut state = self.state();
         state.is_off = false;
@@ -64,7 +65,7 @@ impl MemoryImage {
         }
     }
 
-    /// The virtual disk's blocks that are not zeros.
+    /// Returns the virtual disk's non-zero blocks.
     pub(super) fn content(&self) -> Blocks {
         let mut blocks = self.state().blocks.clone();
         blocks.retain(|at, block| *at >= HEADER_BYTES && block.iter().any(|byte| *byte != 0));
@@ -107,7 +108,7 @@ impl ImageFile for MemoryImage {
 
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.state().writes += 1;
-        // Later writes overtake this one.
+        // Delay every third write, so that later writes overtake it.
         if self.state().writes.is_multiple_of(3) {
             std::thread::sleep(Duration::from_millis(1));
         }

@@ -1,4 +1,5 @@
-//! A resync costs by the data that the disks hold, and not by their size.
+//! Tests that the cost of a resync depends on the amount of data on the disks, and not on their
+//! size.
 
 use std::{
     io::{Read as _, Write as _},
@@ -19,7 +20,7 @@ fn stopped_image(node: &TestNode, disk: usize) -> DiskImage {
     DiskImage::open(disk::open, &node.settings.images[disk]).expect("an image")
 }
 
-/// Writes past the data path, so that no mark tells of it.
+/// Writes directly to the image, bypassing the data path, so that no region is marked as dirty.
 fn plant(node: &TestNode, disk: usize, regions: impl IntoIterator<Item = u64>) {
     for region in regions {
         let offset = HEADER_BYTES + region * REGION_BYTES + BLOCK;
@@ -27,7 +28,8 @@ fn plant(node: &TestNode, disk: usize, regions: impl IntoIterator<Item = u64>) {
     }
 }
 
-/// Lets the target's next connection pass a relay that makes its `Hello` name this version.
+/// Routes the target's next connection through a relay. The relay changes the protocol version in
+/// the target's `Hello` message.
 fn pretend_protocol(target: &mut TestNode, protocol: u16) {
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = relay.local_addr().expect("it is bound");
@@ -60,7 +62,7 @@ fn a_full_resync_skips_only_what_is_a_hole_on_both_nodes() {
     assert_eq!(target.catch_up(1), 3 * PIECE_BYTES as u64);
     assert!([&source, &target].iter().all(|node| node.disks()[0].state().probes < 1_000));
     assert_equal(&source, &target);
-    // Together, they have more regions than one answer lists.
+    // Together the two nodes have more regions with data than one reply can list.
     let many = 0..ENUMERATE_MAX as u64 + 9;
     plant(&target, 0, many.map(|n| 500 * n + 1));
     plant(&target, 1, [15]);
@@ -93,11 +95,11 @@ fn an_initial_sync_knows_its_whole_size_from_the_start() {
         source.serve(1);
         pretend_protocol(&mut target, protocol);
         target.follow(1, None);
-        let mut event = std::iter::repeat_with(|| target.hear("Progress"));
-        let progress = event.find_map(|event| match event {
+        let mut events = std::iter::repeat_with(|| target.hear("Progress"));
+        let progress = events.find_map(|event| match event {
             VolumeEvent::Progress(progress) if progress.bytes_done > 1 << 28 => Some(progress),
             _ => None,
         });
-        assert!(progress.is_some_and(|told| told.bytes_total.abs_diff(1 << 40) < 1 << 30));
+        assert!(progress.is_some_and(|reported| reported.bytes_total.abs_diff(1 << 40) < 1 << 30));
     }
 }

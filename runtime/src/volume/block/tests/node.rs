@@ -1,4 +1,5 @@
-//! A block volume with its folder, ordered about as a control loop would.
+//! A test node, which is a block volume with its own folder. The tests send it roughly the commands
+//! that a control loop would send.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -28,7 +29,7 @@ use crate::{
     },
 };
 
-/// Two disks, of which the first ends within a region and within a piece.
+/// The sizes of the two disks. The first size is not a multiple of a region or of a piece.
 pub(super) const SIZES: [u64; 2] = [(8 << 20) + (68 << 10), 64 << 20];
 
 pub(super) struct TestNode {
@@ -46,17 +47,19 @@ fn clock() -> Instant {
     Instant::ZERO + START.elapsed()
 }
 
-/// Below the ports that the system hands out, so that it stays free while nobody listens.
+/// Returns a free address. The port is below the system's ephemeral range, so that it stays free
+/// while no socket listens on it.
 fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = 20_000 + (std::process::id() % 1_000) as u16 * 10;
     let next = || SocketAddr::from(([127, 0, 0, 1], first + NEXT.fetch_add(1, Ordering::Relaxed)));
     std::iter::repeat_with(next)
         .find(|address| TcpListener::bind(address).is_ok())
-        .expect("endless")
+        .expect("the iterator is endless")
 }
 
-/// The first has disks and serves generation 1; the second has nothing.
+/// Creates two nodes. The first node has disks and serves generation 1. The second node has no
+/// disks yet.
 pub(super) fn pair(contract: BarrierAcknowledgement) -> [TestNode; 2] {
     let addresses = [free_address(), free_address()];
     let nodes = [0, 1].map(|node| {
@@ -100,12 +103,13 @@ impl TestNode {
 
     pub(super) fn follow(&mut self, number: u32, quarantine_as: Option<Generation>) {
         self.close();
-        while self.volume.as_mut().is_some_and(|(_, event)| event.try_recv().is_ok()) {}
+        while self.volume.as_mut().is_some_and(|(_, events)| events.try_recv().is_ok()) {}
         let (source, generation) = (NodeId(0), generation(number));
         self.command(VolumeRequest::Follow { source, generation, quarantine_as, full: false });
     }
 
-    /// Returns the bytes that were copied.
+    /// Follows the source until the resync is complete, and returns the number of bytes that were
+    /// copied.
     pub(super) fn catch_up(&mut self, number: u32) -> u64 {
         self.follow(number, None);
         let VolumeEvent::CaughtUp { bytes_copied, .. } = self.hear("CaughtUp") else { panic!() };
@@ -114,19 +118,19 @@ impl TestNode {
 
     #[track_caller]
     pub(super) fn hear(&mut self, words: &str) -> VolumeEvent {
-        let (_, event) = self.volume.as_mut().expect("it runs");
+        let (_, events) = self.volume.as_mut().expect("it runs");
         let mut last = None;
         until(words, || {
-            last = event.try_recv().ok().inspect(|event| println!("{event:?}"));
+            last = events.try_recv().ok().inspect(|event| println!("{event:?}"));
             format!("{last:?}").contains(words)
         });
-        last.expect("it has those words")
+        last.expect("the event contains the text")
     }
 
-    /// The news that nobody has heard yet.
-    pub(super) fn event(&mut self) -> Vec<VolumeEvent> {
-        let (_, event) = self.volume.as_mut().expect("it runs");
-        std::iter::from_fn(|| event.try_recv().ok()).collect()
+    /// Returns the events that have not been consumed yet.
+    pub(super) fn pending_events(&mut self) -> Vec<VolumeEvent> {
+        let (_, events) = self.volume.as_mut().expect("it runs");
+        std::iter::from_fn(|| events.try_recv().ok()).collect()
     }
 
     pub(super) fn access(&self) -> DiskAccess {
@@ -147,7 +151,7 @@ impl TestNode {
         self.volume = BlockVolume::start(BlockSettings { images, ..self.settings.clone() }).ok();
     }
 
-    /// Cuts the power, and starts again.
+    /// Cuts the power and restarts the node.
     pub(super) fn reboot(&mut self, rng: &mut Rng) {
         self.disks().iter().for_each(|disk| disk.state().is_off = true);
         self.volume = None;
@@ -156,7 +160,7 @@ impl TestNode {
     }
 }
 
-/// Stops both, and compares their disks.
+/// Stops both nodes and asserts that their disks are equal.
 #[track_caller]
 pub(super) fn assert_equal(source: &TestNode, target: &TestNode) {
     source.close();

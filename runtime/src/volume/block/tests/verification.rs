@@ -1,4 +1,5 @@
-//! A verification of virtual disks finds what differs and nothing else, and repairs it.
+//! Tests that a verification of virtual disks finds exactly the regions that differ, and repairs
+//! them.
 
 use havre_core::replication::item::DifferenceKind;
 
@@ -26,7 +27,7 @@ fn verified(node: &TestNode) -> VerificationReport {
     ended(node)
 }
 
-fn rot(node: &TestNode, disk: usize, offset: u64) {
+fn corrupt(node: &TestNode, disk: usize, offset: u64) {
     node.disks()[disk].state().blocks.insert(HEADER_BYTES + offset, blocks_of(0xbad, 1));
 }
 
@@ -50,17 +51,17 @@ fn writes_during_a_run_cause_no_false_alarm() {
 }
 
 #[test]
-fn rotten_regions_are_found_remembered_by_both_nodes_and_repaired() {
+fn corrupt_regions_are_found_remembered_by_both_nodes_and_repaired() {
     let [source, mut target] = pair(Received);
     source.initiator(1).write(5 * REGION_BYTES, &blocks_of(7, 1)).expect("a write");
     target.catch_up(1);
     let places = [(0, SIZES[0] - BLOCK), (1, 5 * REGION_BYTES), (1, 5 * REGION_BYTES + (1 << 20))];
-    places.into_iter().for_each(|(disk, offset)| rot(&target, disk, offset));
+    places.into_iter().for_each(|(disk, offset)| corrupt(&target, disk, offset));
     let found = verified(&source).differences;
     assert_eq!(found.len(), 2, "one for each region: {found:?}");
     assert!(found.iter().all(|difference| difference.kind == DifferenceKind::Content));
     target.hear("Verification { differences: 2");
-    assert!(command(&target, VerifyCommand::Repair).is_err(), "the primary gives the orders");
+    assert!(command(&target, VerifyCommand::Repair).is_err(), "only the primary accepts commands");
 
     assert_eq!(command(&source, VerifyCommand::Repair), Ok(()));
     target.hear("PeerLost");
@@ -78,7 +79,7 @@ fn rotten_regions_are_found_remembered_by_both_nodes_and_repaired() {
 fn a_difference_outlasts_a_switchover_and_the_former_primary_saves_its_version() {
     let [mut first, mut second] = pair(Received);
     second.catch_up(1);
-    rot(&second, 1, REGION_BYTES);
+    corrupt(&second, 1, REGION_BYTES);
     verified(&first);
     second.hear("Verification { differences: 1");
     first.close();
@@ -98,7 +99,7 @@ fn the_holes_of_a_huge_disk_are_skipped_but_not_the_data_between_them() {
     image.expect("an image").enlarge(4 << 40).expect("it grows");
     source.serve(1);
     target.catch_up(1);
-    rot(&target, 1, 3 << 40);
+    corrupt(&target, 1, 3 << 40);
     let found = verified(&source).differences;
     assert_eq!(Vec::from_iter(found.iter().map(|it| it.offset)), [Some(3 << 40)]);
 }
@@ -111,6 +112,6 @@ fn the_schedule_runs_again_and_again() {
     source.serve(1);
     target.catch_up(1);
     source.hear("the copies are equal");
-    rot(&target, 1, 0);
+    corrupt(&target, 1, 0);
     source.hear("differences: 1");
 }

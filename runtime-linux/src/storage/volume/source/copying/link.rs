@@ -1,5 +1,5 @@
-//! The channels between the thread that reads for a resynchronisation and the loop. Steps travel in
-//! batches: waking a thread costs as much as copying a small file.
+//! The channels between the data path's loop and the thread that reads files for a resync. Steps
+//! are sent in batches, because waking a thread costs as much as copying a small file.
 
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError,
@@ -18,20 +18,20 @@ use havre_replication::files::{
 use super::CopyingReport;
 use crate::process::waker::Waker;
 
-/// Batches made and not yet taken by the loop.
+/// The maximum number of batches that wait for the loop.
 const BATCHES_MAX: usize = 8;
 const STEP_PAYLOAD_BYTES: u64 = FileGeometry::SERVER.payload_bytes();
-/// Steps of one batch.
+/// The maximum number of steps in one batch.
 const STEPS_MAX: usize = 256;
 
-/// A step of a resynchronisation and its payload, as they travel.
+/// An encoded resync step and its payload.
 pub(in crate::storage::volume::source) struct EncodedStep {
     pub(in crate::storage::volume::source) body: Vec<u8>,
     pub(in crate::storage::volume::source) payload: Vec<u8>,
 }
 
-/// Memory of long payloads, used again: new memory costs more than filling it. The window bounds
-/// how much there is.
+/// A pool of large payload buffers, because allocating a buffer costs more than filling it. The
+/// send window bounds the size of the pool.
 #[derive(Clone, Default)]
 pub(super) struct PayloadPool(Arc<Mutex<Vec<Vec<u8>>>>);
 
@@ -57,9 +57,9 @@ impl PayloadPool {
     }
 }
 
-/// The thread's end of the channels.
+/// The reading thread's end of the channels.
 pub(super) struct ChannelLink {
-    /// On whose account steps are sent.
+    /// The dirty item that the steps are reported for.
     pub(super) item: DirtyRegionId,
     steps: Vec<EncodedStep>,
     bytes: u64,
@@ -71,7 +71,7 @@ pub(super) struct ChannelLink {
 }
 
 impl ChannelLink {
-    /// The link, and the loop's ends.
+    /// Returns the link, and the loop's ends of the two channels.
     pub(super) fn new(
         pool: PayloadPool,
         waker: &Arc<Waker>,
@@ -82,7 +82,7 @@ impl ChannelLink {
         (Self { item, steps, bytes: 0, passed: 0, reports, answers, pool, waker }, taken, given)
     }
 
-    /// Hands over the last steps, and how the work ended.
+    /// Sends the remaining steps, followed by the final report.
     pub(super) fn conclude(&mut self, report: CopyingReport) -> Result<(), CopyStop> {
         self.hand_over()?;
         self.passed = 0;
@@ -110,7 +110,7 @@ impl StepLink for ChannelLink {
         let body = step.encode();
         self.bytes += (body.len() + payload.len()) as u64;
         self.steps.push(EncodedStep { body, payload });
-        // The target shall compare while this thread does.
+        // Send digests immediately, so that the target compares in parallel with this thread.
         let compares = matches!(step, ResyncStep::Compare { digests, .. } if digests.len() > 1);
         if compares || self.bytes >= STEP_PAYLOAD_BYTES || self.steps.len() >= STEPS_MAX {
             return self.hand_over();

@@ -1,11 +1,12 @@
-//! The quarantine keeps every file that Havre did not replicate, as it was, and no other file.
+//! Tests that the quarantine keeps an unchanged copy of every file that Havre did not replicate.
+//! Replicated files must not be quarantined.
 
 use super::*;
 
 const KEPT: &str = ".havre/diverged/g3";
 
 impl Pair {
-    /// Starts an attempt at a resync that quarantines.
+    /// Starts a resync attempt that quarantines files.
     pub(super) fn quarantine(&mut self, replicated: ReplicatedFiles) {
         let aside = FileQuarantine::new("g3", [0].into(), replicated);
         self.link.performer = ResyncTarget::new(Some(aside), 0, STREAM_PROTOCOL);
@@ -66,7 +67,8 @@ fn equal_files_and_files_from_the_primary_are_not_quarantined_when_they_change_l
     fs::write(it.source("small"), b"changed").expect("write");
     fs::write(it.source("large"), pattern(5 << 20, 2)).expect("write");
     fs::remove_dir_all(it.source("dir")).expect("remove");
-    // Without times of birth, only the attempt that copied the files knows them.
+    // A new attempt needs birth times to recognise the files that the first attempt copied. If the
+    // file system has no birth times, continue the first attempt instead.
     if fs::metadata(it.target("small")).and_then(|file| file.created()).is_ok() {
         it.quarantine(crate::storage::volume::quarantined::replicated_files(state.path()));
     }

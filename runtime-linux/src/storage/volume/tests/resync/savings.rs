@@ -1,4 +1,4 @@
-//! What a resynchronisation does not do: ask, compare or send more than it must.
+//! Tests that a resync does not request, compare or send more than necessary.
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn equal_files(bytes: usize) -> Pair {
 #[test]
 fn pages_that_are_known_to_differ_are_sent_and_nothing_else_is_read() {
     let mut it = equal_files(9 << 20);
-    // A comparison would find this.
+    // Add a difference that only a comparison would find.
     let target = fs::File::options().write(true).open(it.target("f")).expect("open");
     std::os::unix::fs::FileExt::write_all_at(&target, b"unmarked", 6 << 20).expect("write");
     it.write("f", (5 << 20) + 4095, b"xy");
@@ -24,7 +24,7 @@ fn pages_that_are_known_to_differ_are_sent_and_nothing_else_is_read() {
 }
 
 #[test]
-fn known_pages_of_a_file_that_the_target_lacks_bring_all_of_it() {
+fn a_changed_page_of_a_file_that_the_target_lacks_copies_the_whole_file() {
     let mut it = equal_files(9 << 20);
     fs::remove_file(it.target("f")).expect("unlink");
     let marked = it.write("f", 5 << 20, b"x");
@@ -33,7 +33,7 @@ fn known_pages_of_a_file_that_the_target_lacks_bring_all_of_it() {
 }
 
 #[test]
-fn what_came_with_its_whole_file_is_not_sent_again_unless_it_changed_since() {
+fn a_region_copied_with_its_whole_file_is_sent_again_only_if_it_changed_since() {
     let mut it = Pair::new();
     fs::write(it.source("f"), pattern(9 << 20, 1)).expect("write");
     let before = it.write("f", 5 << 20, b"before");
@@ -45,7 +45,7 @@ fn what_came_with_its_whole_file_is_not_sent_again_unless_it_changed_since() {
 }
 
 #[test]
-fn several_regions_are_asked_about_at_once() {
+fn requests_for_several_regions_are_pipelined() {
     let mut it = equal_files(20 << 20);
     it.copy_all(&[0, 1, 2].map(|index| DirtyItem::Region { file: at("f"), index }.into()));
     assert_eq!(std::mem::take(&mut it.link.open_most), 3);
@@ -54,7 +54,7 @@ fn several_regions_are_asked_about_at_once() {
 }
 
 #[test]
-fn a_first_copy_asks_nothing_about_the_files_in_a_new_directory() {
+fn an_initial_sync_sends_no_requests_about_the_files_in_a_new_directory() {
     let mut it = Pair::new();
     fs::create_dir_all(it.source("a/b")).expect("mkdir");
     for number in 0..50 {
@@ -66,8 +66,8 @@ fn a_first_copy_asks_nothing_about_the_files_in_a_new_directory() {
 }
 
 #[test]
-fn a_new_file_does_not_keep_the_list_that_its_directory_hands_down() {
-    // `user::rwx,user:7:rwx,group::---,mask::rwx,other::---` as the kernel's
+fn a_copied_file_does_not_inherit_the_default_acl_of_its_directory() {
+    // The ACL `user::rwx,user:7:rwx,group::---,mask::rwx,other::---`, encoded as the kernel's
     // `posix_acl_xattr_entry`.
     let entries = [(1_u16, 7_u16, !0_u32), (2, 7, 7), (4, 0, !0), (0x10, 7, !0), (0x20, 0, !0)];
     let mut list = 2_u32.to_le_bytes().to_vec();
