@@ -244,6 +244,7 @@ pub(crate) enum CommandArguments {
     Lab(PassedArguments),
     /// Start, stop or check an application's Windows services. Meant for scripts.
     #[cfg(windows)]
+    #[command(after_help = "Example: havre application start --services W3SVC")]
     Application(crate::windows::application::ApplicationCommand),
     /// Install, restart or remove the Windows service "Havre".
     #[cfg(windows)]
