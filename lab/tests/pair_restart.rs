@@ -23,6 +23,7 @@ use havre_lab::{
 };
 
 use crate::{
+    console_support::comes_true,
     need,
     support::{HolderWatch, program},
 };
@@ -308,7 +309,9 @@ fn a_module_can_be_removed_without_a_daemon_only_if_it_was_stopped() {
     pair.cluster.havre(1, &remove).expect("this daemon has stopped its module");
 
     pair.cluster.start(0).expect("the daemon starts again");
-    let state = pair.cluster.havre(0, &["state", MODULE]).expect("the module is still configured");
+    let is_configured = || pair.cluster.status(0, MODULE).is_some();
+    assert!(comes_true(is_configured), "the module is still configured");
+    let state = pair.cluster.havre(0, &["state", MODULE]).expect("the daemon answers");
     assert!(state.contains(&format!("virtual IP     {}", pair.virtual_address())), "{state}");
     assert!(state.contains("https://"), "{state}");
     pair.cluster.havre(0, &["failover", MODULE, "off"]).expect("the switch is accepted");

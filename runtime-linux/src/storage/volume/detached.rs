@@ -4,7 +4,7 @@
 //! Such a process uses either a hard link outside the directory, or a mount that is missing from
 //! the process's mount table. A mount is missing if it was unmounted lazily, or if the process has
 //! left the mount's namespace. The kernel's file handles identify the files behind those links and
-//! mounts.
+//! mounts. If a file system has no handles, inode numbers identify them ([`by_inode`]).
 
 use std::{
     collections::BTreeSet,
@@ -25,13 +25,16 @@ use super::{
     handles::{KernelHandle, path_of},
     users::{ForeignProcess, OwnProcesses, shared_mappings},
     watch::LinkWatch,
-    ways::{mount_of, mounts, processes},
+    ways::{FileSystemPlace, mount_of, mounts, processes},
 };
+
+mod by_inode;
 
 /// Scans all other processes. Calls `should_continue` before each process, and stops early if it
 /// returns `false`.
 pub(super) fn look(
     places: &ReplicatedDirectories,
+    located: &[FileSystemPlace],
     own: &OwnProcesses,
     mut outside: Option<&mut LinkWatch>,
     should_continue: impl Fn() -> bool,
@@ -39,12 +42,16 @@ pub(super) fn look(
     let device = |root| rustix::fs::fstat(descriptor(root)).ok().map(|it| it.st_dev);
     let devices: BTreeSet<u64> = places.roots().filter_map(device).collect();
     let others = processes().take_while(|_| should_continue()).filter(|process| !own.has(process));
-    others.filter_map(|process| user(process, places, &devices, outside.as_deref_mut())).collect()
+    let has_handles = places.roots().all(|root| KernelHandle::of(descriptor(root)).is_ok());
+    let located = (!has_handles).then_some(located);
+    others.filter_map(|it| user(it, places, located, &devices, outside.as_deref_mut())).collect()
 }
 
+/// `without_handles` locates the directories if a file system has no handles.
 fn user(
     process: PathBuf,
     places: &ReplicatedDirectories,
+    without_handles: Option<&[FileSystemPlace]>,
     devices: &BTreeSet<u64>,
     mut outside: Option<&mut LinkWatch>,
 ) -> Option<ForeignProcess> {
@@ -67,7 +74,14 @@ fn user(
         }
         let listed = listed.get_or_insert_with(|| mounts(&user.process).unwrap_or_default());
         let is_unlisted = listed.iter().all(|mount| mount.id != about.stx_mnt_id);
-        match FileType::from_raw_mode(about.stx_mode.into()) {
+        let kind = FileType::from_raw_mode(about.stx_mode.into());
+        if let Some(located) = without_handles.filter(|_| is_unlisted) {
+            if kind == FileType::Directory || is_open_for_writing(&link) {
+                user.directories.extend(by_inode::reached_from(&link, places, located));
+            }
+            continue;
+        }
+        match kind {
             FileType::Directory if is_unlisted => {
                 user.directories.extend(reached_from(&link, places).unwrap_or_default());
             }
@@ -90,10 +104,14 @@ fn open(link: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(link, flags | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Returns the file behind a `/proc` link if the file is open for writing, according to the link's
-/// mode.
+/// Returns whether the file behind a `/proc` link is open for writing. The link's mode shows that.
+fn is_open_for_writing(link: &Path) -> bool {
+    link.symlink_metadata().is_ok_and(|about| about.permissions().mode() & 0o200 != 0)
+}
+
+/// Returns the file behind a `/proc` link if the file is open for writing.
 fn writable(link: &Path) -> Option<KernelHandle> {
-    link.symlink_metadata().ok().filter(|about| about.permissions().mode() & 0o200 != 0)?;
+    is_open_for_writing(link).then_some(())?;
     open(link, OFlags::PATH).and_then(|file| KernelHandle::of(&file)).ok()
 }
 

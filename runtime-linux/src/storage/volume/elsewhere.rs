@@ -96,7 +96,7 @@ pub(super) struct CoveringResult {
     pub(super) bare: Vec<UncoveredPath>,
 }
 
-/// A path that could not be covered.
+/// A path that is not covered.
 #[derive(Debug)]
 pub(super) struct UncoveredPath {
     /// The `/proc` directory of a process that sees this path in its mount namespace.
@@ -117,8 +117,7 @@ pub(super) fn spread(
     let top = rustix::fs::open(directory, flags, Mode::empty())?;
     let mut spread = CoveringResult::default();
     for (index, namespace) in namespaces().into_iter().enumerate() {
-        let mut ways = place.ways(&namespace.mounts);
-        ways.retain(|way| !way.read_only && namespace.mounts.iter().all(|mount| !mount.hides(way)));
+        let mut ways = place.open_ways(&namespace.mounts);
         ways.retain(|way| !spared.contains(way));
         if ways.is_empty() {
             continue;
@@ -135,6 +134,16 @@ pub(super) fn spread(
         spread.bare.extend(left.into_iter().map(|way| UncoveredPath { process: process(), way }));
     }
     Ok(spread)
+}
+
+/// Returns the paths in other mount namespaces through which `places` are writable.
+pub(super) fn uncovered(places: &[FileSystemPlace]) -> Vec<UncoveredPath> {
+    let mut found = Vec::new();
+    for MountNamespace { process, mounts, .. } in namespaces().into_iter().skip(1) {
+        let ways = places.iter().flat_map(|place| place.open_ways(&mounts));
+        found.extend(ways.map(|way| UncoveredPath { process: process.clone(), way }));
+    }
+    found
 }
 
 /// Returns the paths that stay uncovered because their namespace cannot be entered. Returns no

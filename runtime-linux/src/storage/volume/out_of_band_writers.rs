@@ -5,8 +5,9 @@
 //!    ([`elsewhere`]).
 //! 2. Find the processes that already had something open in the backing directory ([`users`],
 //!    [`detached`]).
-//! 3. Watch the changes that these processes make ([`watch`]). Also watch the files that they can
-//!    map into memory.
+//! 3. Watch the changes that any other process makes ([`watch`]). Also watch the files that the
+//!    processes of step 2 can map into memory. If the file system cannot be watched, everything
+//!    counts as changed for as long as another process has a way to write.
 //! 4. When such a process writes, report the changed path. The two nodes' copies then no longer
 //!    count as in sync. When the out-of-band writes have stopped for a while, the changed paths are
 //!    compared with the other node.
@@ -41,10 +42,10 @@ use self::observing::OutsideLinks;
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    offline_changes::{KnownCopyState, before_now, changed_since},
+    offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
-    watch::NameWatch,
+    watch::{NameWatch, Vigilance},
     ways::{self, AccessPath, FileSystemPlace},
 };
 use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreClient};
@@ -53,7 +54,8 @@ use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreCli
 const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// How often out-of-band writes are collected.
 const PERIOD: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
-/// How often the processes are scanned while a watch is active.
+/// How often the other mount namespaces are scanned. The processes are scanned just as often, but
+/// only while another way into a directory is known.
 const LOOK_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// The maximum number of files that are reported individually. If more were written, everything is
 /// reported as changed.
@@ -97,7 +99,6 @@ pub(super) fn event(text: Option<String>, busy: bool) -> Option<VolumeEvent> {
 pub(super) struct ForeignWriters {
     reports: Receiver<ForeignWriterReport>,
     halt: Arc<CoveringHalt>,
-    last_own_change: Arc<Mutex<FileTime>>,
     busy: bool,
     /// The deadline for the first report.
     first_until: Option<Instant>,
@@ -115,9 +116,9 @@ impl ForeignWriters {
         let (sender, reports) = channel();
         let directories = settings.rfs.directories.iter().map(|config| config.dir.clone());
         let directories = directories.collect();
+        let failures = sender.clone();
         let mut search = ForeignWriterSearch::new(serves, directories, places, waker, sender);
         let halt = Arc::clone(&search.halt);
-        let last_own_change = Arc::clone(&search.last_own_change);
         let mut busy = false;
         if let Some(descriptor_store) = settings.descriptor_store.clone() {
             busy = true;
@@ -131,23 +132,21 @@ impl ForeignWriters {
                 );
                 search.run();
             }) {
-                tracing::error!(%error, "cannot start the thread that detects out-of-band writers");
-                busy = false;
+                let text = format!(
+                    "cannot start the thread that detects out-of-band writers ({error}): raise the \
+                     limit on processes, and restart the module"
+                );
+                let _ =
+                    failures.send(ForeignWriterReport::Present { text: Some(text), busy: true });
             }
         }
-        Self { reports, halt, last_own_change, busy, first_until: Some(Instant::now() + FIRST_MAX) }
+        Self { reports, halt, busy, first_until: Some(Instant::now() + FIRST_MAX) }
     }
 
     /// Returns `true` if the copies must not be compared now. Also returns `true` while the data
     /// path is waiting for the thread's first report.
     pub(super) fn busy(&self) -> bool {
         self.busy && self.first_until.is_none_or(|until| until > Instant::now())
-    }
-
-    /// Records that the data path itself has just changed the directories.
-    pub(super) fn note_own_change(&self) {
-        *self.last_own_change.lock().unwrap_or_else(PoisonError::into_inner) =
-            KnownCopyState::present();
     }
 
     pub(super) fn report(&mut self) -> Option<ForeignWriterReport> {
@@ -202,11 +201,14 @@ struct ForeignWriterSearch {
     bare: Vec<UncoveredPath>,
     /// The paths in this namespace that were writable when the directories were last covered.
     known_paths: Vec<AccessPath>,
+    /// The writable paths in other mount namespaces, at the last scan.
+    open_elsewhere: Vec<UncoveredPath>,
     /// Whether a mount that appeared after start-up has exposed a backing directory. Such a mount
     /// is not covered, because a cover would prevent its owner from unmounting it. The flag is
     /// never cleared, because a process can still use the mount after a lazy unmount.
     is_exposed: bool,
-    names: Option<NameWatch>,
+    /// Whether the processes have been scanned at least once.
+    has_scanned: bool,
     links: OutsideLinks,
     stamps: BTreeMap<FileAt, Stamp>,
     /// Set after an out-of-band write. The copies are not compared until the writes have stopped.
@@ -216,12 +218,15 @@ struct ForeignWriterSearch {
     /// Until this time, all paths to the directories were watched. Later changes may have been
     /// missed.
     unwatched_since: FileTime,
-    last_own_change: Arc<Mutex<FileTime>>,
     halt: Arc<CoveringHalt>,
     waker: Arc<Waker>,
     places: ReplicatedDirectories,
-    /// This field is dropped last, so a disconnected channel shows that the thread has finished.
+    /// The fields above are dropped first, so a disconnected channel shows that the thread has
+    /// closed the directories.
     sender: Sender<ForeignWriterReport>,
+    /// `None` if the file system cannot be watched. This field is dropped last, because the kernel
+    /// takes several milliseconds to end a watch.
+    names: Option<NameWatch>,
 }
 
 /// Files that were written, and the processes that wrote them.
@@ -258,14 +263,15 @@ impl ForeignWriterSearch {
             users: Vec::new(),
             bare: Vec::new(),
             known_paths: Vec::new(),
+            open_elsewhere: Vec::new(),
             is_exposed: false,
+            has_scanned: false,
             names: None,
             links: OutsideLinks::default(),
             stamps: BTreeMap::new(),
             busy: None,
             last_present: None,
             unwatched_since: before_now(),
-            last_own_change: Arc::new(Mutex::new(before_now())),
             halt: Arc::default(),
             waker: Arc::clone(waker),
             places: places.clone(),
@@ -275,6 +281,7 @@ impl ForeignWriterSearch {
 
     fn run(mut self) {
         let list = std::fs::File::open("/proc/self/mountinfo").ok();
+        self.names = NameWatch::new(&self.places).ok();
         let open = self.cover().unwrap_or_else(|error| {
             tracing::warn!(
                 %error,
@@ -283,6 +290,10 @@ impl ForeignWriterSearch {
             0
         });
         self.begin_link_walk();
+        if self.names.is_none() {
+            // Without a watch, the walk's result decides whether the copies may be compared.
+            self.wait_for_link_walk();
+        }
         self.look();
         if self.has_foreign_writers() || open > 0 {
             self.look_back();
@@ -291,32 +302,30 @@ impl ForeignWriterSearch {
         // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
-            let (now, woken) = (before_now(), KnownCopyState::present());
+            let now = before_now();
             if mounts_changed && self.has_new_path() && !self.is_exposed {
                 self.is_exposed = true;
-                self.watch_names();
-                if !self.is_untouched(woken) {
+                if self.names.is_none() {
                     self.look_back();
                 }
                 self.look();
             }
             self.unwatched_since = now;
             self.renew_link_watch();
-            // Watches do not report new memory mappings. So the processes must be scanned regularly
-            // for as long as a watch is active.
-            if Instant::now() >= look_at && (self.needs_watch() || self.links.watch.is_some()) {
-                self.bare.retain(|bare| bare.process.exists());
-                self.look();
-                self.look_at_other_modules();
+            if Instant::now() >= look_at {
+                self.open_elsewhere = elsewhere::uncovered(&self.located);
+                self.is_exposed |= !self.open_elsewhere.is_empty();
+                // Watches do not report memory mappings, so the processes must be scanned too.
+                if self.has_other_ways() || self.links.watch.is_some() {
+                    self.bare.retain(|bare| bare.process.exists());
+                    self.look();
+                    self.look_at_other_modules();
+                }
                 look_at = Instant::now() + LOOK_PERIOD;
             }
             // Collect writes after the scan, because a process may have written just before
             // exiting.
             self.report_writes();
-            if !self.needs_watch() {
-                // Drop the watch, because it slows down every change that the data path makes.
-                self.names = None;
-            }
             self.present();
             mounts_changed = self.halt.rest(PERIOD, list.as_ref());
         }
@@ -327,8 +336,13 @@ impl ForeignWriterSearch {
         !self.users.is_empty() || !self.bare.is_empty()
     }
 
-    fn needs_watch(&self) -> bool {
+    /// Returns whether a process or a mount is known that bypasses replication.
+    fn has_other_ways(&self) -> bool {
         self.has_foreign_writers() || self.is_exposed
+    }
+
+    fn vigilance(&self) -> Vigilance {
+        if self.has_other_ways() { Vigilance::Raised } else { Vigilance::Routine }
     }
 
     /// Returns whether a new mount in this namespace exposes a backing directory.
@@ -348,8 +362,7 @@ impl ForeignWriterSearch {
     /// Returns the paths in this namespace through which the backing directories are writable.
     fn open_paths(&self) -> Vec<AccessPath> {
         let table = ways::mounts(Path::new("/proc/self")).unwrap_or_default();
-        let all = self.located.iter().flat_map(|place| place.ways(&table));
-        all.filter(|way| !way.read_only && table.iter().all(|mount| !mount.hides(way))).collect()
+        self.located.iter().flat_map(|place| place.open_ways(&table)).collect()
     }
 
     fn is_busy(&self) -> bool {
@@ -385,35 +398,18 @@ impl ForeignWriterSearch {
         }
     }
 
-    fn watch_names(&mut self) {
-        self.names = self.names.take().or_else(|| NameWatch::new(&self.places).ok());
-    }
-
-    /// Returns whether the directories are unchanged since the data path's own last change. That
-    /// change must also be older than `noticed`, the time when the new path was detected. This
-    /// check lets an administrator inspect an idle module's backing directory without causing a
-    /// resync.
-    fn is_untouched(&self, noticed: FileTime) -> bool {
-        let own = *self.last_own_change.lock().unwrap_or_else(PoisonError::into_inner);
-        let later = || changed_since(&self.places, own, || !self.halt.is_halted());
-        own < noticed && later().is_some_and(|items| items.is_empty())
-    }
-
-    /// Scans all processes, and starts watching if any of them can write out of band.
+    /// Scans all processes, and reports the files that they may have changed unobserved.
     fn look(&mut self) {
         let go_on = || !self.halt.is_halted();
         self.users = users::look(&self.located, &self.own, go_on);
         self.users.extend(detached::look(
             &self.places,
+            &self.located,
             &self.own,
             self.links.watch.as_mut(),
             go_on,
         ));
-        if !self.needs_watch() {
-            return;
-        }
-        let was_watched = self.names.is_some();
-        self.watch_names();
+        let was_watched = std::mem::replace(&mut self.has_scanned, true);
         // These processes may have written to their open files before the watch began.
         let open = self
             .users

@@ -367,7 +367,6 @@ impl SourceDataPath {
         }
         let applied = files.apply(operation);
         self.flushing.changed();
-        self.out_of_band_writers.note_own_change();
         let ended = match (applied.error(), applied.changes().is_empty()) {
             (None, _) => ApplyOutcome::Changed,
             (Some(_), true) => ApplyOutcome::Refused,

@@ -339,7 +339,6 @@ impl TargetDataPath {
                     .map(StoreFailure)
                     .map_or(Ok(()), Err)?;
                 let done = self.files.carry_out(element, payload);
-                self.out_of_band_writers.note_own_change();
                 done.map_err(|failure| StoreFailure(self.describe_failure(failure)))?
             }
         };

@@ -22,8 +22,8 @@ use super::{
 mod links;
 mod names;
 
-pub(super) use links::LinkWatch;
-pub(super) use names::NameWatch;
+pub(super) use links::{LinkWatch, LinkWatchError};
+pub(super) use names::{NameWatch, Vigilance};
 
 /// The size of the buffer for one read of events.
 const BUFFER_BYTES: usize = 64 * 1024;

@@ -105,7 +105,7 @@ fn unescape(shown: &[u8]) -> PathBuf {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FileSystemPlace {
     pub(super) device: String,
-    path: PathBuf,
+    pub(super) path: PathBuf,
 }
 
 /// A mount through which a directory, or a part of it, can be reached.
@@ -163,6 +163,13 @@ impl FileSystemPlace {
             Some(AccessPath { mount: mount.id, device, at, part, read_only: mount.read_only })
         };
         ours.filter_map(way).collect()
+    }
+
+    /// Returns the access paths that are writable, and not hidden by another mount.
+    pub(super) fn open_ways(&self, mounts: &[MountEntry]) -> Vec<AccessPath> {
+        let mut ways = self.ways(mounts);
+        ways.retain(|way| !way.read_only && mounts.iter().all(|mount| !mount.hides(way)));
+        ways
     }
 }
 

@@ -11,6 +11,7 @@ use std::{
         Arc,
         mpsc::{Receiver, TryRecvError, channel},
     },
+    time::Instant,
 };
 
 use havre_core::replication::record::Location;
@@ -19,7 +20,16 @@ use havre_replication::fs::OpenFor;
 use super::{
     FileAt, ForeignWriterSearch, ObservedWrites, Stamp, location, other_modules::ServedLinks,
 };
-use crate::storage::volume::{fs::descriptor, watch::LinkWatch};
+use crate::storage::volume::{
+    fs::descriptor,
+    watch::{LinkWatch, LinkWatchError, Vigilance},
+};
+
+/// After a walk, the next walk waits this many times as long as that walk took. Any hard link on
+/// the file system can request a walk, so the walks would otherwise never stop on a busy server.
+const REST_PER_WALK: u32 = 20;
+
+type WalkResult = Result<Option<LinkWatch>, LinkWatchError>;
 
 /// Tracks files that have hard links outside the replicated directories. A directory walk finds
 /// these files, and they are then watched.
@@ -28,7 +38,11 @@ pub(super) struct OutsideLinks {
     pub(super) watch: Option<LinkWatch>,
     /// Whether another process may have created such a link since the last walk began.
     pub(super) is_outdated: bool,
-    walk: Option<Receiver<Option<LinkWatch>>>,
+    /// Why the last walk could not start a watch.
+    pub(super) failure: Option<LinkWatchError>,
+    /// The walk that is running, and when it began.
+    walk: Option<(Receiver<WalkResult>, Instant)>,
+    rest_until: Option<Instant>,
     has_walked: bool,
     served: Option<ServedLinks>,
     /// If another module also replicates one of the files: the file's path in each of the two
@@ -41,35 +55,52 @@ impl ForeignWriterSearch {
     pub(super) fn begin_link_walk(&mut self) {
         let (places, own, halt) = (self.places.clone(), self.own.clone(), Arc::clone(&self.halt));
         let (found, result) = channel();
-        (self.links.walk, self.links.is_outdated) = (Some(result), false);
-        let explain = |error| tracing::warn!(%error, "cannot watch external hard links");
-        let walk = move || match LinkWatch::begin(&places, own, || !halt.is_halted()) {
-            // The detection thread may have exited.
-            Ok(watch) => drop(found.send(watch)),
-            Err(error) => explain(error),
-        };
-        let _ = std::thread::Builder::new().name("havre-links".into()).spawn(walk).map_err(explain);
+        (self.links.walk, self.links.is_outdated) = (Some((result, Instant::now())), false);
+        let failed = found.clone();
+        // A send fails only if the detection thread has exited.
+        let walk = move || drop(found.send(LinkWatch::begin(&places, own, || !halt.is_halted())));
+        if let Err(error) = std::thread::Builder::new().name("havre-links".into()).spawn(walk) {
+            drop(failed.send(Err(error.into())));
+        }
+    }
+
+    pub(super) fn wait_for_link_walk(&mut self) {
+        if let Some(Ok(result)) = self.links.walk.as_ref().map(|(walk, _)| walk.recv()) {
+            self.end_link_walk(result);
+        }
     }
 
     /// Takes the result of a finished walk, and starts the next walk if one is due.
     pub(super) fn renew_link_watch(&mut self) {
-        match self.links.walk.as_ref().map(Receiver::try_recv) {
+        match self.links.walk.as_ref().map(|(walk, _)| walk.try_recv()) {
             Some(Err(TryRecvError::Empty)) => return,
-            Some(Ok(watch)) => {
-                self.report_writes();
-                let earlier = std::mem::replace(&mut self.links.watch, watch);
-                if let Some(watch) = self.links.watch.as_mut().filter(|_| self.links.has_walked) {
-                    watch.succeed(earlier);
-                }
-                self.links.has_walked = true;
-                self.announce_links();
-            }
-            _ => {}
+            Some(Err(error)) => self.end_link_walk(Err(io::Error::other(error).into())),
+            Some(Ok(result)) => self.end_link_walk(result),
+            None => {}
         }
-        self.links.walk = None;
-        if self.links.is_outdated {
+        let has_rested = self.links.rest_until.is_none_or(|until| until <= Instant::now());
+        if self.links.is_outdated && (has_rested || self.has_other_ways()) {
             self.begin_link_walk();
         }
+    }
+
+    fn end_link_walk(&mut self, result: WalkResult) {
+        let took = self.links.walk.take().map(|(_, begun)| begun.elapsed());
+        self.links.rest_until = took.map(|took| Instant::now() + took * REST_PER_WALK);
+        let watch = match result {
+            Ok(watch) => watch,
+            Err(error) => return self.links.failure = Some(error),
+        };
+        if self.links.has_walked || self.links.failure.is_some() {
+            self.report_writes();
+        }
+        self.links.failure = None;
+        let earlier = std::mem::replace(&mut self.links.watch, watch);
+        if let Some(watch) = self.links.watch.as_mut().filter(|_| self.links.has_walked) {
+            watch.succeed(earlier);
+        }
+        self.links.has_walked = true;
+        self.announce_links();
     }
 
     fn announce_links(&mut self) {
@@ -93,9 +124,9 @@ impl ForeignWriterSearch {
 
     /// Returns what other processes have changed since the last call.
     pub(super) fn written(&mut self) -> ObservedWrites {
-        let mut writes = ObservedWrites::default();
+        let (mut writes, vigilance) = (ObservedWrites::default(), self.vigilance());
         let named = self.names.iter_mut().try_for_each(|watch| -> io::Result<()> {
-            for change in watch.take(&self.places, |pid| self.own.writes_as(pid))? {
+            for change in watch.take(&self.places, vigilance, |pid| self.own.writes_as(pid))? {
                 let (number, path) = &change.place;
                 if !self.places.excludes(&location(*number, path)) {
                     writes.trees.extend(change.is_new_directory.then(|| change.place.clone()));
@@ -106,6 +137,10 @@ impl ForeignWriterSearch {
             self.links.is_outdated |= std::mem::take(&mut watch.has_seen_link);
             Ok(())
         });
+        // A write by an unknown process proves that a way into the directory exists.
+        self.is_exposed |= vigilance == Vigilance::Routine && !writes.files.is_empty();
+        // A process that cannot be watched may create or remove links at any time.
+        self.links.is_outdated |= self.is_blind();
         let linked = self.links.watch.iter_mut().try_for_each(|watch| {
             for (place, pid) in watch.take(&self.places)? {
                 writes.files.insert((place.root.into(), OsString::from_vec(place.path).into()));
@@ -125,7 +160,8 @@ impl ForeignWriterSearch {
     /// Returns whether other processes can change the directories without being detected.
     pub(super) fn is_blind(&self) -> bool {
         let is_open = || self.is_exposed && !self.open_paths().is_empty();
-        self.names.is_none() && (self.has_foreign_writers() || is_open())
+        let has_way = || self.has_foreign_writers() || !self.open_elsewhere.is_empty() || is_open();
+        self.links.failure.is_some() || self.names.is_none() && has_way()
     }
 
     /// Adds the memory-mapped files that were modified since the last call. No watch reports writes

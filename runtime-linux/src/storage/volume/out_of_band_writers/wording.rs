@@ -1,8 +1,9 @@
 //! The messages that tell the administrator which processes bypass replication, and what to do.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{collections::BTreeSet, ffi::OsStr, os::unix::ffi::OsStrExt as _, path::Path};
 
 use super::{FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, QUIET, name, process};
+use crate::storage::volume::watch::LinkWatchError;
 
 /// The maximum number of processes or files that one message names.
 const NAMED_MAX: usize = 5;
@@ -45,9 +46,26 @@ impl ForeignWriterSearch {
 
     /// Explains why the copies count as different although no write was observed.
     pub(super) fn unwatchable(&self) -> String {
+        let link = match &self.links.failure {
+            Some(LinkWatchError::Walk(error)) => {
+                return format!(
+                    "cannot search the replicated directories for outside hard links: {error}"
+                );
+            }
+            Some(LinkWatchError::Unwatchable(at)) => Some(format!(
+                "{} has a hard link outside the directory: replace all such links with copies",
+                self.directories[usize::from(at.root)].join(OsStr::from_bytes(&at.path)).display()
+            )),
+            None => None,
+        };
+        let elsewhere = self.open_elsewhere.iter().take(NAMED_MAX).map(|open| {
+            let (process, at) = (named(&open.process), open.way.at.display());
+            format!("stop {process}, which can write to {at} in its own mount namespace")
+        });
         let paths = self.open_paths().into_iter().filter(|_| self.is_exposed).take(NAMED_MAX);
         let paths = paths.map(|way| format!("remove the mount that exposes {}", way.at.display()));
-        let remedies = paths.chain(self.has_foreign_writers().then(|| self.in_use()));
+        let remedies = paths.chain(elsewhere).chain(link);
+        let remedies = remedies.chain(self.has_foreign_writers().then(|| self.in_use()));
         format!(
             "this file system does not report which processes write to it; {}",
             listed(remedies)

@@ -459,22 +459,73 @@ fn an_out_of_band_rename_is_detected_in_a_btrfs_subvolume() {
     });
 }
 
+/// Mounts an overlay, which has no file handles and therefore cannot be watched.
+const OVERLAY: &str = "mkdir $t/l $t/u $t/w && \
+    mount -t overlay o -o lowerdir=$t/l,upperdir=$t/u,workdir=$t/w $m";
+
+/// Waits until the source refuses every target for a reason that contains `text`.
+#[track_caller]
+fn barred(pair: &mut Pair, text: &str) {
+    pair.source.wait(|event| match event {
+        VolumeEvent::Trouble { reason } => reason.contains(text).then_some(()),
+        _ => None,
+    });
+}
+
 #[test]
 fn no_secondary_is_admitted_while_another_process_can_write_undetected() {
     need::root();
-    let mount = "mkdir $t/l $t/u $t/w && \
-        mount -t overlay o -o lowerdir=$t/l,upperdir=$t/u,workdir=$t/w $m";
-    on_file_system(mount, |pair, shell| {
-        pair.source.boot();
-        pair.serve();
-        pair.source.wait(|event| match event {
-            VolumeEvent::Trouble { reason } => reason.contains("does not report").then_some(()),
-            _ => None,
+    let detached = |part| format!("mount --bind $m/{part} $t/v && cd $t/v && umount -l $t/v");
+    let uses = [
+        ("true".to_owned(), "echo new >f; cd /", "sh (pid"),
+        ("ln f ../out && cd /".to_owned(), "echo new >$m/out; rm $m/out", "data/f has a hard link"),
+        (detached("."), "echo new >data/f; cd /", "sh (pid"),
+        (detached("data"), "echo new >f; cd /", "sh (pid"),
+        (detached(".") + " && exec 5>data/f && cd /", "echo new >&5; exec 5>&-", "sh (pid"),
+    ];
+    for (hold, write_and_leave, reason) in uses {
+        on_file_system(OVERLAY, |pair, shell| {
+            shell.keep(&format!("mkdir $t/v && {hold}"));
+            pair.source.boot();
+            pair.serve();
+            barred(pair, reason);
+            shell.keep(write_and_leave);
+            pair.admit(false);
+            pair.follow();
+            pair.in_sync();
+            assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n", "{hold}");
         });
-        shell.keep("mv f g; cd /");
-        pair.admit(false);
-        pair.follow();
-        pair.in_sync();
-        assert!(pair.target.path("g").exists());
+    }
+}
+
+#[test]
+fn a_mount_in_another_namespace_ends_the_sync_where_writes_cannot_be_watched() {
+    need::root();
+    on_file_system(OVERLAY, |pair, shell| {
+        shell.keep("cd /");
+        begin(pair);
+        let mut container = Shell::apart();
+        container.keep(&format!("umount -l {}", pair.source.dir.display()));
+        let reason = pair.source.wait_lost();
+        assert!(reason.contains(&format!("sh (pid {})", container.child.id())), "{reason}");
     });
+}
+
+#[test]
+fn a_write_through_a_short_lived_mount_in_another_namespace_is_compared() {
+    need::root();
+    let mut pair = detecting_pair();
+    write_synced(&pair.source.path("f"), b"old\n");
+    begin(&mut pair);
+    let mut shell = Shell::start("sh", &[]);
+    let mut bypass = |dir: &Path, change: &str| {
+        let dir = dir.display();
+        shell.keep(&format!("unshare --mount sh -c 'umount -l {dir} && cd {dir} && {change}'"));
+    };
+    bypass(&pair.source.dir, "mv f g");
+    resync_after_loss(&mut pair);
+    assert!(pair.target.path("g").exists() && !pair.target.path("f").exists());
+    bypass(&pair.target.dir, "echo spoilt >g");
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("g")).expect("there"), b"old\n");
 }

@@ -27,6 +27,20 @@ const ENTRIES_PER_TAKE: u64 = 4_096;
 /// were used to reach the file.
 const REPORTS: libc::c_uint = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
 
+/// Why outside links cannot be watched.
+#[derive(Debug)]
+pub(in crate::storage::volume) enum LinkWatchError {
+    /// This file has an outside link, and its file system does not report writes.
+    Unwatchable(Location),
+    Walk(io::Error),
+}
+
+impl From<io::Error> for LinkWatchError {
+    fn from(error: io::Error) -> Self {
+        Self::Walk(error)
+    }
+}
+
 #[derive(Debug)]
 pub(in crate::storage::volume) struct LinkWatch {
     group: FanotifyGroup,
@@ -48,7 +62,7 @@ impl LinkWatch {
         places: &ReplicatedDirectories,
         own: OwnProcesses,
         go_on: impl Fn() -> bool,
-    ) -> io::Result<Option<Self>> {
+    ) -> Result<Option<Self>, LinkWatchError> {
         // Start the watch first, so that no change is missed during the walk.
         let group = FanotifyGroup::of_file_systems(places, REPORTS, 0);
         let (files, met, changed) = Default::default();
@@ -76,10 +90,8 @@ impl LinkWatch {
         for top in all.tops() {
             walk(&all, &top, &mut visit)?;
         }
-        if unmet.is_empty() {
-            return Ok(None);
-        }
-        let mut watch = watch?;
+        let Some(first) = unmet.values().map(|(place, _)| place).min() else { return Ok(None) };
+        let mut watch = watch.map_err(|_| LinkWatchError::Unwatchable(first.clone()))?;
         for (identity, (place, _)) in unmet {
             watch.met.push((identity, place.clone()));
             watch.files.extend(handle_at(places, &place)?.map(|handle| (handle, place)));

@@ -8,7 +8,7 @@ use std::{collections::HashMap, ffi::OsStr, io, os::unix::ffi::OsStrExt as _, pa
 
 use havre_replication::files::directories::ReplicatedDirectories;
 
-use super::{FanotifyGroup, parse, record};
+use super::{FanotifyEvent, FanotifyGroup, parse, record};
 use crate::storage::volume::{
     fs::{descriptor, handle},
     handles::KernelHandle,
@@ -22,6 +22,26 @@ pub(in crate::storage::volume) struct WatchedChange {
     /// Whether a directory was created at this path or moved here, possibly with contents.
     pub(in crate::storage::volume) is_new_directory: bool,
     pub(in crate::storage::volume) pid: u32,
+}
+
+/// Selects the events that count as out-of-band writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::storage::volume) enum Vigilance {
+    /// No other way into the directories is known. Two kinds of event do not count:
+    ///
+    /// - A process closes a file without having written to it. A child of the daemon does that when
+    ///   it starts a script, because the child briefly holds the data path's descriptors.
+    /// - The process is outside this PID namespace. Such a process belongs to the host that
+    ///   provides this machine's disk, so its writes are disk faults, which `havre verify` finds.
+    Routine,
+    /// Another way into the directories is known, so every event counts.
+    Raised,
+}
+
+impl Vigilance {
+    fn counts(self, event: &FanotifyEvent) -> bool {
+        self == Self::Raised || event.pid != 0 && event.mask != libc::FAN_CLOSE_WRITE
+    }
 }
 
 /// Watches the file systems of replicated directories.
@@ -48,11 +68,13 @@ impl NameWatch {
     pub(in crate::storage::volume) fn take(
         &mut self,
         places: &ReplicatedDirectories,
+        vigilance: Vigilance,
         is_own: impl Fn(u32) -> bool,
     ) -> io::Result<Vec<WatchedChange>> {
         let (mut changes, mut directories) = (Vec::new(), HashMap::new());
         self.group.take(|bytes| {
-            let Some(event) = parse(bytes).filter(|event| !is_own(event.pid)) else { return };
+            let counts = |event: &FanotifyEvent| !is_own(event.pid) && vigilance.counts(event);
+            let Some(event) = parse(bytes).filter(counts) else { return };
             let Some((handle, rest)) = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME) else {
                 return;
             };

@@ -1,0 +1,82 @@
+//! Finds the replicated directories that an open file or directory leads to, on a file system that
+//! has no file handles. This search compares inode numbers, so it must walk the directories.
+
+use std::{
+    fs,
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::fs::DirEntryExt as _,
+    },
+    path::{Path, PathBuf},
+};
+
+use havre_replication::files::directories::ReplicatedDirectories;
+use rustix::fs::{AtFlags, Mode, OFlags, StatVfsMountFlags, StatxFlags};
+
+use crate::storage::volume::{
+    fs::{descriptor, magic_path},
+    ways::FileSystemPlace,
+};
+
+/// Follows a `/proc` link, and returns the indices of the replicated directories that can be
+/// written to from there.
+pub(super) fn reached_from(
+    link: &Path,
+    places: &ReplicatedDirectories,
+    located: &[FileSystemPlace],
+) -> Vec<usize> {
+    let is_writable = |file: &OwnedFd| {
+        rustix::fs::fstatvfs(file).is_ok_and(|it| !it.f_flag.contains(StatVfsMountFlags::RDONLY))
+    };
+    let opened = super::open(link, OFlags::PATH).ok().filter(is_writable);
+    let Some(opened) = opened else { return Vec::new() };
+    let Some((mount, inode)) = identify(&opened, Path::new("")) else { return Vec::new() };
+    let top = top_of_mount(opened);
+    let device = |file| rustix::fs::fstat(file).ok().map(|it| it.st_dev);
+    let reaches = |root, place: &FileSystemPlace| {
+        let Some((_, wanted)) = identify(root, Path::new("")) else { return false };
+        // If the mount begins above the directory, the end of the directory's path leads there.
+        let mut ends = place.path.ancestors().filter_map(|it| place.path.strip_prefix(it).ok());
+        device(root) == device(&top)
+            && (inode == wanted
+                || ends.any(|end| identify(&top, end) == Some((mount, wanted)))
+                || contains(magic_path(root.as_fd(), b""), inode))
+    };
+    let all = places.roots().map(descriptor).zip(located).enumerate();
+    all.filter(|(_, (root, place))| reaches(root, place)).map(|(number, _)| number).collect()
+}
+
+/// Returns the mount ID and the inode number of `path` below `dir`.
+fn identify(dir: &OwnedFd, path: &Path) -> Option<(u64, u64)> {
+    let flags = AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_DONT_SYNC;
+    let about = rustix::fs::statx(dir, path, flags, StatxFlags::MNT_ID | StatxFlags::INO).ok()?;
+    Some((about.stx_mnt_id, about.stx_ino))
+}
+
+/// Returns the highest directory that `..` leads to within the mount. Returns a regular file as it
+/// is.
+fn top_of_mount(mut at: OwnedFd) -> OwnedFd {
+    while let (Some(here), Some(above)) = (identify(&at, "".as_ref()), identify(&at, "..".as_ref()))
+        && above.0 == here.0
+        && above.1 != here.1
+        && let Ok(next) =
+            rustix::fs::openat(&at, "..", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+    {
+        at = next;
+    }
+    at
+}
+
+/// Returns whether an entry below `top` has this inode number.
+fn contains(top: PathBuf, inode: u64) -> bool {
+    let mut due = vec![top];
+    while let Some(directory) = due.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            if entry.ino() == inode {
+                return true;
+            }
+            due.extend(entry.file_type().is_ok_and(|kind| kind.is_dir()).then(|| entry.path()));
+        }
+    }
+    false
+}
