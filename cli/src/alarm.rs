@@ -152,7 +152,9 @@ impl AlarmCommand {
             Self::Test { name } => {
                 let all: Vec<AlarmTestResult> =
                     client.post(api::TEST, &ReceiverName { name }).await?;
-                print(&all.iter().map(|one| one.told(Language::En) + "\n").collect::<String>())?;
+                print(
+                    &all.iter().map(|one| one.describe(Language::En) + "\n").collect::<String>(),
+                )?;
                 if all.iter().any(|one| one.failure.is_some()) {
                     return Ok(ExitCode::FAILURE);
                 }

@@ -221,7 +221,7 @@ pub(super) fn restart_limit(
         }
         // Errors usually exit with 1, but for these commands 1 means that the limit is reached.
         Err(error) => {
-            complain(&terminal::told(&error));
+            complain(&terminal::describe(&error));
             Ok(ExitCode::from(NOT_KNOWN))
         }
     }

@@ -147,7 +147,7 @@ pub(super) fn on_each(
             Ok(code) if code == ExitCode::SUCCESS => {}
             Ok(code) => worst = code,
             Err(error) => {
-                complain(&format!("{node}: {}", terminal::told(&error)));
+                complain(&format!("{node}: {}", terminal::describe(&error)));
                 worst = ExitCode::from(FAILURE);
             }
         }

@@ -176,7 +176,7 @@ pub fn run<C: Commands>(commands: &C, words: impl IntoIterator<Item = OsString>)
     match done {
         Ok(code) => code,
         Err(error) => {
-            complain(&terminal::told(&error));
+            complain(&terminal::describe(&error));
             ExitCode::from(FAILURE)
         }
     }

@@ -25,7 +25,7 @@ pub fn main() -> ExitCode {
     match own {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("havre: {}", terminal::told(&error));
+            eprintln!("havre: {}", terminal::describe(&error));
             ExitCode::FAILURE
         }
     }

@@ -48,7 +48,7 @@ pub(super) fn run(target: &DaemonTarget, args: &SnapshotArgs) -> Result<ExitCode
         }
         Err(error) => complain(&format!(
             "the archive will not contain the daemon's state: {}",
-            terminal::told(&error)
+            terminal::describe(&error)
         )),
     }
     let (journal, anonymous) = (!args.no_journal, args.anonymize);

@@ -67,13 +67,13 @@ pub(super) fn run(target: &DaemonTarget, args: &StateArgs) -> Result<ExitCode> {
             (name, _) => name.clone(),
         };
         let brief = args.level || args.quiet;
-        let verdicts = if brief { Vec::new() } else { verdict::ask(&client).await };
+        let verdicts = if brief { Vec::new() } else { verdict::fetch(&client).await };
         let console = if brief { None } else { verdict::console(&client, &snapshot).await };
         show(NodeState { snapshot, verdicts, console }, name.as_deref(), args)
     });
     match shown {
         Err(error) if args.quiet => {
-            complain(&terminal::told(&error));
+            complain(&terminal::describe(&error));
             Ok(ExitCode::from(STATE_UNKNOWN))
         }
         other => other,

@@ -95,7 +95,7 @@ pub(super) fn give(
     let (mut places, mut worst) = (Vec::new(), ExitCode::SUCCESS);
     let mut failed = |target: &DaemonTarget, error: &anyhow::Error| {
         let node = target.node.as_ref().map_or(String::new(), |node| format!("{node}: "));
-        complain(&format!("{node}{}", terminal::told(error)));
+        complain(&format!("{node}{}", terminal::describe(error)));
         worst = ExitCode::from(FAILURE);
     };
     for target in &targets {

@@ -132,7 +132,7 @@ type ObservedStates = (State, Phase, Vec<Option<(State, Phase)>>);
 #[derive(Debug, Default)]
 struct SettlingObserver {
     seen: Option<(ObservedStates, Instant)>,
-    told: String,
+    printed: String,
 }
 
 impl SettlingObserver {
@@ -150,8 +150,8 @@ impl SettlingObserver {
 
     /// Returns whether `text` differs from the last message, and should therefore be printed.
     fn is_new_message(&mut self, text: &str) -> bool {
-        let new = self.told != text;
-        text.clone_into(&mut self.told);
+        let new = self.printed != text;
+        text.clone_into(&mut self.printed);
         new
     }
 }
@@ -216,8 +216,8 @@ mod tests {
     #[test]
     fn an_unreachable_state_is_reported_once_the_module_has_settled() {
         let mut module = samples::module_status("db");
-        let told = |module: &ModuleStatus, state| why_unreachable(module, &[state], true);
-        let passed = told(&module, State::Alone).expect("it is PRIM");
+        let why = |module: &ModuleStatus, state| why_unreachable(module, &[state], true);
+        let passed = why(&module, State::Alone).expect("it is PRIM");
         assert!(passed.contains("was ALONE and is PRIM now"), "{passed}");
         assert_eq!(
             why_unreachable(&module, &[State::Alone], false),
@@ -227,12 +227,12 @@ mod tests {
         let never = why_unreachable(&module, &[State::Up], false).expect("a mirror");
         assert!(never.contains("STOP, WAIT, ALONE, PRIM, SECOND"), "{never}");
         for state in [State::Second, State::Stop] {
-            assert_eq!(told(&module, state), None, "a command can lead to this state");
+            assert_eq!(why(&module, state), None, "a command can lead to this state");
         }
         (module.state, module.phase) = (State::Stop, Phase::NotReady);
         module.reason =
             havre_core::status::StateReason::Told("stopped: start_prim failed".to_owned());
-        let stopped = told(&module, State::Alone).expect("it does not start automatically");
+        let stopped = why(&module, State::Alone).expect("it does not start automatically");
         assert!(stopped.contains("start_prim failed") && stopped.contains("havre start -m db"));
     }
 

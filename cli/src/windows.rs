@@ -31,7 +31,7 @@ pub fn main() -> ExitCode {
         _ => return crate::main(&WindowsCommands),
     };
     let Err(error) = own else { return ExitCode::SUCCESS };
-    eprintln!("havre: {}", terminal::told(&error));
+    eprintln!("havre: {}", terminal::describe(&error));
     havre_windows::daemon::event_log::flush();
     ExitCode::FAILURE
 }

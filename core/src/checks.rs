@@ -341,11 +341,11 @@ impl Checks {
         }
     }
 
-    fn ask(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
+    fn send_due_probes(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
         for index in 0..self.checkers.len() {
             let mut outputs = Out::new();
             let (ops, module) = (&mut self.ops, self.module);
-            self.checkers[index].ask(now, || Self::take_op(ops, module), &mut outputs);
+            self.checkers[index].probe_if_due(now, || Self::take_op(ops, module), &mut outputs);
             self.apply_checker_output(now, index, outputs, out);
         }
     }
@@ -378,7 +378,7 @@ impl Checks {
             self.failover.bound.refresh(&self.resources);
             found = self.verdicts();
         }
-        for output in self.failover.look(now, &found, self.posture) {
+        for output in self.failover.decide(now, &found, self.posture) {
             match output {
                 FailoverOutput::Hold(reason) => out.push(ChecksOutput::Hold(reason)),
                 FailoverOutput::Wakeup(rule) => {
@@ -451,7 +451,7 @@ impl Machine for Checks {
             ChecksInput::StartFailed(script) => self.start_failed(now, script, out),
             ChecksInput::Asked(request, command) => self.asked(now, request, command, out),
         }
-        self.ask(now, out);
+        self.send_due_probes(now, out);
         self.evaluate(now, out);
     }
 
@@ -464,7 +464,7 @@ impl Machine for Checks {
             let call = ModuleCall { verb: ModuleAction::Start, by, services: None, wait: None };
             self.persist(now, Some(call), out);
         }
-        self.ask(now, out);
+        self.send_due_probes(now, out);
         self.evaluate(now, out);
     }
 

@@ -72,7 +72,7 @@ impl Actor {
             }
             Self::Detected(cause) => format!(": {}", found(cause)),
             Self::MaxLoop(cause) => format!(
-                ": {} (found {} times, and maxloop is {})",
+                ": {} (failed {} times, but maxloop allows only {} restarts)",
                 found(cause),
                 cause.count,
                 cause.max

@@ -61,7 +61,7 @@
 //! | When does a flush (fsync) return? | `replication/source/foreground.rs` | `wait_for_barrier` |
 //! | When does the secondary acknowledge a write? | `replication/target.rs` | `acknowledge` |
 //! | What does a resync copy? | `replication/source/resync.rs` | `begin_pass` |
-//! | What happens when a checker fails? | `checks/failover.rs` | `look` |
+//! | What happens when a checker fails? | `checks/failover.rs` | `decide` |
 //! | When is the restart limit reached? | `checks/restart_limit.rs` | `detected` |
 //! | Is a mirror protected? | `verdict/mirror.rs` | `weakness` |
 //! | Which node of a farm serves a client? | `farm/buckets.rs` | `owner` |

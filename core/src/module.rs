@@ -313,10 +313,10 @@ impl CheckedModule for MirrorOrFarm {
         }
     }
 
-    fn told(&mut self, now: Instant, told: ChecksRequest, out: &mut Out<Effect>) {
+    fn on_checks_request(&mut self, now: Instant, request: ChecksRequest, out: &mut Out<Effect>) {
         match self {
-            Self::Mirror(pair) => pair.told(now, told, out),
-            Self::Farm(farm) => farm.told(now, told, out),
+            Self::Mirror(pair) => pair.on_checks_request(now, request, out),
+            Self::Farm(farm) => farm.on_checks_request(now, request, out),
         }
     }
 }

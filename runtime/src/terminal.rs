@@ -47,7 +47,7 @@ fn escaped(text: &str, is_unsafe: impl Fn(char) -> bool) -> String {
 
 /// Formats an error with its chain of causes. A cause is omitted if the preceding text already
 /// contains it.
-pub fn told(error: &anyhow::Error) -> String {
+pub fn describe(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if text.is_empty() {
@@ -122,8 +122,8 @@ mod tests {
     fn an_error_and_its_causes_each_appear_once() {
         let cause = std::io::Error::other("no space left");
         let error = anyhow!(cause).context("/x: no space left").context("cannot install");
-        assert_eq!(told(&error), "cannot install: /x: no space left");
+        assert_eq!(describe(&error), "cannot install: /x: no space left");
         let plain: anyhow::Result<()> = Err(anyhow!("b\u{1b}[2J")).context("a");
-        assert_eq!(told(&plain.expect_err("an error")), "a: b\\u001b[2J");
+        assert_eq!(describe(&plain.expect_err("an error")), "a: b\\u001b[2J");
     }
 }

@@ -214,7 +214,7 @@ impl<'p> DirectEngine<'p> {
             SimulatedEvent::ChooseIfDiverged => self.choose_if_diverged(),
             SimulatedEvent::FarmClients => self.farm_clients(),
             SimulatedEvent::FarmPackets => self.farm_packets(),
-            SimulatedEvent::FarmLooks(host) => self.farm_looks(host),
+            SimulatedEvent::FarmLooks(host) => self.report_connections(host),
             SimulatedEvent::End => self.ended = true,
         }
     }

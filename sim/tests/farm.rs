@@ -375,7 +375,7 @@ fn the_node_with_the_highest_power_serves_and_the_others_stand_by() {
 /// sender but uses an unknown key. Then lets `ms` milliseconds pass.
 fn deliver_foreign_datagrams(w: &mut TestCluster, ms: u64, pairs: &[(HostId, u16)]) {
     for (host, from) in pairs {
-        w.tell(*host, NodeInput::OtherKey { from: NodeId(*from) });
+        w.feed(*host, NodeInput::OtherKey { from: NodeId(*from) });
     }
     w.run_ms(ms);
 }

@@ -187,7 +187,7 @@ fn a_peer_loss_during_a_switchover_is_not_reported_again_after_switching_back() 
         let mut w = TestCluster::pair(mirror(policy));
         w.play("order = 'a', do = 'swap'");
         let event = VolumeEvent::PeerLost { reason: "connection closed".into() };
-        w.tell(A, NodeInput::Volume { module: MODULE, event });
+        w.feed(A, NodeInput::Volume { module: MODULE, event });
         w.play(
             r#"
             expect = "b PRIM Ready", within = "1s"

@@ -51,7 +51,7 @@ fn record(dir: &Path) {
             inputs.pop()
         };
         let mut out = Out::new();
-        journal.told(now, input.as_ref(), || node.image());
+        journal.record(now, input.as_ref(), || node.image());
         match input {
             Some(input) => node.handle(now, input, &mut out),
             None => node.handle_timeout(now, &mut out),

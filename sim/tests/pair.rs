@@ -85,7 +85,7 @@ fn a_secondary_whose_disk_fails_while_it_takes_over_leaves_the_role_to_its_peer(
         let takes_over = |w: &TestCluster| w.status(B).phase == Phase::Transient;
         assert!(w.until(Duration::from_secs(1), takes_over), "{}", w.story());
         let event = VolumeEvent::Failed { error: "input/output error".into() };
-        w.tell(B, NodeInput::Volume { module: MODULE, event });
+        w.feed(B, NodeInput::Volume { module: MODULE, event });
         // Node `a` consented to the takeover, but node `b` never began a new generation. The copy
         // of node `a` is therefore still up to date.
         w.play(

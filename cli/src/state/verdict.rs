@@ -13,7 +13,7 @@ const VERDICT_LIMIT: Duration = Duration::from_secs(2);
 
 /// Fetches the verdicts. The list is empty if the daemon provides none. Daemons of an earlier
 /// release never provide any.
-pub(super) async fn ask(client: &AdminClient) -> Vec<ModuleVerdict> {
+pub(super) async fn fetch(client: &AdminClient) -> Vec<ModuleVerdict> {
     let answer = tokio::time::timeout(VERDICT_LIMIT, client.verdicts()).await;
     answer.ok().and_then(Result::ok).unwrap_or_default()
 }

@@ -72,7 +72,7 @@ pub struct AlarmTestResult {
 }
 
 impl AlarmTestResult {
-    pub fn told(&self, l: Language) -> String {
+    pub fn describe(&self, l: Language) -> String {
         match &self.failure {
             None => words::test_sent(l, &self.node),
             Some(failure) => words::test_failed(l, &self.node, failure.describe(l)),

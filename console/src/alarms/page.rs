@@ -123,7 +123,7 @@ pub(super) async fn tested(visit: &Visit, name: String, channel: AlarmChannel) -
     Ok(FormAnswer::Show(html! {
         @for result in results {
             @let tone = if result.failure.is_none() { Tone::Ok } else { Tone::Bad };
-            (note(tone, result.told(visit.language)))
+            (note(tone, result.describe(visit.language)))
         }
     }))
 }

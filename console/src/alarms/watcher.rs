@@ -57,7 +57,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
                 filter: ChangeFilter::default(),
                 failures_reported_ms: now_ms(),
             });
-            watched.look(&console, &cluster_status, module).await;
+            watched.poll(&console, &cluster_status, module).await;
         }
         couriers.retain(|_, courier| !courier.is_finished());
         for name in receivers.keys().filter(|name| courier::next(&console, name).is_some()) {
@@ -69,7 +69,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
 }
 
 impl Watched {
-    async fn look(
+    async fn poll(
         &mut self,
         console: &Console,
         cluster_status: &ClusterStatus,

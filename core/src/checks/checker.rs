@@ -165,7 +165,7 @@ impl Checker {
     }
 
     /// Sends a probe if one is due, or kills the checker program if it has hung.
-    pub fn ask(
+    pub fn probe_if_due(
         &mut self,
         now: Instant,
         take_op: impl FnOnce() -> OpId,

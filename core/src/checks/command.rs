@@ -100,7 +100,7 @@ impl Checks {
             self.checkers[index].switch(now, on, &mut outputs);
             self.apply_checker_output(now, index, outputs, out);
         }
-        self.ask(now, out);
+        self.send_due_probes(now, out);
     }
 
     pub(super) fn never_enabled(&self) -> Vec<IdleChecker> {

@@ -90,7 +90,7 @@ impl FailoverMachine {
     }
 
     /// Takes the latest evaluation of the rules and returns the resulting outputs.
-    pub fn look(
+    pub fn decide(
         &mut self,
         now: Instant,
         found: &Evaluation,
@@ -103,12 +103,12 @@ impl FailoverMachine {
                 self.candidate = None;
                 Vec::new()
             }
-            ModuleActivity::Waiting => self.look_waiting(now, found, before),
-            ModuleActivity::Running => self.look_running(now, found),
+            ModuleActivity::Waiting => self.decide_while_waiting(now, found, before),
+            ModuleActivity::Running => self.decide_while_running(now, found),
         }
     }
 
-    fn look_waiting(
+    fn decide_while_waiting(
         &mut self,
         now: Instant,
         found: &Evaluation,
@@ -162,7 +162,7 @@ impl FailoverMachine {
         says
     }
 
-    fn look_running(&mut self, now: Instant, found: &Evaluation) -> Vec<FailoverOutput> {
+    fn decide_while_running(&mut self, now: Instant, found: &Evaluation) -> Vec<FailoverOutput> {
         let acts = |v: &&RuleOutcome| v.action != RuleAction::Wakeup;
         let Some(verdict) = found.verdict.as_ref().filter(acts) else {
             self.candidate = None;
@@ -250,17 +250,17 @@ mod tests {
     fn an_action_is_carried_out_after_it_stayed_the_same() {
         let mut machine = machine();
         let restart = says(RuleAction::Restart);
-        assert_eq!(machine.look(at(0), &restart, ModuleActivity::Running), []);
+        assert_eq!(machine.decide(at(0), &restart, ModuleActivity::Running), []);
         assert_eq!(machine.deadline(), Some(at(15)));
         assert_eq!(
-            machine.look(at(10), &nothing(), ModuleActivity::Running),
+            machine.decide(at(10), &nothing(), ModuleActivity::Running),
             [],
             "the resource recovers"
         );
         assert_eq!(machine.deadline(), None);
-        assert_eq!(machine.look(at(12), &restart, ModuleActivity::Running), []);
-        assert_eq!(machine.look(at(26), &restart, ModuleActivity::Running), []);
-        let outputs = machine.look(at(27), &restart, ModuleActivity::Running);
+        assert_eq!(machine.decide(at(12), &restart, ModuleActivity::Running), []);
+        assert_eq!(machine.decide(at(26), &restart, ModuleActivity::Running), []);
+        let outputs = machine.decide(at(27), &restart, ModuleActivity::Running);
         assert!(
             matches!(&outputs[..], [FailoverOutput::Act(v)] if v.action == RuleAction::Restart)
         );
@@ -274,36 +274,36 @@ mod tests {
     #[test]
     fn a_started_module_is_held_until_every_checker_has_reported() {
         let mut machine = machine();
-        let held = machine.look(at(0), &pending(), ModuleActivity::Waiting);
+        let held = machine.decide(at(0), &pending(), ModuleActivity::Waiting);
         assert_eq!(held, [FailoverOutput::Hold(Some(WaitReason::Transition))]);
-        assert_eq!(machine.look(at(1), &pending(), ModuleActivity::Waiting), []);
+        assert_eq!(machine.decide(at(1), &pending(), ModuleActivity::Waiting), []);
         assert_eq!(
-            machine.look(at(2), &nothing(), ModuleActivity::Waiting),
+            machine.decide(at(2), &nothing(), ModuleActivity::Waiting),
             [FailoverOutput::Hold(None)]
         );
         // The module may go on waiting for another reason. If its checkers restart during that
         // time, the failover machine does not hold the module again.
-        assert_eq!(machine.look(at(3), &pending(), ModuleActivity::Waiting), []);
+        assert_eq!(machine.decide(at(3), &pending(), ModuleActivity::Waiting), []);
     }
 
     #[test]
     fn a_waiting_module_continues_once_its_rule_has_not_fired_for_handle_time() {
         let mut machine = machine();
         let wait = says(RuleAction::Wait);
-        machine.look(at(0), &wait, ModuleActivity::Running);
+        machine.decide(at(0), &wait, ModuleActivity::Running);
         assert!(matches!(
-            machine.look(at(15), &wait, ModuleActivity::Running)[..],
+            machine.decide(at(15), &wait, ModuleActivity::Running)[..],
             [FailoverOutput::Act(_)]
         ));
-        let held = machine.look(at(16), &wait, ModuleActivity::Waiting);
+        let held = machine.decide(at(16), &wait, ModuleActivity::Waiting);
         assert!(
             matches!(held[..], [FailoverOutput::Hold(Some(WaitReason::Rule { .. }))]),
             "{held:?}"
         );
-        assert_eq!(machine.look(at(20), &nothing(), ModuleActivity::Waiting), []);
+        assert_eq!(machine.decide(at(20), &nothing(), ModuleActivity::Waiting), []);
         assert_eq!(machine.deadline(), Some(at(35)));
         assert_eq!(
-            machine.look(at(35), &nothing(), ModuleActivity::Waiting),
+            machine.decide(at(35), &nothing(), ModuleActivity::Waiting),
             [FailoverOutput::Wakeup(WAKEUP_RULE.to_owned()), FailoverOutput::Hold(None)]
         );
     }
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn a_wait_rule_holds_a_module_without_a_role_immediately() {
         let mut machine = machine();
-        let held = machine.look(at(0), &says(RuleAction::Wait), ModuleActivity::Waiting);
+        let held = machine.decide(at(0), &says(RuleAction::Wait), ModuleActivity::Waiting);
         assert!(matches!(held[..], [FailoverOutput::Hold(Some(WaitReason::Rule { .. }))]));
     }
 
@@ -320,7 +320,7 @@ mod tests {
         let handle = Duration::from_millis(12_500);
         let mut machine =
             FailoverMachine::new(BoundRules::default(), Duration::from_secs(5), handle);
-        machine.look(at(0), &says(RuleAction::Stop), ModuleActivity::Running);
+        machine.decide(at(0), &says(RuleAction::Stop), ModuleActivity::Running);
         assert_eq!(machine.deadline(), Some(at(15)));
     }
 }

@@ -345,7 +345,7 @@ impl FarmModule {
         self.evaluate(now, out);
         self.elect(now, out);
         self.refresh(out);
-        self.tell(out);
+        self.report_shares(out);
         let running =
             self.application || !matches!(self.mode, FarmMode::Stopped | FarmMode::Waiting(_));
         if running != self.supervised && self.runner.start_after_cleaning.is_none() {

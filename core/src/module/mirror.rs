@@ -109,7 +109,7 @@ pub enum MirrorInput {
     Completed(OpId, Outcome),
     Volume(VolumeEvent),
     /// A request from the module's checks.
-    Told(ChecksRequest),
+    Checks(ChecksRequest),
 }
 
 #[derive(Debug, Clone)]
@@ -327,7 +327,7 @@ impl Mirror {
             MirrorInput::Quorum(event) => self.quorum_event(now, event, out),
             MirrorInput::Completed(op, outcome) => self.completed(now, op, outcome, out),
             MirrorInput::Volume(event) => self.volume_event(now, event, out),
-            MirrorInput::Told(told) => self.told(now, told, out),
+            MirrorInput::Checks(request) => self.on_checks_request(now, request, out),
         }
         self.settle(now, out);
     }

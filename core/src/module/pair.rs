@@ -173,9 +173,9 @@ impl MirrorModule {
             }
         };
         let near =
-            |told: Instant, until: Instant| until >= told && until.since(told) < self.timeout / 16;
+            |sent: Instant, until: Instant| until >= sent && until.since(sent) < self.timeout / 16;
         let settled = match (self.supervised, until) {
-            (Some(told), Some(until)) => near(told, until),
+            (Some(sent), Some(until)) => near(sent, until),
             (None, None) => true,
             _ => false,
         };
@@ -361,9 +361,9 @@ impl CheckedModule for MirrorModule {
         ModuleFacts { links_up, ..self.mirror.facts() }
     }
 
-    fn told(&mut self, now: Instant, told: ChecksRequest, out: &mut Out<Effect>) {
+    fn on_checks_request(&mut self, now: Instant, request: ChecksRequest, out: &mut Out<Effect>) {
         self.expire(now, out);
-        let steps = self.send_to_mirror(now, mirror::MirrorInput::Told(told));
+        let steps = self.send_to_mirror(now, mirror::MirrorInput::Checks(request));
         self.route(now, steps, out);
         self.watchdog(now, out);
     }

@@ -104,7 +104,7 @@ pub fn prepare() -> RunningProcedure {
 }
 
 /// Returns the procedure that checks again whether each virtual IP address has a network interface.
-pub fn look() -> RunningProcedure {
+pub fn recheck_addresses() -> RunningProcedure {
     let steps = vec![ProcedureStep::AddressLook];
     RunningProcedure::new(Goal::Started, State::Wait, State::Wait, ScriptAction::Start, steps)
 }

@@ -67,7 +67,7 @@ pub enum ChecksRequest {
 /// A module whose application is checked.
 pub trait CheckedModule {
     fn facts(&self) -> ModuleFacts;
-    fn told(&mut self, now: Instant, told: ChecksRequest, out: &mut Out<Effect>);
+    fn on_checks_request(&mut self, now: Instant, request: ChecksRequest, out: &mut Out<Effect>);
 }
 
 /// The inputs that reach the checks from outside their own module.
@@ -89,7 +89,7 @@ pub enum ModuleChecksInput {
 pub struct ModuleChecks {
     checks: Checks,
     links: Vec<ResourceName>,
-    told: ModuleFacts,
+    reported: ModuleFacts,
     starts: u64,
 }
 
@@ -107,16 +107,16 @@ impl ModuleChecks {
         let checks = checks.numbered_after(*last_number);
         let links = links.iter().take(LINKS_MAX);
         let links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
-        Self { checks, links, told: ModuleFacts::default(), starts: 0 }
+        Self { checks, links, reported: ModuleFacts::default(), starts: 0 }
     }
 
     /// Passes settings from the checks to a module that was just created or reconfigured. An
     /// example is the `failover` switch, which an administrator may have set to override the
     /// configuration.
     pub fn introduce(&self, now: Instant, kind: &mut impl CheckedModule, out: &mut Out<Effect>) {
-        kind.told(now, ChecksRequest::Holds(self.checks.holds()), out);
+        kind.on_checks_request(now, ChecksRequest::Holds(self.checks.holds()), out);
         if let Some(on) = self.checks.record().switches.failover {
-            kind.told(now, ChecksRequest::Failover(on), out);
+            kind.on_checks_request(now, ChecksRequest::Failover(on), out);
         }
     }
 
@@ -143,7 +143,7 @@ impl ModuleChecks {
         // Pass the whole state to the reconfigured checks, without counting that as another start
         // of the application.
         let starts = self.starts;
-        self.told = ModuleFacts::default();
+        self.reported = ModuleFacts::default();
         self.settle(now, kind, out);
         self.starts = starts;
     }
@@ -205,7 +205,7 @@ impl ModuleChecks {
                 checks::ChecksInput::Detected(action, detector)
             }
         };
-        self.tell(now, input, kind, out);
+        self.feed_checks(now, input, kind, out);
         self.settle(now, kind, out);
     }
 
@@ -218,7 +218,7 @@ impl ModuleChecks {
         kind: &mut impl CheckedModule,
         out: &mut Out<Effect>,
     ) {
-        self.tell(now, checks::ChecksInput::Completed(op, outcome), kind, out);
+        self.feed_checks(now, checks::ChecksInput::Completed(op, outcome), kind, out);
         self.settle(now, kind, out);
     }
 
@@ -231,7 +231,7 @@ impl ModuleChecks {
         out: &mut Out<Effect>,
     ) {
         if !states.is_empty() {
-            self.tell(now, checks::ChecksInput::PeerResources(states), kind, out);
+            self.feed_checks(now, checks::ChecksInput::PeerResources(states), kind, out);
         }
     }
 
@@ -242,7 +242,7 @@ impl ModuleChecks {
         kind: &mut impl CheckedModule,
         out: &mut Out<Effect>,
     ) {
-        self.tell(now, checks::ChecksInput::Administered, kind, out);
+        self.feed_checks(now, checks::ChecksInput::Administered, kind, out);
     }
 
     pub fn handle_timeout(
@@ -268,8 +268,8 @@ impl ModuleChecks {
         let mut rounds = 0;
         loop {
             let facts = kind.facts();
-            let told = std::mem::replace(&mut self.told, facts);
-            if facts == told {
+            let reported = std::mem::replace(&mut self.reported, facts);
+            if facts == reported {
                 return;
             }
             rounds += 1;
@@ -277,8 +277,8 @@ impl ModuleChecks {
                 rounds <= ROUNDS_MAX,
                 "a module and its checks did not settle within the limit of rounds"
             );
-            for input in self.changes(told, facts) {
-                self.tell(now, input, kind, out);
+            for input in self.changes(reported, facts) {
+                self.feed_checks(now, input, kind, out);
             }
         }
     }
@@ -319,7 +319,7 @@ impl ModuleChecks {
         changes
     }
 
-    fn tell(
+    fn feed_checks(
         &mut self,
         now: Instant,
         input: checks::ChecksInput,
@@ -342,13 +342,13 @@ impl ModuleChecks {
             match action {
                 checks::ChecksOutput::Effect(effect) => out.push(effect),
                 checks::ChecksOutput::Call(call) => {
-                    kind.told(now, ChecksRequest::Called(call), out)
+                    kind.on_checks_request(now, ChecksRequest::Called(call), out)
                 }
                 checks::ChecksOutput::Hold(reason) => {
-                    kind.told(now, ChecksRequest::Held(reason), out)
+                    kind.on_checks_request(now, ChecksRequest::Held(reason), out)
                 }
                 checks::ChecksOutput::Failover(on) => {
-                    kind.told(now, ChecksRequest::Failover(on), out)
+                    kind.on_checks_request(now, ChecksRequest::Failover(on), out)
                 }
             }
         }

@@ -54,7 +54,7 @@ impl SourceDriverState {
 }
 
 /// A store (directories or block volumes) in the source role. Each required method executes the
-/// [`SourceAction`] of the same name. The method reports its result with [`tell`](Self::tell),
+/// [`SourceAction`] of the same name. The method reports its result with [`feed`](Self::feed),
 /// either immediately or later.
 pub trait SourceDriver {
     fn state(&mut self) -> &mut SourceDriverState;
@@ -118,7 +118,7 @@ pub trait SourceDriver {
     /// Passes an input to the state machine. The caller must call [`run`](Self::run) afterwards,
     /// unless `run` is already executing.
     #[inline]
-    fn tell(&mut self, input: SourceInput) {
+    fn feed(&mut self, input: SourceInput) {
         let now = self.now();
         let SourceDriverState { machine, out, .. } = self.state();
         machine.handle(now, input, out);
@@ -126,7 +126,7 @@ pub trait SourceDriver {
 
     #[inline]
     fn input(&mut self, input: SourceInput) {
-        self.tell(input);
+        self.feed(input);
         self.run();
     }
 
@@ -162,9 +162,9 @@ pub trait SourceDriver {
     }
 
     /// Reports the loss of the target and closes the connection. The caller must call
-    /// [`run`](Self::run) afterwards, as with [`tell`](Self::tell).
+    /// [`run`](Self::run) afterwards, as with [`feed`](Self::feed).
     fn lose_peer(&mut self, reason: String) {
-        self.tell(SourceInput::Peer(PeerInput::Gone { reason }));
+        self.feed(SourceInput::Peer(PeerInput::Gone { reason }));
         self.link().disconnect();
     }
 
@@ -174,14 +174,14 @@ pub trait SourceDriver {
         if mutant::active(Mutant::FileResumesAfterGap) {
             return self.lose_peer(reason);
         }
-        self.tell(SourceInput::Marked { dirty_regions: Vec::new(), reason });
+        self.feed(SourceInput::Marked { dirty_regions: Vec::new(), reason });
         self.link().disconnect();
     }
 
     /// Handles a message from the target.
     fn receive(&mut self, message: ToSource) {
         match translate(self, message) {
-            Ok(Some(input)) => self.tell(SourceInput::Peer(input)),
+            Ok(Some(input)) => self.feed(SourceInput::Peer(input)),
             Ok(None) => {}
             Err(reason) => self.lose_peer(reason.to_string()),
         }

@@ -45,7 +45,7 @@ impl TargetDriverState {
 }
 
 /// A store (directories or block volumes) in the target role. Each required method executes the
-/// [`TargetAction`] of the same name. The method reports its result with [`tell`](Self::tell),
+/// [`TargetAction`] of the same name. The method reports its result with [`feed`](Self::feed),
 /// either immediately or later.
 pub trait TargetDriver {
     fn state(&mut self) -> &mut TargetDriverState;
@@ -69,7 +69,7 @@ pub trait TargetDriver {
     /// Passes an input to the state machine. The caller must call [`run`](Self::run) afterwards,
     /// unless `run` is already executing.
     #[inline]
-    fn tell(&mut self, input: TargetInput) {
+    fn feed(&mut self, input: TargetInput) {
         let now = self.now();
         let TargetDriverState { machine, out, .. } = self.state();
         machine.handle(now, input, out);
@@ -77,7 +77,7 @@ pub trait TargetDriver {
 
     #[inline]
     fn input(&mut self, input: TargetInput) {
-        self.tell(input);
+        self.feed(input);
         self.run();
     }
 
@@ -126,7 +126,7 @@ fn act<D: TargetDriver + ?Sized>(driver: &mut D, action: TargetAction) {
         TargetAction::Connect => {
             let now = driver.now();
             if let Err(reason) = driver.link().connect(now) {
-                driver.tell(TargetInput::Disconnected { reason: reason.to_string() });
+                driver.feed(TargetInput::Disconnected { reason: reason.to_string() });
             }
         }
         TargetAction::Disconnect => {

@@ -269,8 +269,9 @@ impl DirtySet {
     /// Clears the dirty regions that the primary has cleared. A region stays dirty if the secondary
     /// has set it for its own reasons.
     pub fn clear_from_primary(&mut self, dirty_regions: &[DirtyRegionId]) {
-        let told = dirty_regions.iter().filter(|dirty_region| !self.own.contains_key(dirty_region));
-        self.clear_now(&told.copied().collect::<Vec<_>>());
+        let foreign =
+            dirty_regions.iter().filter(|dirty_region| !self.own.contains_key(dirty_region));
+        self.clear_now(&foreign.copied().collect::<Vec<_>>());
     }
 
     /// Clears the dirty regions that the secondary set during a resync. Call this when the resync

@@ -160,7 +160,7 @@ impl CopyVerifier {
     }
 
     /// Returns the next request for both nodes, with its number.
-    pub fn ask(&mut self) -> Option<(u64, VerifyQuestion)> {
+    pub fn next_request(&mut self) -> Option<(u64, VerifyQuestion)> {
         let mut question = self.progress.due.pop()?;
         if let VerifiedItem::Content { file, range } = &mut question.item {
             let end = range.start + 2 * self.geometry.region_bytes;

@@ -65,7 +65,7 @@ impl ServedFiles {
             FileAction::SetAttributes { node, attributes } => {
                 self.set_attributes(operation, node, attributes)
             }
-            FileAction::TellTime { node } => self.tell_time(operation, node),
+            FileAction::TellTime { node } => self.read_time(operation, node),
             FileAction::MakeNode { entry, fresh, rdev, id } => {
                 let directory = self.tree.handle(entry.parent)?;
                 let made = make_node(&directory, &entry.name, &fresh, rdev);
@@ -122,7 +122,7 @@ impl ServedFiles {
         }
     }
 
-    fn tell_time(&mut self, operation: &mut Operation, node: u64) -> Result<ActionOutcome, Errno> {
+    fn read_time(&mut self, operation: &mut Operation, node: u64) -> Result<ActionOutcome, Errno> {
         let time = modified(&self.stat(node)?);
         if let Some(ReplicatedChange::SetTimes { modified, .. }) = operation.changes.first_mut() {
             *modified = Some(time);

@@ -41,7 +41,7 @@ pub fn any_answers(targets: &[IpAddr], limit: Duration) -> bool {
         for probe in &probes {
             // Ignore errors. If there is no route to the host now, there may be one at the next
             // attempt.
-            let _ = probe.ask(sequence);
+            let _ = probe.send_echo(sequence);
         }
         sequence += 1;
         let until = limit.min(REPEAT * u32::from(sequence));
@@ -88,7 +88,7 @@ impl EchoTarget {
         Ok(Self { socket, target, raw, token: random().map_err(io::Error::other)? })
     }
 
-    fn ask(&self, sequence: u16) -> io::Result<()> {
+    fn send_echo(&self, sequence: u16) -> io::Result<()> {
         let kind = if self.target.is_ipv4() { REQUEST_V4 } else { REQUEST_V6 };
         let mut packet = vec![kind, 0, 0, 0, 0x4a, 0x56];
         packet.extend_from_slice(&sequence.to_be_bytes());
@@ -168,7 +168,7 @@ mod tests {
         let (Some(asked), Some(other)) = (asked, other) else {
             need::missing("root");
         };
-        asked.ask(0).expect("the loopback is there");
+        asked.send_echo(0).expect("the loopback is there");
         let begun = Instant::now();
         while !asked.answered() {
             assert!(begun.elapsed() < Duration::from_secs(10), "no answer");

@@ -287,7 +287,7 @@ impl VirtualAddresses {
 impl AddressSet for VirtualAddresses {
     type Error = VipError;
 
-    fn look(&self, vip: &VirtualIp) -> Result<(), VipError> {
+    fn check(&self, vip: &VirtualIp) -> Result<(), VipError> {
         let system = |error| VipError::System { addr: vip.addr, error };
         let mut netlink = Netlink::open(NetlinkFamily::Route).map_err(system)?;
         place(&mut netlink, vip, &self.keeping.home).map(drop)

@@ -113,7 +113,7 @@ pub enum WindowsVipError {
 impl<N: NetworkStack> AddressSet for ModuleAddresses<N> {
     type Error = WindowsVipError;
 
-    fn look(&self, vip: &VirtualIp) -> Result<(), WindowsVipError> {
+    fn check(&self, vip: &VirtualIp) -> Result<(), WindowsVipError> {
         let place = self.0.stack.read().and_then(|network| network.place(vip));
         place.map(drop).map_err(|error| WindowsVipError::Failed { addr: vip.addr, error })
     }

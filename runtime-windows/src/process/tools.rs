@@ -24,7 +24,7 @@ pub fn run_if_named() {
     };
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
     std::process::exit(tool(&words).unwrap_or_else(|error| {
-        eprintln!("{}: {}", name.display(), terminal::told(&error));
+        eprintln!("{}: {}", name.display(), terminal::describe(&error));
         1
     }));
 }

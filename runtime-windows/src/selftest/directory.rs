@@ -41,7 +41,7 @@ type TrialStep = fn(&mut DirectoryTrial) -> Result<String>;
 
 /// The steps in order. Each step needs the steps before it.
 const STEPS: [(&str, TrialStep); 9] = [
-    ("iSCSI initiator", |it| it.disks.look().map(|()| "its service answers".into())),
+    ("iSCSI initiator", |it| it.disks.inspect().map(|()| "its service answers".into())),
     ("adoption", DirectoryTrial::adopt),
     ("mount", DirectoryTrial::mount),
     ("flush", |it| it.barriers(0, File::sync_all)),

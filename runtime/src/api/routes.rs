@@ -104,7 +104,7 @@ pub enum ReloadError {
     #[error("such a change needs a stop; stop first: {}", .0.join(", "))]
     NeedsStop(Vec<String>),
     /// The operating system cannot set the module up.
-    #[error("{}", crate::terminal::told(.0))]
+    #[error("{}", crate::terminal::describe(.0))]
     System(anyhow::Error),
     /// The node refuses the change.
     #[error("{0}")]

@@ -136,7 +136,7 @@ impl IscsiPortal {
             // Stop accepting connections for a while. The listener stays readable, so the loop
             // would otherwise spin.
             Err(_) => {
-                self.target.log.tell(IscsiTrouble::Accept);
+                self.target.log.report(IscsiTrouble::Accept);
                 self.accept_paused_until = Some(now + GRACE);
             }
         }

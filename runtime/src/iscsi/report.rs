@@ -104,7 +104,7 @@ impl TroubleLog {
         Self { target: target.into(), now: Instant::ZERO, logged: Vec::with_capacity(KINDS_MAX) }
     }
 
-    pub(super) fn tell(&mut self, trouble: IscsiTrouble) {
+    pub(super) fn report(&mut self, trouble: IscsiTrouble) {
         if self.is_new(trouble) {
             warn!(iqn = %self.target, "{trouble}");
         }
@@ -113,7 +113,7 @@ impl TroubleLog {
     pub(super) fn log_refusal(&mut self, operation_code: u8, sense: ScsiSense) {
         let trouble = IscsiTrouble::Command(sense);
         match sense {
-            ScsiSense::Fenced | ScsiSense::Failed | ScsiSense::NoRoom => self.tell(trouble),
+            ScsiSense::Fenced | ScsiSense::Failed | ScsiSense::NoRoom => self.report(trouble),
             // Other refusals are normal, because initiators try commands to find out what a disk
             // supports.
             _ if self.is_new(trouble) => {

@@ -55,7 +55,7 @@ impl SessionTurn<'_> {
             opcode::LOGOUT => return self.log_out(request),
             _ if self.kind == SessionKind::Discovery => self.decline(request),
             opcode::COMMAND if is_in_turn => self.command(request, data),
-            opcode::COMMAND => self.log.tell(IscsiTrouble::OutOfTurn),
+            opcode::COMMAND => self.log.report(IscsiTrouble::OutOfTurn),
             opcode::DATA_OUT => self.tasks.take_data(self.id, request, data),
             opcode::MANAGEMENT => {
                 let response = self.manage(request) as u32;
@@ -70,7 +70,7 @@ impl SessionTurn<'_> {
     /// Rejects a PDU that is too long to read, and ends the session. The initiator can recover only
     /// by starting a new session.
     pub(super) fn break_off(&mut self, request: &PduHeader) -> ControlFlow<()> {
-        self.log.tell(IscsiTrouble::TooLong);
+        self.log.report(IscsiTrouble::TooLong);
         self.abort(|_| true);
         self.reject(request, PROTOCOL_ERROR);
         ControlFlow::Break(())
@@ -146,7 +146,7 @@ impl SessionTurn<'_> {
     }
 
     fn decline(&mut self, request: &PduHeader) {
-        self.log.tell(IscsiTrouble::NotOffered);
+        self.log.report(IscsiTrouble::NotOffered);
         self.reject(request, NOT_SUPPORTED);
     }
 

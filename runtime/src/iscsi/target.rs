@@ -67,7 +67,7 @@ impl IscsiTarget {
 
     pub fn open(&mut self, now: Instant) -> IscsiConnectionId {
         if let Some((&unauthenticated, _)) = self.displaced() {
-            self.log.tell(IscsiTrouble::NotLoggedIn);
+            self.log.report(IscsiTrouble::NotLoggedIn);
             self.remove(unauthenticated);
         }
         self.opened += 1;
@@ -81,7 +81,7 @@ impl IscsiTarget {
     /// Handles a connection that the initiator has closed.
     pub fn close(&mut self, id: IscsiConnectionId) {
         if self.connections.get(&id).is_some_and(|it| !it.is_closing && it.has_partial_pdu()) {
-            self.log.tell(IscsiTrouble::CutOff);
+            self.log.report(IscsiTrouble::CutOff);
         }
         self.remove(id);
     }
@@ -179,7 +179,7 @@ impl IscsiTarget {
             || (connection.input.bytes().is_empty() && self.tasks.awaits_data(id));
         connection.waits_since = awaits_initiator.then(|| connection.waits_since.unwrap_or(now));
         (connection.deadline()? <= now).then(|| {
-            self.log.tell(if is_unauthenticated {
+            self.log.report(if is_unauthenticated {
                 IscsiTrouble::NotLoggedIn
             } else {
                 IscsiTrouble::Stalled
@@ -240,7 +240,7 @@ impl IscsiTarget {
                 connection.output.answer(header, answer.text.as_bytes());
             }
             Err(refusal) => {
-                self.log.tell(IscsiTrouble::Login(refusal));
+                self.log.report(IscsiTrouble::Login(refusal));
                 connection.output.answer(header(0).with(field::LOGIN_STATUS, refusal as u32), &[]);
                 connection.is_closing = true;
             }

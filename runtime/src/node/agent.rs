@@ -243,7 +243,7 @@ where
     /// input makes the daemon panic, the journal therefore contains it.
     fn note(&mut self, now: Instant, input: Option<&NodeInput>) {
         if let Some(journal) = &mut self.journal {
-            journal.told(now, input, || self.machine.image());
+            journal.record(now, input, || self.machine.image());
         }
     }
 
@@ -358,7 +358,7 @@ where
                 }
                 Effect::Notify(event) => {
                     self.os.notify(&event);
-                    self.letters.tell();
+                    self.letters.notify();
                 }
                 Effect::Watchdog { module, until } => supervised.push((module, until)),
                 Effect::Watch { module, checker, what } => self.os.watch(module, checker, what),

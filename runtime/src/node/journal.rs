@@ -112,7 +112,7 @@ impl InputJournal {
     /// Records an input before the state machine handles it. An `input` of `None` stands for a
     /// timeout. `image` is called only at the points where a replay can begin. Never waits for the
     /// disk.
-    pub fn told(
+    pub fn record(
         &mut self,
         now: Instant,
         input: Option<&NodeInput>,

@@ -158,14 +158,14 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
                 && resources.is_some_and(|l| l.volume.as_ref().is_none_or(V::mounts_outlived))
         };
         let running: Deadlines = watchdog
-            .told()
+            .deadlines()
             .iter()
             .filter(is_still_running)
             .map(|(id, until)| (*id, *until))
             .collect();
-        let others = watchdog.told().keys().filter(|id| !running.contains_key(id));
+        let others = watchdog.deadlines().keys().filter(|id| !running.contains_key(id));
         let others: Vec<_> = others.map(|id| (*id, None)).collect();
-        if let Err(error) = watchdog.tell(&others) {
+        if let Err(error) = watchdog.set_deadlines(&others) {
             self.complain(format!("cannot remove modules from the watchdog: {error}"));
         }
         running
@@ -193,7 +193,7 @@ pub async fn on_a_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 's
 fn outcome(result: Result<(), impl Into<anyhow::Error>>) -> Outcome {
     match result {
         Ok(()) => Outcome::Done,
-        Err(error) => Outcome::Failed(crate::terminal::told(&error.into())),
+        Err(error) => Outcome::Failed(crate::terminal::describe(&error.into())),
     }
 }
 
@@ -237,7 +237,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         // On a primary, also kill the services that the scripts started, because the peer is about
         // to start the same services. On any other node, those services are not under Havre's
         // control.
-        let is_primary = self.watchdog.borrow().told().contains_key(&module)
+        let is_primary = self.watchdog.borrow().deadlines().contains_key(&module)
             && self.resources(module).is_some_and(|resources| resources.mode != ServiceMode::Farm);
         let starter = Arc::clone(&scripts);
         let services = is_primary.then(|| spawn_blocking(move || starter.kill_services()));
@@ -272,8 +272,8 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
                 Outcome::Done
             }
             AddressRequest::Look(all) => {
-                let look = move || all.iter().try_for_each(|vip| addresses.look(vip));
-                outcome(on_a_thread(look).await)
+                let check = move || all.iter().try_for_each(|vip| addresses.check(vip));
+                outcome(on_a_thread(check).await)
             }
         }
     }
@@ -294,7 +294,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         what: Probe,
         limit: Option<Duration>,
     ) -> Finding {
-        self.probes.ask((module, checker), what, limit).await
+        self.probes.probe((module, checker), what, limit).await
     }
 
     fn watch(&self, module: ModuleId, checker: CheckerId, what: Probe) {
@@ -330,12 +330,12 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
     }
 
     fn watchdog(&self, changes: &[(ModuleId, Option<Instant>)]) {
-        if let Err(error) = self.watchdog.borrow_mut().tell(changes) {
+        if let Err(error) = self.watchdog.borrow_mut().set_deadlines(changes) {
             // The watchdog's file still has the older deadline, so the watchdog fences too early
             // rather than too late.
             self.complain(format!("cannot update the watchdog's deadline: {error}"));
         }
-        self.system.supervised(self.watchdog.borrow().told());
+        self.system.supervised(self.watchdog.borrow().deadlines());
     }
 
     async fn make_files(&self, module: &InstalledModule) {

@@ -225,12 +225,12 @@ impl ModuleFolders {
                 }
                 Err(error) => return Err(error),
             };
-        let (texts, told) = archive::readable_copies(from).map_err(failed(from))?;
+        let (texts, remarks) = archive::readable_copies(from).map_err(failed(from))?;
         let texts: Vec<(&str, Vec<u8>)> =
             texts.iter().map(|(path, bytes)| (path.as_str(), bytes.clone())).collect();
         folder::replace(from, &target, &id.0.to_string(), &texts)?;
         let mut notices = module.as_ref().map_or(Vec::new(), |module| module.notices.clone());
-        notices.extend(told.into_iter().map(|text| notice(from, text)));
+        notices.extend(remarks.into_iter().map(|text| notice(from, text)));
         notices.extend(never_called(&target.join("bin")));
         // The diagnostics name the folder that was read, which may be temporary. Point them at the
         // installed file instead, which the user can edit.
@@ -304,12 +304,12 @@ impl ModuleFolders {
         let text = |dir: &Path| text_of(&configuration_of(dir));
         let environment = environment(&self.state_dir, name);
         let mut changes = changes(&text(&active)?, &text(dir)?, &environment);
-        let told = !changes.is_empty();
+        let is_listed = !changes.is_empty();
         for (file, (before, after)) in folder::differing(&active, dir)? {
             let place = file.display().to_string().replace(MAIN_SEPARATOR, "/");
             // Skip the file `id`, which packages do not contain. Also skip the configuration file
             // if its changes are already listed.
-            if place == "id" || (place == CONFIGURATION && told) {
+            if place == "id" || (place == CONFIGURATION && is_listed) {
                 continue;
             }
             let (from, to) = match (before, after) {

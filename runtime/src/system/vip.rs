@@ -15,7 +15,7 @@ pub trait AddressSet: Send + Sync + 'static {
 
     /// Checks that a network interface exists for the address. Sets nothing and contacts no other
     /// host.
-    fn look(&self, vip: &VirtualIp) -> Result<(), Self::Error>;
+    fn check(&self, vip: &VirtualIp) -> Result<(), Self::Error>;
 
     /// Registers the intention to add an address, and returns a ticket for
     /// [`carry_out`](Self::carry_out), which runs on another thread. Any later removal cancels the

@@ -98,7 +98,7 @@ fn wait_until_ready(from: &mut BufReader<ChildStdout>) -> io::Result<()> {
 impl Watchdog {
     /// Starts the watchdog process. `owner` identifies this run of the daemon. If the previous
     /// run's watchdog still enforces deadlines, the new watchdog takes them over. See
-    /// [`told`](Self::told).
+    /// [`deadlines`](Self::deadlines).
     ///
     /// # Errors
     /// The file cannot be created, or the process cannot be started.
@@ -138,7 +138,7 @@ impl Watchdog {
 
     /// Returns the deadlines that were last sent to the watchdog. Initially, these are the
     /// unexpired deadlines of the previous run's watchdog.
-    pub const fn told(&self) -> &Deadlines {
+    pub const fn deadlines(&self) -> &Deadlines {
         &self.deadlines
     }
 
@@ -152,7 +152,7 @@ impl Watchdog {
     ///
     /// # Errors
     /// The file cannot be written. The previous deadlines then stay in force.
-    pub fn tell(&mut self, changes: &[(ModuleId, Option<Instant>)]) -> io::Result<()> {
+    pub fn set_deadlines(&mut self, changes: &[(ModuleId, Option<Instant>)]) -> io::Result<()> {
         for (module, until) in changes {
             match until {
                 Some(until) => self.deadlines.insert(*module, *until),

@@ -77,7 +77,7 @@ impl TargetConnection {
 
     /// Makes the next [`receive`](Self::receive) check for new connections, because a new
     /// connection may be what woke the loop.
-    pub fn look(&mut self) {
+    pub fn check_soon(&mut self) {
         self.look_at = Instant::ZERO;
     }
 

@@ -244,7 +244,7 @@ impl DirectEngine<'_> {
 
     /// Reports a node's connections to that node. The report gives their number, and lists the
     /// buckets that contain such connections but belong to other nodes.
-    pub(super) fn farm_looks(&mut self, host: HostId) {
+    pub(super) fn report_connections(&mut self, host: HostId) {
         self.at(self.now + REPORT_PERIOD, SimulatedEvent::FarmLooks(host));
         let machine = &self.machines[host.index()];
         let Some(table) = machine.os.filter.as_deref().filter(|_| machine.is_live()) else {

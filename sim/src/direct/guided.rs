@@ -68,7 +68,7 @@ impl GuidedCluster {
     }
 
     /// Passes an input directly to a node. Use this for inputs that no scenario step can cause.
-    pub fn tell(&mut self, host: HostId, input: NodeInput) {
+    pub fn feed(&mut self, host: HostId, input: NodeInput) {
         self.0.node_input(host, input);
     }
 

@@ -29,9 +29,9 @@ impl CheckedModule for FarmModule {
         }
     }
 
-    fn told(&mut self, now: Instant, told: ChecksRequest, out: &mut Out<Effect>) {
+    fn on_checks_request(&mut self, now: Instant, request: ChecksRequest, out: &mut Out<Effect>) {
         self.wake(now);
-        match told {
+        match request {
             ChecksRequest::Called(call) => self.called(now, call, out),
             ChecksRequest::Held(reason) => {
                 self.runner.held = reason;

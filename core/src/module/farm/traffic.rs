@@ -83,7 +83,7 @@ impl FarmModule {
 
     /// Logs an event when one of this node's shares changes, and when the node starts or stops
     /// accepting clients.
-    pub(super) fn tell(&mut self, out: &mut Out<Effect>) {
+    pub(super) fn report_shares(&mut self, out: &mut Out<Effect>) {
         let shares: Vec<u16> =
             (0..self.settings.groups.len()).map(|group| self.share(group)).collect();
         for (index, share) in shares.iter().enumerate() {

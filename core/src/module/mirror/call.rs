@@ -65,8 +65,13 @@ impl Mirror {
             || self.no_address.is_some()
     }
 
-    pub(super) fn told(&mut self, now: Instant, told: ChecksRequest, out: &mut Out<MirrorAction>) {
-        match told {
+    pub(super) fn on_checks_request(
+        &mut self,
+        now: Instant,
+        request: ChecksRequest,
+        out: &mut Out<MirrorAction>,
+    ) {
+        match request {
             ChecksRequest::Called(call) => self.called(now, call, out),
             ChecksRequest::Held(reason) => self.hold(now, reason, out),
             ChecksRequest::Failover(on) => {

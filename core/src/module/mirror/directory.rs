@@ -55,7 +55,7 @@ impl Mirror {
         }
         self.prepare_at = now;
         let sequence = match self.directory {
-            DirectoryCheck::Usable => procedure::look(),
+            DirectoryCheck::Usable => procedure::recheck_addresses(),
             DirectoryCheck::Unreached(_) => self.start_procedure(),
             DirectoryCheck::Refused(_) | DirectoryCheck::Foreign(_) => procedure::prepare(),
         };

@@ -268,6 +268,6 @@ impl<H: BlockSourceHost> BlockSource<H> {
         self.copies.listed = if end == disks.regions(disk) { (disk + 1, 0) } else { (disk, end) };
         let items = regions.into_iter().map(|region| dirty_region_of(disk, region)).collect();
         let last = disks.shape(self.copies.listed.0).is_none();
-        self.tell(SourceInput::Resync(ResyncInput::Items { items, last }));
+        self.feed(SourceInput::Resync(ResyncInput::Items { items, last }));
     }
 }

@@ -112,7 +112,7 @@ impl CopiedFile {
 
     /// Asks the target which blocks of a region differ. If the changed `pages` are already known,
     /// it asks only whether the file exists.
-    pub(super) fn ask(
+    pub(super) fn request_differences(
         &self,
         index: u32,
         pages: Option<ChangedPages>,
@@ -157,7 +157,7 @@ impl CopiedFile {
 
     /// Compares the first region and sends the parts that differ.
     pub(super) fn compare_start(&self, talk: &mut Conversation<'_>) -> Result<Presence, CopyStop> {
-        let asked = self.ask(0, None, talk)?;
+        let asked = self.request_differences(0, None, talk)?;
         self.send_differences(asked, talk)
     }
 
@@ -169,7 +169,7 @@ impl CopiedFile {
             // It is cheaper to empty the target's file and send the little data than to send one
             // step for every hole.
             let attributes = self.status.attributes;
-            talk.tell(&ResyncStep::Finish { file: file(), size: 0, attributes }, Vec::new())?;
+            talk.send_step(&ResyncStep::Finish { file: file(), size: 0, attributes }, Vec::new())?;
             return self.send_data(talk);
         }
         let count = self.geometry.regions(self.size());
@@ -181,7 +181,7 @@ impl CopiedFile {
             }
             if data >= end {
                 let zero = ResyncStep::Zero { file: file(), offset: start, len: end - start };
-                talk.tell(&zero, Vec::new())?;
+                talk.send_step(&zero, Vec::new())?;
                 talk.passed(end - start);
                 continue;
             }
@@ -190,7 +190,7 @@ impl CopiedFile {
             if self.open.status(ITSELF)?.links == 0 {
                 break;
             }
-            asked.push_back(self.ask(index, None, talk)?);
+            asked.push_back(self.request_differences(index, None, talk)?);
             self.send_differences_down_to(PENDING_REQUESTS_MAX, &mut asked, talk)?;
         }
         self.send_differences_down_to(0, &mut asked, talk)
@@ -212,7 +212,7 @@ impl CopiedFile {
 
     /// Sends the whole file, which replaces any entry of that name on the target.
     pub(super) fn replace(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
-        talk.tell(&ResyncStep::Create { file: self.place.clone() }, Vec::new())?;
+        talk.send_step(&ResyncStep::Create { file: self.place.clone() }, Vec::new())?;
         self.send_data(talk)?;
         self.finish(talk)
     }
@@ -249,9 +249,9 @@ impl CopiedFile {
             // If the file has become shorter in the meantime, the next pass compares it again.
             bytes.truncate(read);
             if bytes.chunks(256).all(|part| part.iter().fold(0, |any, byte| any | byte) == 0) {
-                talk.tell(&ResyncStep::Zero { file, offset, len }, Vec::new())?;
+                talk.send_step(&ResyncStep::Zero { file, offset, len }, Vec::new())?;
             } else {
-                talk.tell(&ResyncStep::Write { file, offset }, bytes)?;
+                talk.send_step(&ResyncStep::Write { file, offset }, bytes)?;
             }
         }
         Ok(())
@@ -281,10 +281,10 @@ impl CopiedFile {
             // group would get the mask's permissions.
             attributes.mode &= 0o7700;
         }
-        talk.tell(&ResyncStep::Finish { file, size: self.size(), attributes }, Vec::new())?;
+        talk.send_step(&ResyncStep::Finish { file, size: self.size(), attributes }, Vec::new())?;
         if xattrs.is_empty() && !with_empty_xattrs {
             return Ok(());
         }
-        talk.tell(&ResyncStep::Xattrs { at: self.place.clone() }, encode_xattrs(&xattrs))
+        talk.send_step(&ResyncStep::Xattrs { at: self.place.clone() }, encode_xattrs(&xattrs))
     }
 }

@@ -83,7 +83,11 @@ impl<'a> Conversation<'a> {
     }
 
     /// Sends a step that has no reply.
-    pub(super) fn tell(&mut self, step: &ResyncStep, payload: Vec<u8>) -> Result<(), CopyStop> {
+    pub(super) fn send_step(
+        &mut self,
+        step: &ResyncStep,
+        payload: Vec<u8>,
+    ) -> Result<(), CopyStop> {
         if matches!(step, ResyncStep::Write { .. }) {
             self.tally.copied += payload.len() as u64;
         }
@@ -114,7 +118,7 @@ impl<'a> Conversation<'a> {
     }
 
     /// Sends a request and waits for its reply.
-    pub(super) fn ask(&mut self, step: &ResyncStep) -> Result<StepAnswer, CopyStop> {
+    pub(super) fn request(&mut self, step: &ResyncStep) -> Result<StepAnswer, CopyStop> {
         let question = self.ask_ahead(step)?;
         self.answer(question)
     }

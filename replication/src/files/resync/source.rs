@@ -187,9 +187,11 @@ impl ResyncSource {
             let DirtyItem::Region { file, index } = &request.item else { continue };
             match self.open(file)? {
                 Some(file) if self.is_linked(&file.status) => linked.push((file, *index, request)),
-                Some(file) => {
-                    asked.push((file.ask(*index, request.pages.clone(), talk)?, file, request))
-                }
+                Some(file) => asked.push((
+                    file.request_differences(*index, request.pages.clone(), talk)?,
+                    file,
+                    request,
+                )),
                 None => others.push(request),
             }
         }
@@ -201,7 +203,10 @@ impl ResyncSource {
         }
         for (file, index, request) in linked {
             if let Some(file) = self.join(request.item.place(), Some(file), talk)? {
-                match file.send_differences(file.ask(index, request.pages.clone(), talk)?, talk)? {
+                match file.send_differences(
+                    file.request_differences(index, request.pages.clone(), talk)?,
+                    talk,
+                )? {
                     Presence::There => file.finish(talk)?,
                     Presence::Absent => return Err(CopyStop::VANISHED),
                 }
@@ -264,7 +269,7 @@ impl ResyncSource {
             Some(_) if mutant::active(Mutant::FileAbsentIsDone) => Ok(()),
             Some(_) if self.is_exact => {
                 self.whole.remove(place);
-                talk.tell(&ResyncStep::Remove { at: place.clone() }, Vec::new())
+                talk.send_step(&ResyncStep::Remove { at: place.clone() }, Vec::new())
             }
             Some((directory, _)) => {
                 let is_listed =
@@ -301,7 +306,7 @@ impl ResyncSource {
         if self.is_linked(&status) {
             return self.join(at, self.open(at)?, talk).map(drop);
         }
-        match talk.ask(&ResyncStep::Inspect { at: at.clone(), entry })? {
+        match talk.request(&ResyncStep::Inspect { at: at.clone(), entry })? {
             StepAnswer::Wanted(wants) => {
                 (wants.into_iter()).try_for_each(|(_, want)| self.satisfy(at, want, talk))
             }
@@ -328,7 +333,7 @@ impl ResyncSource {
                 return Ok(());
             };
             let StepAnswer::Wanted(wants) =
-                talk.ask(&ResyncStep::Inspect { at: at.clone(), entry })?
+                talk.request(&ResyncStep::Inspect { at: at.clone(), entry })?
             else {
                 return Err(CopyStop::VANISHED);
             };
@@ -358,7 +363,7 @@ impl ResyncSource {
             MissingPart::Xattrs => {
                 let xattrs = self.places.entry(place).and_then(|(dir, name)| dir.xattrs(name));
                 let Some(xattrs) = found(xattrs)? else { return Ok(()) };
-                talk.tell(&ResyncStep::Xattrs { at: place.clone() }, encode_xattrs(&xattrs))
+                talk.send_step(&ResyncStep::Xattrs { at: place.clone() }, encode_xattrs(&xattrs))
             }
             MissingPart::Entries => self.directory(place, CopyDepth::Fresh, talk),
         }

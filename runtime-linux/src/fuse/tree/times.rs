@@ -196,8 +196,8 @@ impl InodeTree {
             None => {
                 times.modified = CompactTime::new(about.stx_mtime.tv_sec, about.stx_mtime.tv_nsec);
                 let table = self.change_times.as_ref();
-                let told = table.and_then(|table| table.recall(about.stx_ino, beneath.0));
-                times.changed = told.map_or(beneath, CompactTime);
+                let reported = table.and_then(|table| table.recall(about.stx_ino, beneath.0));
+                times.changed = reported.map_or(beneath, CompactTime);
                 times.beneath = beneath;
             }
         }

@@ -85,7 +85,7 @@ impl AddressKeeper {
         while !lock(&self.table).closing {
             let now = Instant::now();
             if now >= self.look_at {
-                self.look(now);
+                self.check_addresses(now);
                 looked = now;
                 self.look_at = now + LOOK_PERIOD;
             }
@@ -100,7 +100,7 @@ impl AddressKeeper {
 
     /// Checks the interfaces. Announces the addresses again if anything has changed, and moves any
     /// address that has lost its interface.
-    fn look(&mut self, now: Instant) {
+    fn check_addresses(&mut self, now: Instant) {
         if lock(&self.table).held.is_empty() {
             return;
         }

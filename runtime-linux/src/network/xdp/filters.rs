@@ -53,7 +53,7 @@ impl FilterEventSink {
         Self(Arc::new(take))
     }
 
-    pub(super) fn tell(&self, module: ModuleId, event: FilterEvent) {
+    pub(super) fn report(&self, module: ModuleId, event: FilterEvent) {
         (self.0)(module, event);
     }
 }

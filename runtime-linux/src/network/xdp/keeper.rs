@@ -58,7 +58,7 @@ impl FilterKeeper {
             self.learn();
             if Instant::now() >= self.look_at {
                 self.look_at = Instant::now() + LOOK;
-                self.look();
+                self.check_filters();
             }
             self.sleep();
         }
@@ -101,7 +101,7 @@ impl FilterKeeper {
                 continue;
             }
             self.asked.insert(place, now);
-            let Some(mac) = ask(&query) else { continue };
+            let Some(mac) = resolve(&query) else { continue };
             let mut state = self.shared.state();
             if !state.interfaces.contains_key(&place.0) {
                 continue;
@@ -145,7 +145,7 @@ impl FilterKeeper {
     }
 
     /// Checks the interfaces and the attached filters, and counts connections.
-    fn look(&self) {
+    fn check_filters(&self) {
         let read =
             Netlink::open(NetlinkFamily::Route).and_then(|mut n| interface::interfaces(&mut n));
         let present = match read {
@@ -168,7 +168,7 @@ impl FilterKeeper {
                     }
                 },
             };
-            self.shared.tell.tell(module, event);
+            self.shared.tell.report(module, event);
         }
     }
 
@@ -215,7 +215,7 @@ fn neighbours() -> Vec<LinkNeighbour> {
 }
 
 /// Resolves a node's Ethernet address by probing each of its IP addresses in turn.
-fn ask(query: &NeighbourQuery) -> Option<EthernetAddress> {
+fn resolve(query: &NeighbourQuery) -> Option<EthernetAddress> {
     let answer = |addr: &IpAddr| claimant(&query.interface, *addr, DuplicateDetection::Thorough);
     query.addrs.iter().find_map(|addr| answer(addr).ok().flatten())
 }

@@ -32,7 +32,7 @@ mod by_inode;
 
 /// Scans all other processes. Calls `should_continue` before each process, and stops early if it
 /// returns `false`.
-pub(super) fn look(
+pub(super) fn scan(
     places: &ReplicatedDirectories,
     located: &[FileSystemPlace],
     own: &OwnProcesses,

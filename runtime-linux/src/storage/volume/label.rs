@@ -126,7 +126,7 @@ impl CopyLabels {
 
     /// Compares a directory's label with its note. Call this before anything is mounted over the
     /// directory, and after [`settle`](Self::settle).
-    pub(super) fn look(&self, dir: &Path) -> DirectoryFinding {
+    pub(super) fn inspect(&self, dir: &Path) -> DirectoryFinding {
         if let Some(error) = &self.read_error {
             // Without the note, any copy would be accepted as the correct one.
             let path = self.path.display();

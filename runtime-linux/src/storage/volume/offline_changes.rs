@@ -29,7 +29,7 @@ mod looking;
 #[cfg(test)]
 pub(super) mod tests;
 
-use self::looking::{DuePart, look_at};
+use self::looking::{DuePart, scan_parts};
 
 /// How long start-up waits for the scan. After that, the scan continues in the background.
 const FOREGROUND_LIMIT: Duration = Duration::from_secs(1);
@@ -172,7 +172,7 @@ impl OfflineChangeScan {
         while !self.everything && !self.due.is_empty() {
             let Self { places, known, due, found, everything } = self;
             let parts = due.split_off(due.len().saturating_sub(PARTS_MAX));
-            for findings in look_at(parts, places, known, end) {
+            for findings in scan_parts(parts, places, known, end) {
                 due.extend(findings.due);
                 found.extend(findings.changed);
                 *everything |= findings.is_unreadable || found.len() > FOUND_MAX;

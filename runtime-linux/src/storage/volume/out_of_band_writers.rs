@@ -294,9 +294,9 @@ impl ForeignWriterSearch {
             // Without a watch, the walk's result decides whether the copies may be compared.
             self.wait_for_link_walk();
         }
-        self.look();
+        self.scan_processes();
         if self.has_foreign_writers() || open > 0 {
-            self.look_back();
+            self.report_unwatched_changes();
         }
         let mut look_at = Instant::now() + LOOK_PERIOD;
         // The first iteration detects mounts that appeared while the paths were being covered.
@@ -306,9 +306,9 @@ impl ForeignWriterSearch {
             if mounts_changed && self.has_new_path() && !self.is_exposed {
                 self.is_exposed = true;
                 if self.names.is_none() {
-                    self.look_back();
+                    self.report_unwatched_changes();
                 }
-                self.look();
+                self.scan_processes();
             }
             self.unwatched_since = now;
             self.renew_link_watch();
@@ -318,8 +318,8 @@ impl ForeignWriterSearch {
                 // Watches do not report memory mappings, so the processes must be scanned too.
                 if self.has_other_ways() || self.links.watch.is_some() {
                     self.bare.retain(|bare| bare.process.exists());
-                    self.look();
-                    self.look_at_other_modules();
+                    self.scan_processes();
+                    self.check_other_modules();
                 }
                 look_at = Instant::now() + LOOK_PERIOD;
             }
@@ -387,7 +387,7 @@ impl ForeignWriterSearch {
     }
 
     /// Reports what may have been written before the watch began.
-    fn look_back(&mut self) {
+    fn report_unwatched_changes(&mut self) {
         let go_on = || !self.halt.is_halted();
         let items = changed_since(&self.places, self.unwatched_since, go_on).unwrap_or_default();
         if !items.is_empty() {
@@ -399,10 +399,10 @@ impl ForeignWriterSearch {
     }
 
     /// Scans all processes, and reports the files that they may have changed unobserved.
-    fn look(&mut self) {
+    fn scan_processes(&mut self) {
         let go_on = || !self.halt.is_halted();
-        self.users = users::look(&self.located, &self.own, go_on);
-        self.users.extend(detached::look(
+        self.users = users::scan(&self.located, &self.own, go_on);
+        self.users.extend(detached::scan(
             &self.places,
             &self.located,
             &self.own,

@@ -217,7 +217,7 @@ impl SourceDataPath {
     /// Reports that something other than the application has changed these regions.
     fn marked(&mut self, dirty_regions: Vec<DirtyRegionId>, reason: String) {
         dirty_regions.iter().for_each(|dirty_region| self.files.history.doubt(*dirty_region));
-        self.tell(SourceInput::Marked { dirty_regions, reason });
+        self.feed(SourceInput::Marked { dirty_regions, reason });
     }
 
     /// When the scan has finished, marks the offline changes as dirty and admits the target.
@@ -228,7 +228,7 @@ impl SourceDataPath {
         let reason = "this copy was changed while it was not being replicated".to_owned();
         self.marked(dirty_regions, reason);
         for (op, command) in std::mem::take(&mut self.admissions) {
-            self.tell(SourceInput::Command { op, command });
+            self.feed(SourceInput::Command { op, command });
         }
         self.run();
         true
@@ -278,7 +278,7 @@ impl SourceDataPath {
 
     /// Records that the loop has woken up, so any descriptor may be ready.
     pub(super) fn woken(&mut self) {
-        self.peer.look();
+        self.peer.check_soon();
         self.cork.listen();
     }
 
@@ -390,7 +390,7 @@ impl SourceDataPath {
         if ended == ApplyOutcome::Changed {
             self.hurry(ticket);
         }
-        self.tell(SourceInput::Applied { ticket, applied: ended });
+        self.feed(SourceInput::Applied { ticket, applied: ended });
         if ended == ApplyOutcome::Unsure {
             self.give_up_stream("an operation failed halfway".into());
         }
@@ -441,7 +441,7 @@ impl SourceDataPath {
         let mut active = false;
         while let Some(report) = self.syncer.result() {
             match report {
-                SourceReport::Synced(ok) => self.tell(SourceInput::Synced { ok }),
+                SourceReport::Synced(ok) => self.feed(SourceInput::Synced { ok }),
                 SourceReport::Flushed(ticket, result) => self.flushed(ticket, result),
                 SourceReport::WrittenBack => self.close(),
             }

@@ -320,7 +320,7 @@ impl TargetDataPath {
             self.input(TargetInput::Applied { seq: waiting.seq, result });
         }
         if let Err(error) = saved {
-            self.tell(TargetInput::Spoiled { error: error.to_string() });
+            self.feed(TargetInput::Spoiled { error: error.to_string() });
         }
     }
 
@@ -359,7 +359,7 @@ impl TargetDataPath {
             let begun = std::time::Instant::now();
             let ok = self.settings.trust.sync_file(descriptor(&*only.file), only.only_data).is_ok();
             self.pace.took(begun.elapsed());
-            return self.tell(TargetInput::Synced { ok });
+            return self.feed(TargetInput::Synced { ok });
         }
         self.flushes_ok = true;
         for (UnflushedFile { file, only_data }, token) in files.iter().zip(0..) {
@@ -369,7 +369,7 @@ impl TargetDataPath {
             }
         }
         if self.flushes == 0 {
-            self.tell(TargetInput::Synced { ok: self.flushes_ok });
+            self.feed(TargetInput::Synced { ok: self.flushes_ok });
         }
     }
 }

@@ -112,7 +112,7 @@ impl OwnProcesses {
 }
 
 /// Scans all processes. Calls `go_on` before each process, and stops early if it returns `false`.
-pub(super) fn look(
+pub(super) fn scan(
     places: &[FileSystemPlace],
     own: &OwnProcesses,
     go_on: impl Fn() -> bool,
@@ -295,7 +295,7 @@ mod tests {
         let places = [&free, &used].map(|dir| FileSystemPlace::beneath(dir).expect("a place"));
         let descriptor_store = Running::start(|command| command.current_dir(&used));
         let own = OwnProcesses::with_descriptor_store(Some(descriptor_store.0.id()));
-        let users = look(&places, &own, || true);
+        let users = scan(&places, &own, || true);
         let files = |process: PathBuf| {
             let user = users.iter().find(|user| user.process == process).expect("found");
             assert_eq!(user.directories, BTreeSet::from([1]));
@@ -305,7 +305,7 @@ mod tests {
         assert_eq!(files(writer.process()), [PathBuf::from("file")]);
         assert_eq!(users.len(), 2, "{users:?}");
         drop(writer);
-        assert_eq!(look(&places, &own, || true).len(), 1);
+        assert_eq!(scan(&places, &own, || true).len(), 1);
     }
 
     #[test]
@@ -320,7 +320,7 @@ mod tests {
         let has_ended = || fs::read_link(inside.process().join("cwd")).is_err();
         crate::storage::volume::testkit::until("the end of the first thread", has_ended);
         let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
-        assert_eq!(look(&places, &OwnProcesses::with_descriptor_store(None), || true).len(), 1);
+        assert_eq!(scan(&places, &OwnProcesses::with_descriptor_store(None), || true).len(), 1);
     }
 
     #[test]

@@ -133,9 +133,9 @@ fn nothing_is_set_after_a_removal_or_after_the_watchdogs_deadline() {
 fn a_named_interface_is_used_and_a_missing_one_is_reported() {
     let (network, addresses) = node(|| true);
     let on = |name: &str| VirtualIp { interface: Some(name.to_owned()), ..vip() };
-    assert!(addresses.look(&on("eth0")).expect_err("unknown").to_string().contains("ipconfig"));
+    assert!(addresses.check(&on("eth0")).expect_err("unknown").to_string().contains("ipconfig"));
     addresses
-        .look(&VirtualIp { addr: [10, 0, 0, 1].into(), ..vip() })
+        .check(&VirtualIp { addr: [10, 0, 0, 1].into(), ..vip() })
         .expect_err("no network")
         .to_string();
     addresses.add(&on("ethernet 1")).expect("set");

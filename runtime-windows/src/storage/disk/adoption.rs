@@ -51,10 +51,10 @@ impl DiskAdoption<'_> {
         let Self { host, place, report } = self;
         let (dir, image, filled) = (place.dir.display(), place.image(), self.file("filled.img"));
         security::act_as_backup_program();
-        self.disks().look()?;
+        self.disks().inspect()?;
         let _claim = place.claim()?;
         ensure!(!image.try_exists()?, "{} already exists", image.display());
-        match place.look(&**host)? {
+        match place.inspect(&**host)? {
             content if content != PlaceContent::Files && filled.try_exists()? => {
                 report("finishing an adoption that was interrupted".into());
             }
@@ -70,7 +70,7 @@ impl DiskAdoption<'_> {
             }
         }
         let finished = place.take(&**host, report).and_then(|()| rename_durably(&filled, &image));
-        if finished.is_ok() || matches!(place.look(&**host), Ok(PlaceContent::Files)) {
+        if finished.is_ok() || matches!(place.inspect(&**host), Ok(PlaceContent::Files)) {
             // Leftover files only waste space, so errors are ignored.
             let _ = self.clear();
         }

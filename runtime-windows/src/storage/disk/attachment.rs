@@ -59,8 +59,8 @@ impl DiskAttachment {
     }
 
     /// Checks for anything that would keep this node from attaching the disks. Changes nothing.
-    pub(crate) fn look(&self) -> Result<()> {
-        self.places.iter().try_for_each(|place| place.look(&*self.host).map(drop))?;
+    pub(crate) fn inspect(&self) -> Result<()> {
+        self.places.iter().try_for_each(|place| place.inspect(&*self.host).map(drop))?;
         self.host.is_logged_in(&self.target).map(drop)
     }
 

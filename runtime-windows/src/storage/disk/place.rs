@@ -76,7 +76,7 @@ impl DiskPlace {
 
     /// Returns what exists at the directory's path, and changes nothing. Fails if the path is
     /// unsuitable for mounting a disk.
-    pub(super) fn look(&self, host: &dyn DiskHost) -> Result<PlaceContent> {
+    pub(super) fn inspect(&self, host: &dyn DiskHost) -> Result<PlaceContent> {
         let dir = self.dir.display();
         let Some(parent) = self.dir.parent().filter(|parent| is_on_a_drive(parent)) else {
             bail!("{dir} is a whole drive or a share: replicate a folder of a local drive");
@@ -100,7 +100,7 @@ impl DiskPlace {
     }
 
     pub(super) fn is_ready(&self, host: &dyn DiskHost) -> bool {
-        matches!(self.look(host), Ok(PlaceContent::Junction)) && self.image().exists()
+        matches!(self.inspect(host), Ok(PlaceContent::Junction)) && self.image().exists()
     }
 
     /// Creates Havre's folder and locks it, so that the daemon and `havre volume adopt` cannot use
@@ -122,7 +122,7 @@ impl DiskPlace {
         let dir = self.dir.display();
         let in_use =
             |error| anyhow!("{dir} cannot be moved away: {error}; stop the programs that use it");
-        match self.look(host)? {
+        match self.inspect(host)? {
             PlaceContent::Junction => return Ok(()),
             PlaceContent::Missing => {}
             PlaceContent::Empty => fs::remove_dir(&self.dir).map_err(in_use)?,

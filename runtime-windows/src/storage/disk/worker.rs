@@ -80,7 +80,7 @@ impl MountThread {
     fn work(&mut self, job: MountJob) -> Result<()> {
         let warn = |text| drop(self.events.send(VolumeEvent::Warning(text)));
         match job {
-            MountJob::Look => self.disks.look(),
+            MountJob::Look => self.disks.inspect(),
             MountJob::Take => {
                 let host = &*self.disks.host;
                 let mut new = self.disks.places.iter().filter(|place| !place.is_ready(host));

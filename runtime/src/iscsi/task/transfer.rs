@@ -45,7 +45,7 @@ impl ScsiTask {
     ) -> Option<Result<(), ScsiSense>> {
         match self.stage {
             TaskStage::Asking if output.queue.fits(0) => {
-                self.ask(terms, output);
+                self.request_data(terms, output);
                 None
             }
             TaskStage::Sending => self.send_data(terms, output).then_some(Ok(())),
@@ -58,7 +58,7 @@ impl ScsiTask {
         .inspect(|result| count(result.map(|()| self.plan.work)))
     }
 
-    fn ask(&mut self, terms: SessionTerms, output: &mut NumberedOutput) {
+    fn request_data(&mut self, terms: SessionTerms, output: &mut NumberedOutput) {
         let len = self.piece_left().min(terms.burst_bytes_max);
         let transfer_tag = output.next_transfer_tag();
         let header = self

@@ -88,7 +88,7 @@ impl HostNames {
     }
 
     /// Starts a lookup of `name`, unless a lookup is in progress or finished recently.
-    pub fn ask(&self, name: &str) {
+    pub fn start_lookup(&self, name: &str) {
         let mut entries = self.entries();
         let entry = entries.entry(name.to_owned()).or_default();
         if entry.under_way || entry.was_looked_up_recently() {
@@ -105,7 +105,7 @@ impl HostNames {
 
     /// Starts lookups of `names`, and waits up to `limit` for all of them to finish.
     pub fn wait(&self, names: &[&str], limit: Duration) {
-        names.iter().for_each(|name| self.ask(name));
+        names.iter().for_each(|name| self.start_lookup(name));
         let waits = |entries: &mut BTreeMap<String, HostEntry>| {
             names.iter().any(|name| entries.get(*name).is_none_or(|entry| entry.under_way))
         };

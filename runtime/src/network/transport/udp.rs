@@ -137,7 +137,7 @@ impl UdpNet {
         names.wait(&lans.names(), if all_remembered { REMEMBERED_LIMIT } else { NAMES_LIMIT });
         let links = lans.sockets().map(|id| NetworkSocket::new(id, None)).collect();
         let net = Self::with(links, Some(lans));
-        net.look();
+        net.refresh();
         for problem in net.problems.borrow().keys() {
             warn!("{problem}");
         }
@@ -177,7 +177,7 @@ impl UdpNet {
     /// The operating system refuses to open the socket.
     pub fn listen(local: SocketAddr) -> Result<Self, UdpError> {
         let net = Self::with(vec![NetworkSocket::new(LinkId::WITNESS, Some(local))], None);
-        match net.look() {
+        match net.refresh() {
             Some(error @ UdpError::InUse(_)) => warn!("{error}"),
             Some(error) => return Err(error),
             None if net.all_open() => {}
@@ -192,14 +192,14 @@ impl UdpNet {
     }
 
     /// Checks the names and retries the closed sockets, if the next check is due.
-    fn look_again(&self) {
+    fn refresh_if_due(&self) {
         let now = Instant::now();
         if now < self.look_at.get() {
             return;
         }
         let named = self.lans.as_ref().is_some_and(LocalNetworks::has_names);
         if named || !self.all_open() {
-            self.look();
+            self.refresh();
         }
         let period = if self.all_open() { POLL_PERIOD } else { RETRY_PERIOD };
         self.look_at.set(now + period);
@@ -207,11 +207,11 @@ impl UdpNet {
 
     /// Checks the names and tries once to open each closed socket. Returns the error of a socket
     /// that cannot be opened. A missing local address does not count as an error.
-    fn look(&self) -> Option<UdpError> {
+    fn refresh(&self) -> Option<UdpError> {
         let mut problems = Vec::new();
         if let Some(lans) = &self.lans {
             let present = |index: usize| self.links[index].open_at().map(|at| at.ip());
-            let AddressPlan { locals, problems: found, own } = lans.look(&present, &machine_has);
+            let AddressPlan { locals, problems: found, own } = lans.refresh(&present, &machine_has);
             self.own.replace(own);
             problems = found;
             for (link, local) in self.links.iter().zip(locals) {
@@ -294,7 +294,7 @@ impl Net for UdpNet {
 
     async fn receive(&self) -> Datagram {
         loop {
-            self.look_again();
+            self.refresh_if_due();
             let arrived = std::future::poll_fn(|context| self.poll_receive(context));
             tokio::select! {
                 biased;

@@ -107,7 +107,7 @@ impl InboxReceiver {
     }
 
     /// Wakes the tasks that wait in [`Inbox::event`].
-    pub(super) fn tell(&self) {
+    pub(super) fn notify(&self) {
         self.event_count.send_modify(|count| *count = count.wrapping_add(1));
     }
 

@@ -117,7 +117,7 @@ impl<O: Os> RunningModules<O> {
         self.os.configure(&module);
         let ModuleSetup { name, signature, config } = module.setup();
         let (id, config) = (module.id, Box::new(config));
-        self.tell(Command::Configure { module: id, name, signature, config }).await?;
+        self.submit(Command::Configure { module: id, name, signature, config }).await?;
         info!(module = module.name, "new configuration in force while the module runs");
         self.modules.insert(module.id, module);
         Ok(())
@@ -136,7 +136,8 @@ impl<O: Os> RunningModules<O> {
         self.os.install(&module).await.map_err(ReloadError::System)?;
         let ModuleSetup { name, signature, config } = module.setup();
         let (config, saved) = (Box::new(config), Box::new(saved.of(id)));
-        let installed = self.tell(Command::Install { module: id, name, signature, config, saved });
+        let installed =
+            self.submit(Command::Install { module: id, name, signature, config, saved });
         if let Err(reason) = installed.await {
             self.os.remove(id).await;
             return Err(reason);
@@ -151,7 +152,7 @@ impl<O: Os> RunningModules<O> {
         // it cannot be removed until they are.
         let command = Command::Remove { module: id };
         let end = tokio::time::Instant::now() + SETTLE_LIMIT;
-        while let Err(reason) = self.tell(command.clone()).await {
+        while let Err(reason) = self.submit(command.clone()).await {
             if tokio::time::Instant::now() >= end {
                 return Err(reason);
             }
@@ -182,7 +183,7 @@ impl<O: Os> RunningModules<O> {
         }
     }
 
-    async fn tell(&self, command: Command) -> Result<(), ReloadError> {
+    async fn submit(&self, command: Command) -> Result<(), ReloadError> {
         match self.inbox.ask(command).await? {
             Answer::Refused(reason) => Err(ReloadError::Refused(reason)),
             _ => Ok(()),

@@ -53,7 +53,7 @@ impl Bench {
     }
 
     fn step(&mut self, input: Option<NodeInput>) {
-        self.journal.told(self.now, input.as_ref(), || self.node.image());
+        self.journal.record(self.now, input.as_ref(), || self.node.image());
         self.unrecorded_step(input);
     }
 
@@ -146,7 +146,7 @@ fn the_first_difference_is_named_with_its_time() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut bench = Bench::new(dir.path(), JOURNAL_BYTES_MAX);
     let planted = bench.now;
-    bench.journal.told(bench.now, None, || None);
+    bench.journal.record(bench.now, None, || None);
     bench.unrecorded_step(Some(prim()));
     bench.run(1_000);
     drop(bench);

@@ -119,7 +119,7 @@ impl<C: Fn() -> Instant + 'static> WitnessOs for DiskWitness<C> {
         if !found {
             // The lookups run on other threads, so their results apply only to later datagrams.
             let names = hosts.iter().filter(|host| literal(host).is_none());
-            names.for_each(|name| self.names.ask(name));
+            names.for_each(|name| self.names.start_lookup(name));
         }
         found
     }

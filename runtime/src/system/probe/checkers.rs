@@ -69,7 +69,7 @@ impl<P: SystemProbes> Probes<P> {
         P::processes(name, on_name, on_line, origin, self.scripts(checker).as_deref())
     }
 
-    pub(crate) async fn ask(
+    pub(crate) async fn probe(
         &self,
         checker: CheckerKey,
         what: Probe,

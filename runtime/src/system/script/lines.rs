@@ -76,7 +76,7 @@ impl ScriptLines {
         if !self.partial.is_empty() {
             self.take(now, b"\n");
         }
-        self.limiter.tell(&mut |line| (self.sink.0)(&self.script, line));
+        self.limiter.report_dropped(&mut |line| (self.sink.0)(&self.script, line));
     }
 
     /// Logs that `bytes` bytes of output were discarded without being read.
@@ -131,13 +131,13 @@ impl Limiter {
             self.left_out += 1;
             return;
         }
-        self.tell(each);
+        self.report_dropped(each);
         self.credit -= 1_000;
         each(line);
     }
 
     /// Reports how many lines were dropped, if any.
-    fn tell(&mut self, each: &mut impl FnMut(&str)) {
+    fn report_dropped(&mut self, each: &mut impl FnMut(&str)) {
         if self.left_out > 0 {
             each(&format!("... {} lines left out: too many at once", self.left_out));
             self.left_out = 0;

@@ -34,7 +34,7 @@ pub(super) struct ModuleDisks {
 impl ModuleDisks {
     /// Checks that the images can be used. If an image does not match this node's record, returns
     /// the reason.
-    pub(super) fn look(settings: &BlockSettings) -> Result<Option<String>> {
+    pub(super) fn inspect(settings: &BlockSettings) -> Result<Option<String>> {
         let disks = Self::none(settings)?;
         let mut foreign = Vec::new();
         for path in &settings.images {

@@ -115,7 +115,7 @@ impl BlockRoles {
             VolumeRequest::Prepare => {
                 self.report_quarantined();
                 self.port.open()?;
-                let foreign = ModuleDisks::look(&self.settings)?;
+                let foreign = ModuleDisks::inspect(&self.settings)?;
                 return Ok(foreign.map_or(Outcome::Done, Outcome::Foreign));
             }
             VolumeRequest::Serve { generation, held } => {

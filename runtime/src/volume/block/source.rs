@@ -161,7 +161,7 @@ impl SourceHost {
     /// Returns the sockets to poll. A new connection to the replication port is handled in the next
     /// iteration.
     pub(super) fn before_sleep(&mut self) -> impl Iterator<Item = PollFd<'_>> {
-        self.peer.look();
+        self.peer.check_soon();
         self.portal.awaited().chain(self.peer.awaited())
     }
 

@@ -31,7 +31,7 @@ fn the_target_is_accepted_during_a_flood_of_other_connections() {
     let mut silent: Vec<TcpStream> = Vec::new();
     for _ in 0..100 {
         silent.push(open_connection());
-        peer.look();
+        peer.check_soon();
         assert!(peer.receive(Instant::ZERO).is_none());
     }
     assert!(peer.outsiders.len() <= 64, "{} wait", peer.outsiders.len());
@@ -40,7 +40,7 @@ fn the_target_is_accepted_during_a_flood_of_other_connections() {
     target.write_all(&hello()).expect("taken");
     until("the target is accepted", || {
         silent.extend((0..5).map(|_| open_connection()));
-        peer.look();
+        peer.check_soon();
         matches!(peer.receive(Instant::ZERO), Some((_, ToSource::Hello(_))))
     });
 }

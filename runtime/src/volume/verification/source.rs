@@ -156,7 +156,7 @@ impl SourceVerification {
         let most =
             if self.record.is_urgent { OPEN_MAX } else { usize::from(now >= self.rest_until) };
         while self.verifier.open_questions() < most
-            && let Some((number, question)) = self.verifier.ask()
+            && let Some((number, question)) = self.verifier.next_request()
         {
             self.asked_at = now;
             if question.is_exact {

@@ -262,7 +262,7 @@ impl Primary {
         }
         for item in items.iter().copied() {
             let done = ResyncInput::Done { item, bytes_compared: 0, bytes_copied: 0 };
-            self.tell(SourceInput::Resync(done));
+            self.feed(SourceInput::Resync(done));
         }
         self.run();
     }
@@ -317,7 +317,7 @@ impl SourceDriver for Primary {
 
     fn persist_dirty_regions(&mut self, batch: BatchId, dirty_regions: Vec<DirtyRegionId>) {
         let result = self.files.dirty.persist(&dirty_regions);
-        self.tell(SourceInput::DirtyRegionsPersisted {
+        self.feed(SourceInput::DirtyRegionsPersisted {
             batch,
             result: result.map_err(StoreFailure::of),
         });
@@ -340,7 +340,7 @@ impl SourceDriver for Primary {
             AppliedChange { ticket, dirty_regions: *dirty_regions, operation, changes, modified };
         self.files.applied(&self.state.machine, change);
         let applied = if done.is_some() { ApplyOutcome::Changed } else { ApplyOutcome::Refused };
-        self.tell(SourceInput::Applied { ticket, applied });
+        self.feed(SourceInput::Applied { ticket, applied });
     }
 
     fn flush(&mut self, _: RequestTicket) {
@@ -367,12 +367,12 @@ impl SourceDriver for Primary {
 
     fn sync_all(&mut self) {
         self.node.fs.sync_all();
-        self.tell(SourceInput::Synced { ok: true });
+        self.feed(SourceInput::Synced { ok: true });
     }
 
     fn enumerate(&mut self, _: bool) {
         let items = self.files.whole_copy();
-        self.tell(SourceInput::Resync(ResyncInput::Items { items, last: true }));
+        self.feed(SourceInput::Resync(ResyncInput::Items { items, last: true }));
     }
 
     fn copy_item(&mut self, item: DirtyRegionId) {

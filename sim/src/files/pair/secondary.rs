@@ -173,7 +173,7 @@ impl TargetDriver for Secondary {
             Some(files) => files.iter().for_each(|it| it.file.sync().expect("it is open")),
             None => self.node.fs.sync_all(),
         }
-        self.tell(TargetInput::Synced { ok: true });
+        self.feed(TargetInput::Synced { ok: true });
     }
 
     fn observe(&mut self, event: &VolumeEvent) {

@@ -56,7 +56,7 @@ impl SimulatedVerification {
             self.verifier.described(number, CopySide::Secondary, secondary.describe(&item));
         }
         for _ in 0..REQUESTS_PER_STEP {
-            let Some((number, question)) = self.verifier.ask() else { break };
+            let Some((number, question)) = self.verifier.next_request() else { break };
             let item = question.item;
             self.verifier.described(number, CopySide::Primary, primary.describe(&item));
             if question.is_exact {

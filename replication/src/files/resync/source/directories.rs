@@ -275,7 +275,7 @@ impl ResyncSource {
         talk: &mut Conversation<'_>,
     ) -> Result<Option<usize>, CopyStop> {
         let step = ResyncStep::List { directory: due.directory.clone(), after, ends, entries };
-        let wants = match talk.ask(&step)? {
+        let wants = match talk.request(&step)? {
             StepAnswer::Wanted(wants) => wants,
             StepAnswer::Absent => return self.inspect(&due.directory, talk).map(|()| None),
             StepAnswer::Blocks(_) => return Err(CopyStop::MISFIT),

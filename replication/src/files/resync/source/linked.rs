@@ -41,7 +41,7 @@ const KEEP_ALIVE_ENTRIES: u32 = 20_000;
 pub(super) struct KnownLinks {
     pub(super) index: LinkIndex,
     /// The files whose names have been sent to the target.
-    told: HashSet<(u8, u64)>,
+    announced: HashSet<(u8, u64)>,
     /// One name for each file that was sent. The names are recorded only if the module has several
     /// replicated directories.
     first_names: HashMap<FileIdentity, Location>,
@@ -222,7 +222,7 @@ impl ResyncSource {
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
         let file = (place.root, status.identity.inode);
-        if !self.links.told.insert(file) {
+        if !self.links.announced.insert(file) {
             return Ok(());
         }
         let mut names = self.names_of(place, file)?;
@@ -239,7 +239,7 @@ impl ResyncSource {
                 is_first || bytes <= LISTING_BYTES
             };
             let names = std::iter::from_fn(|| names.next_if(&mut fits)).collect();
-            talk.tell(&ResyncStep::Names { identity: file.1, names }, Vec::new())?;
+            talk.send_step(&ResyncStep::Names { identity: file.1, names }, Vec::new())?;
         }
         Ok(())
     }
@@ -258,7 +258,7 @@ impl ResyncSource {
         let mut go_on = || {
             entries = entries.wrapping_add(1);
             if entries.is_multiple_of(KEEP_ALIVE_ENTRIES) {
-                sent = talk.ask(&keep_alive).map(drop);
+                sent = talk.request(&keep_alive).map(drop);
             }
             sent.is_ok()
         };

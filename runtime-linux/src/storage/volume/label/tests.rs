@@ -48,7 +48,7 @@ impl Place {
         self.labels.settle();
         let mut next = Self::labels(self.keep.path());
         next.settle();
-        next.look(&self.dir())
+        next.inspect(&self.dir())
     }
 
     /// Copies the directory to a sibling directory, and returns the path of the copy.

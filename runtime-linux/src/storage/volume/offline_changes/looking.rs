@@ -58,7 +58,7 @@ pub(super) struct Findings {
 }
 
 /// Scans parts until the time `end`. Always scans at least one part.
-pub(super) fn look_at(
+pub(super) fn scan_parts(
     parts: Vec<DuePart>,
     places: &ReplicatedDirectories,
     known: &KnownCopyState,
@@ -75,7 +75,7 @@ pub(super) fn look_at(
     let work = || {
         let mut scanner = Scanner { places, known, findings: Findings::default() };
         while let Some(part) = next() {
-            scanner.look(&part);
+            scanner.scan(&part);
             if Instant::now() >= end || scanner.findings.changed.len() > super::FOUND_MAX {
                 break;
             }
@@ -102,7 +102,7 @@ struct Scanner<'a> {
 }
 
 impl Scanner<'_> {
-    fn look(&mut self, part: &DuePart) {
+    fn scan(&mut self, part: &DuePart) {
         let (DuePart::Directory { place: directory, .. } | DuePart::Names { directory, .. }) = part;
         // Open the directory by path each time, because the application may rename directories.
         let looked = self.places.open(directory, OpenFor::Entries).and_then(|dir| match part {

@@ -117,7 +117,7 @@ impl ForeignWriterSearch {
     /// Checks whether any file is shared with another module, because that module may have started
     /// since the last check. If a file is shared, requests a new walk, because only a walk can show
     /// that the shared link has been removed.
-    pub(super) fn look_at_other_modules(&mut self) {
+    pub(super) fn check_other_modules(&mut self) {
         self.links.shared = self.links.served.as_ref().and_then(ServedLinks::shared);
         self.links.is_outdated |= self.links.shared.is_some();
     }

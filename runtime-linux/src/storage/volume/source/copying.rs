@@ -269,7 +269,7 @@ impl SourceDataPath {
             let CopyTally { compared: bytes_compared, copied: bytes_copied } =
                 std::mem::take(&mut tally);
             let done = ResyncInput::Done { item, bytes_compared, bytes_copied };
-            self.tell(SourceInput::Resync(done));
+            self.feed(SourceInput::Resync(done));
         }
         self.run();
     }

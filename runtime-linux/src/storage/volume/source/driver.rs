@@ -90,7 +90,7 @@ impl SourceDriver for SourceDataPath {
 
     fn persist_dirty_regions(&mut self, batch: BatchId, dirty_regions: Vec<DirtyRegionId>) {
         let result = self.files.dirty.persist(&dirty_regions);
-        self.tell(SourceInput::DirtyRegionsPersisted {
+        self.feed(SourceInput::DirtyRegionsPersisted {
             batch,
             result: result.map_err(StoreFailure::of),
         });
@@ -124,7 +124,7 @@ impl SourceDriver for SourceDataPath {
     fn enumerate(&mut self, _: bool) {
         let items = self.files.whole_copy();
         self.copying.measure();
-        self.tell(SourceInput::Resync(ResyncInput::Items { items, last: true }));
+        self.feed(SourceInput::Resync(ResyncInput::Items { items, last: true }));
     }
 
     fn copy_item(&mut self, item: DirtyRegionId) {
@@ -132,7 +132,7 @@ impl SourceDriver for SourceDataPath {
             Some(command) => self.copying.command(item, command),
             None => {
                 let done = ResyncInput::Done { item, bytes_compared: 0, bytes_copied: 0 };
-                self.tell(SourceInput::Resync(done));
+                self.feed(SourceInput::Resync(done));
             }
         }
     }

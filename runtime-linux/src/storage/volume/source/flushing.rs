@@ -228,7 +228,7 @@ impl SourceDataPath {
             }
             _ => return,
         }
-        self.tell(SourceInput::Flushed { ticket, ok });
+        self.feed(SourceInput::Flushed { ticket, ok });
     }
 
     pub(super) fn take_flushes(&mut self) -> bool {

@@ -17,7 +17,7 @@ impl SourceDataPath {
     pub(super) fn look_for_out_of_band_writers(mut self) -> Self {
         let reason = "the primary is checking whether other processes write to its copy".to_owned();
         let reason = self.out_of_band_writers.busy().then_some(reason);
-        self.tell(SourceInput::Barred { reason });
+        self.feed(SourceInput::Barred { reason });
         self
     }
 
@@ -36,12 +36,12 @@ impl SourceDataPath {
                     self.files.changed_by_others();
                     let dirty_regions =
                         items.into_iter().map(|item| self.files.dirty.id(item)).collect();
-                    self.tell(SourceInput::Barred { reason: Some(on_the_primary(&reason)) });
+                    self.feed(SourceInput::Barred { reason: Some(on_the_primary(&reason)) });
                     self.marked(dirty_regions, reason);
                 }
                 ForeignWriterReport::Present { text, busy } => {
                     let reason = text.as_deref().filter(|_| busy).map(on_the_primary);
-                    self.tell(SourceInput::Barred { reason });
+                    self.feed(SourceInput::Barred { reason });
                     self.state.reports.events.extend(out_of_band_writers::event(text, busy));
                 }
             }

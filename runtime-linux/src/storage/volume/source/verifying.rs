@@ -16,10 +16,10 @@ impl SourceDataPath {
         while let Some(step) = self.verification.next_step() {
             active = true;
             match step {
-                VerificationStep::Ship(body) => self.tell(SourceInput::Verify(body)),
+                VerificationStep::Ship(body) => self.feed(SourceInput::Verify(body)),
                 VerificationStep::Exact { number, .. } => {
                     if let Some(body) = self.verification.describe_now(number) {
-                        self.tell(SourceInput::Verify(body));
+                        self.feed(SourceInput::Verify(body));
                     }
                 }
                 VerificationStep::Resync(reason) => self.marked(Vec::new(), reason),

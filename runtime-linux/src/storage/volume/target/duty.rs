@@ -94,7 +94,7 @@ pub(in crate::storage::volume) fn before_following(
     let (now, mut is_widened) = (scopes(settings), false);
     let before = scope_before(&records, table, &now);
     for scope in &now {
-        let finding = labels.look(&scope.dir);
+        let finding = labels.inspect(&scope.dir);
         let is_covered = before.iter().any(|old| old.covers(scope));
         if applies_to_all || !is_covered || matches!(finding, DirectoryFinding::Foreign(_)) {
             let is_related = finding == DirectoryFinding::Known;

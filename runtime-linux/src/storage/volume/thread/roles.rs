@@ -90,7 +90,7 @@ impl VolumeThread {
             readonly::uncover(&config.dir);
             usable::check(&self.settings, config)?;
         }
-        let foreign = self.look()?;
+        let foreign = self.inspect_directories()?;
         let table = self.take_table()?;
         self.table = Some(table);
         // Do not read through a mount that is waiting to be resumed, because this thread would
@@ -115,11 +115,11 @@ impl VolumeThread {
 
     /// Checks the labels of the directories. Returns a message if the directories do not hold the
     /// copy that this node has on record.
-    fn look(&mut self) -> Result<Option<String>, VolumeError> {
+    fn inspect_directories(&mut self) -> Result<Option<String>, VolumeError> {
         self.labels.settle();
         let mut foreign = Vec::new();
         for config in self.bare() {
-            match self.labels.look(&config.dir) {
+            match self.labels.inspect(&config.dir) {
                 DirectoryFinding::Known | DirectoryFinding::Unlabelled => {}
                 DirectoryFinding::Foreign(text) => foreign.push(text),
                 DirectoryFinding::Unavailable(text) => return Err(VolumeError::Label(text)),
@@ -151,7 +151,7 @@ impl VolumeThread {
             readonly::uncover(&config.dir);
             usable::check(&self.settings, config)
         });
-        let foreign = match looked.and_then(|()| self.look()) {
+        let foreign = match looked.and_then(|()| self.inspect_directories()) {
             Ok(Some(text)) if generation.origin != Origin::Forced => Err(VolumeError::Label(text)),
             other => other,
         };
@@ -184,7 +184,7 @@ impl VolumeThread {
             readonly::uncover(&config.dir);
             usable::check(&self.settings, config)
         });
-        let known = looked.and_then(|()| self.look()).and_then(|foreign| {
+        let known = looked.and_then(|()| self.inspect_directories()).and_then(|foreign| {
             let (settings, labels) = (&self.settings, &self.labels);
             duty::before_following(settings, labels, &mut table, generation, quarantine_as)?;
             self.label_directories(&mut table, &directories, foreign.is_some())

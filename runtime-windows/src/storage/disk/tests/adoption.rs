@@ -122,7 +122,7 @@ fn a_busy_or_wrong_directory_is_refused_before_a_disk_is_created() -> Result<()>
     site.host.link(dir, site.root.path())?;
     assert_refused(site.adopt(&drop), "is a link to");
     assert_refused(
-        DiskPlace::of(Path::new(r"C:\"), &[]).look(&*site.host).map(drop),
+        DiskPlace::of(Path::new(r"C:\"), &[]).inspect(&*site.host).map(drop),
         "whole drive",
     );
     assert!(!site.host.plan(None).contains(&"log_in"));

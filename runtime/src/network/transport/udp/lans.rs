@@ -163,7 +163,7 @@ impl LocalNetworks {
     /// Determines the addresses on which to listen, and updates the addresses of the other members.
     /// `present` returns the current address of the socket with a given index. `has` returns
     /// whether this machine has an address.
-    pub(super) fn look(
+    pub(super) fn refresh(
         &self,
         present: &dyn Fn(usize) -> Option<IpAddr>,
         has: &impl Fn(IpAddr) -> bool,
@@ -269,7 +269,7 @@ impl LocalNetworks {
         self.update_liveness(member.node, lan.id);
         let known = self.names.known(name);
         if !self.is_heard(member.node, lan.id) || known.addresses.is_empty() {
-            self.names.ask(name);
+            self.names.start_lookup(name);
         }
         let (loopback, others): (Vec<IpAddr>, Vec<IpAddr>) =
             known.addresses.iter().copied().partition(IpAddr::is_loopback);
@@ -354,7 +354,7 @@ impl LocalNetworks {
         let is_heard = |member: &Member| self.is_heard(member.node, lan.id);
         let by_name = found.iter().any(|own| known.addresses.contains(own));
         if !by_name {
-            self.names.ask(name);
+            self.names.start_lookup(name);
         }
         if !found.is_empty() {
             return found;

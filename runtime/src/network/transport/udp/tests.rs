@@ -97,7 +97,7 @@ fn a_port_in_use_and_a_missing_address_are_told_apart_and_tried_again() {
         assert!(taken.contains("is in use on 127.0.0.1: stop the other program"), "{taken}");
         assert!(missing.contains("192.0.2.1: add that address"), "{missing}");
         drop(outsider);
-        assert!(net.look().is_none());
+        assert!(net.refresh().is_none());
         assert_eq!(net.local_address(), Some(SocketAddr::from(([127, 0, 0, 1], config.port))));
         assert_eq!(net.problems().len(), 1);
     });
@@ -148,7 +148,7 @@ fn unresolvable_names_are_reported_and_do_not_prevent_startup() {
             .expect("a node's")
             .names_for_tests()
             .wait(&["one.invalid", "two.invalid", "three.invalid"], Duration::from_secs(60));
-        assert!(net.look().is_none());
+        assert!(net.refresh().is_none());
         let problems = net.problems();
         for name in ["one.invalid", "two.invalid", "three.invalid"] {
             let known = problems.iter().any(|text| text.contains(name) && text.contains("repair"));
@@ -171,7 +171,7 @@ fn named(memory: &str, has: &[&str], test: impl FnOnce(&LocalNetworks, &dyn Fn()
     let config = config(&[["one.invalid", "two.invalid"]]);
     let lans = LocalNetworks::new(&config, NodeId(0), HostNames::remembered(&file));
     let has: Vec<IpAddr> = has.iter().map(|addr| addr.parse().expect("an address")).collect();
-    test(&lans, &|| lans.look(&|_| None, &|addr| has.contains(&addr)));
+    test(&lans, &|| lans.refresh(&|_| None, &|addr| has.contains(&addr)));
 }
 
 fn ips(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<String> {
