@@ -72,18 +72,20 @@ impl Node {
         setup: ModuleSetup,
         out: &mut Out<Effect>,
     ) -> Answer {
-        let refused = |text: &str| {
-            Answer::refused(RefusalCode::Conflict, format!("module {}: {text}", setup.name))
-        };
+        let refused =
+            |code, text: &str| Answer::refused(code, format!("module {}: {text}", setup.name));
         let (Some(module), Some(old)) = (self.modules.get_mut(&id), self.config.modules.get(&id))
         else {
-            return refused("this node does not run the module");
+            return refused(RefusalCode::Conflict, "this node does not run the module");
         };
         if needs_stop(&old.config, &setup.config) || old.name != setup.name {
-            return refused("such a change needs a stop");
+            return refused(RefusalCode::NeedsStop, "such a change needs a stop");
         }
         if let Some(why) = module.busy() {
-            return refused(&format!("{why}; try again later, or stop it first"));
+            return refused(
+                RefusalCode::NotReady,
+                &format!("{why}; try again later, or stop it first"),
+            );
         }
         module.configure(
             now,

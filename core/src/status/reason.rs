@@ -9,22 +9,22 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::WaitReason;
+use super::{WaitReason, older_daemons};
 use crate::event::Actor;
 
 macro_rules! reasons {
     ($($name:ident = $text:literal,)*) => {
         /// The reason for a module's current state.
         ///
-        /// JSON contains only the text of a reason, so a reason that is read from JSON is always
-        /// [`Told`](Self::Told). Programs must use the [`ReasonCode`] that accompanies the text.
+        /// JSON contains only the text of a reason. A fixed text is read back as its variant, also
+        /// in the wording of an older release, and any other text as [`Told`](Self::Told).
         #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(remote = "Self")]
         pub enum StateReason {
             $(#[doc = $text] $name,)*
             Waits(WaitReason),
             StoppedBy(Actor),
-            /// A free-form reason from the data path, or a reason that was read from JSON.
+            /// A free-form reason from the data path or from JSON.
             Told(String),
         }
 
@@ -44,6 +44,17 @@ macro_rules! reasons {
         }
 
         impl StateReason {
+            fn from_text(text: String) -> Self {
+                let code = match text.as_str() {
+                    $($text => ReasonCode::$name,)*
+                    other => older_daemons::reason_code(other),
+                };
+                match code {
+                    $(ReasonCode::$name => Self::$name,)*
+                    _ => Self::Told(text),
+                }
+            }
+
             pub fn code(&self) -> ReasonCode {
                 match self {
                     $(Self::$name => ReasonCode::$name,)*
@@ -145,7 +156,7 @@ impl Serialize for StateReason {
 impl<'de> Deserialize<'de> for StateReason {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         if from.is_human_readable() {
-            return String::deserialize(from).map(Self::Told);
+            return String::deserialize(from).map(Self::from_text);
         }
         Self::deserialize(from)
     }
@@ -163,5 +174,14 @@ mod tests {
             assert_eq!(crate::image::decode::<StateReason>(&image).ok(), Some(reason));
         }
         assert_eq!(StateReason::Swap.to_string(), "swap");
+    }
+
+    #[test]
+    fn a_logged_reason_is_read_back_in_the_current_and_in_the_older_wording() {
+        let read = |text: &str| StateReason::from_text(text.to_owned());
+        let reason = StateReason::ResumesAfterRestart;
+        assert_eq!(read(&reason.to_string()), reason);
+        assert_eq!(read("goes on after a restart of the daemon"), reason);
+        assert_eq!(read("disk full"), StateReason::Told("disk full".to_owned()));
     }
 }

@@ -54,7 +54,10 @@ impl Logs {
     }
 
     fn log(mut self, second: u64, node: usize, kind: EventKind) -> Self {
-        let entry = Arc::new(LogEntry::of(&Event { module: None, kind }, &Default::default()));
+        let entry = LogEntry::of(&Event { module: None, kind }, &Default::default());
+        // The console reads the entries from JSON, so the tests do too.
+        let json = serde_json::to_string(&entry).expect("an entry has a JSON form");
+        let entry = Arc::new(serde_json::from_str(&json).expect("it was just written"));
         self.0.events.push(StoryEntry { at_ms: second * 1_000, node, entry });
         self
     }

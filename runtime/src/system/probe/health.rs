@@ -1,15 +1,20 @@
 //! Probes whether a module is Ready on another machine, by requesting that machine's HTTP health
 //! check.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use havre_core::probe::Finding;
-use http_body_util::Full;
-use hyper::{Request, StatusCode, header::HOST};
+use http_body_util::Empty;
+use hyper::{
+    Request, StatusCode,
+    body::Bytes,
+    client::conn::http1,
+    header::{CONNECTION, HOST},
+};
+use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{LIMIT_DEFAULT, ProbeError, names};
-use crate::api::remote::exchange;
 
 /// Requests `/var/modules/NAME/ready.txt` from `addr`.
 ///
@@ -29,11 +34,18 @@ async fn ask(name: &str, addr: &str, port: u16) -> Result<bool, ProbeError> {
     let stream = TcpStream::connect(&addresses[..]).await.map_err(ProbeError::Connect)?;
     let host = format!("{addr}:{port}");
     let request = Request::get(format!("/var/modules/{name}/ready.txt")).header(HOST, addr);
-    let answer = match request.body(Full::default()) {
-        Ok(request) => exchange(stream, request).await.ok(),
-        Err(_) => None,
+    // Only the status counts, so the body is not read.
+    let status = async {
+        let request = request.header(CONNECTION, "close").body(Empty::<Bytes>::new()).ok()?;
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
+        let mut answer = pin!(sender.send_request(request));
+        let answer = tokio::select! {
+            answer = &mut answer => answer,
+            _ = connection => answer.await,
+        };
+        Some(answer.ok()?.status())
     };
-    match answer.map(|answer| answer.status) {
+    match status.await {
         Some(StatusCode::OK) => Ok(true),
         Some(StatusCode::NOT_FOUND) => Ok(false),
         Some(status) => Err(ProbeError::Status { host, status }),
