@@ -87,10 +87,11 @@ fn user(
             }
             FileType::RegularFile if is_unlisted || outside.is_some() => {
                 let Some(handle) = writable(&link) else { continue };
-                let file = is_unlisted.then(|| handle.find(places)).flatten().or_else(|| {
-                    let place = outside.as_mut()?.place_of(places, handle).ok()??;
-                    Some((place.root.into(), OsString::from_vec(place.path).into()))
-                });
+                let file =
+                    is_unlisted.then(|| handle.find(places, |_| true)).flatten().or_else(|| {
+                        let place = outside.as_mut()?.place_of(places, handle).ok()??;
+                        Some((place.root.into(), OsString::from_vec(place.path).into()))
+                    });
                 user.directories.extend(file.as_ref().map(|(number, _)| *number));
                 user.mapped.extend(file);
             }
@@ -122,7 +123,7 @@ fn reached_from(link: &Path, places: &ReplicatedDirectories) -> io::Result<Vec<u
     if rustix::fs::fstatvfs(&dir)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Ok(Vec::new());
     }
-    let inside = KernelHandle::of(&dir)?.find(places).map(|(number, _)| number);
+    let inside = KernelHandle::of(&dir)?.find(places, |_| true).map(|(number, _)| number);
     let roots = places.roots().enumerate();
     let below = roots.filter(|(_, root)| leads_to(&dir, descriptor(*root)) == Some(true));
     Ok(below.map(|(number, _)| number).chain(inside).collect())

@@ -56,7 +56,7 @@ const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000
 const PERIOD: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
 /// How often the other mount namespaces are scanned. The processes are scanned just as often, but
 /// only while another way into a directory is known.
-const LOOK_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
+const SCAN_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// The maximum number of files that are reported individually. If more were written, everything is
 /// reported as changed.
 const FILES_MAX: usize = 1_024;
@@ -204,8 +204,8 @@ struct ForeignWriterSearch {
     /// The writable paths in other mount namespaces, at the last scan.
     open_elsewhere: Vec<UncoveredPath>,
     /// Whether a mount that appeared after start-up has exposed a backing directory. Such a mount
-    /// is not covered, because a cover would prevent its owner from unmounting it. The flag is
-    /// never cleared, because a process can still use the mount after a lazy unmount.
+    /// is not covered, because a cover would prevent its owner from unmounting it. The flag
+    /// stays until a scan finds no user, because a process can use a lazily unmounted mount.
     is_exposed: bool,
     /// Whether the processes have been scanned at least once.
     has_scanned: bool,
@@ -281,7 +281,8 @@ impl ForeignWriterSearch {
 
     fn run(mut self) {
         let list = std::fs::File::open("/proc/self/mountinfo").ok();
-        self.names = NameWatch::new(&self.places).ok();
+        let explain = |error: &_| tracing::info!(%error, "cannot watch for out-of-band writes");
+        self.names = NameWatch::new(&self.places).inspect_err(explain).ok();
         let open = self.cover().unwrap_or_else(|error| {
             tracing::warn!(
                 %error,
@@ -298,7 +299,7 @@ impl ForeignWriterSearch {
         if self.has_foreign_writers() || open > 0 {
             self.report_unwatched_changes();
         }
-        let mut look_at = Instant::now() + LOOK_PERIOD;
+        let mut scan_at = Instant::now() + SCAN_PERIOD;
         // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
@@ -312,16 +313,9 @@ impl ForeignWriterSearch {
             }
             self.unwatched_since = now;
             self.renew_link_watch();
-            if Instant::now() >= look_at {
-                self.open_elsewhere = elsewhere::uncovered(&self.located);
-                self.is_exposed |= !self.open_elsewhere.is_empty();
-                // Watches do not report memory mappings, so the processes must be scanned too.
-                if self.has_other_ways() || self.links.watch.is_some() {
-                    self.bare.retain(|bare| bare.process.exists());
-                    self.scan_processes();
-                    self.check_other_modules();
-                }
-                look_at = Instant::now() + LOOK_PERIOD;
+            if Instant::now() >= scan_at {
+                self.scan_periodically();
+                scan_at = Instant::now() + SCAN_PERIOD;
             }
             // Collect writes after the scan, because a process may have written just before
             // exiting.
@@ -330,6 +324,24 @@ impl ForeignWriterSearch {
             mounts_changed = self.halt.rest(PERIOD, list.as_ref());
         }
         self.report_writes();
+    }
+
+    fn scan_periodically(&mut self) {
+        self.names = self.names.take().or_else(|| NameWatch::new(&self.places).ok());
+        self.open_elsewhere = elsewhere::uncovered(&self.located);
+        self.is_exposed |= !self.open_elsewhere.is_empty();
+        // Watches do not report memory mappings, so the processes must be scanned too.
+        if self.has_other_ways() || self.links.watch.is_some() {
+            self.bare.retain(|bare| bare.process.exists());
+            self.scan_processes();
+            self.check_other_modules();
+            // Collect the writes while the flag is still set, because the flag selects them.
+            self.report_writes();
+            self.is_exposed &= self.has_foreign_writers()
+                || self.is_busy()
+                || !self.open_elsewhere.is_empty()
+                || !self.open_paths().is_empty();
+        }
     }
 
     fn has_foreign_writers(&self) -> bool {

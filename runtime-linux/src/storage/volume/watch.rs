@@ -9,6 +9,7 @@ use std::{
         fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd},
         unix::ffi::OsStrExt as _,
     },
+    path::Path,
 };
 
 use havre_replication::files::directories::ReplicatedDirectories;
@@ -17,6 +18,7 @@ use rustix::io::Errno;
 use super::{
     fs::{descriptor, magic_path},
     handles::KernelHandle,
+    ways::{mount_of, mounts},
 };
 
 mod links;
@@ -28,13 +30,26 @@ pub(super) use names::{NameWatch, Vigilance};
 /// The size of the buffer for one read of events.
 const BUFFER_BYTES: usize = 64 * 1024;
 
+/// If one call finds more events than this, the file system changes faster than Havre can follow.
+const BACKLOG_MAX: usize = 4 << 20;
+
+/// The kernel's `fsid`, by which an event names its file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct FileSystemId(u64);
+
 #[derive(Debug)]
-struct FanotifyGroup(OwnedFd);
+struct FanotifyGroup {
+    events: OwnedFd,
+    /// The file system of each replicated directory.
+    file_systems: Vec<FileSystemId>,
+    /// Whether writes and closes through the data path's own mounts cause no events.
+    ignores_own_mounts: bool,
+}
 
 impl FanotifyGroup {
     /// Creates an fanotify group. The flags in `reports` select how an event identifies its file.
     fn new(reports: libc::c_uint) -> io::Result<Self> {
-        // An unlimited queue is safe, because the kernel merges unread writes to the same file.
+        // The kernel's limit of 16,384 events is too low, so `take` applies `BACKLOG_MAX` instead.
         let queue = libc::FAN_UNLIMITED_QUEUE;
         let flags = libc::FAN_CLASS_NOTIF | libc::FAN_CLOEXEC | libc::FAN_NONBLOCK | queue;
         let files = libc::O_RDONLY | libc::O_CLOEXEC | libc::O_LARGEFILE | libc::O_NOATIME;
@@ -44,7 +59,8 @@ impl FanotifyGroup {
             return Err(io::Error::last_os_error());
         }
         // SAFETY: the descriptor was just created, so nothing else owns it.
-        Ok(Self(unsafe { OwnedFd::from_raw_fd(group) }))
+        let events = unsafe { OwnedFd::from_raw_fd(group) };
+        Ok(Self { events, file_systems: Vec::new(), ignores_own_mounts: true })
     }
 
     /// Watches the file systems of the replicated directories for file changes, and for the
@@ -54,36 +70,53 @@ impl FanotifyGroup {
         reports: libc::c_uint,
         more: u64,
     ) -> io::Result<Self> {
-        let group = Self::new(reports)?;
+        let mut group = Self::new(reports)?;
         // `FAN_CLOSE_WRITE` is the only event that a writable shared mapping causes.
         let events = more | libc::FAN_ATTRIB | libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
+        let listed = mounts(Path::new("/proc/self"))?;
         for root in places.roots().map(descriptor) {
-            match group.mark(events, root) {
+            let top = match group.mark(libc::FAN_MARK_FILESYSTEM, events, root) {
                 // Btrfs can be watched only from its top subvolume, which need not be mounted.
                 Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
-                    group.mark(events, &KernelHandle::top_of_btrfs().open(root)?)?;
+                    let top = KernelHandle::top_of_btrfs().open(root)?;
+                    group.mark(libc::FAN_MARK_FILESYSTEM, events, &top)?;
+                    top
                 }
-                marked => marked?,
-            }
+                marked => marked.and_then(|()| root.try_clone())?,
+            };
+            group.file_systems.push(FileSystemId(rustix::fs::fstatvfs(&top)?.f_fsid));
+            // Only the data path uses its mount, unless the mount is a visible one. A visible mount
+            // is inherited from the daemon of an earlier release.
+            let own = mount_of(root)?;
+            let ignore = libc::FAN_MARK_IGNORED_MASK | libc::FAN_MARK_IGNORED_SURV_MODIFY;
+            let writes = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
+            group.ignores_own_mounts &= listed.iter().all(|mount| mount.id != own)
+                && group.mark(libc::FAN_MARK_MOUNT | ignore, writes, &top).is_ok();
         }
         Ok(group)
     }
 
-    fn mark(&self, events: u64, on: &OwnedFd) -> io::Result<()> {
+    /// Returns whether the replicated directory with the index `root` is on `file_system`.
+    fn is_on(&self, root: u8, file_system: FileSystemId) -> bool {
+        self.file_systems.get(usize::from(root)) == Some(&file_system)
+    }
+
+    fn mark(&self, flags: libc::c_uint, events: u64, on: &OwnedFd) -> io::Result<()> {
         let path = magic_path(on.as_fd(), b"");
         let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
-        let (group, flags) = (self.0.as_raw_fd(), libc::FAN_MARK_ADD | libc::FAN_MARK_FILESYSTEM);
+        let (group, flags) = (self.events.as_raw_fd(), libc::FAN_MARK_ADD | flags);
         // SAFETY: the path is NUL-terminated, and the call only reads it.
         let result =
             unsafe { libc::fanotify_mark(group, flags, events, libc::AT_FDCWD, path.as_ptr()) };
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// Calls `taken` with the bytes of each pending event. Fails if the kernel has dropped events.
+    /// Calls `taken` with the bytes of each pending event. Fails if the kernel has dropped events,
+    /// or if there are too many. The caller must then start a new watch.
     fn take(&self, mut taken: impl FnMut(&[u8])) -> io::Result<()> {
-        let (mut buffer, mut complete) = (vec![0; BUFFER_BYTES], Ok(()));
-        loop {
-            let len = match rustix::io::read(&self.0, &mut buffer) {
+        let (mut buffer, mut complete, mut count) = (vec![0; BUFFER_BYTES], Ok(()), 0);
+        while count < BACKLOG_MAX {
+            let len = match rustix::io::read(&self.events, &mut buffer) {
                 Ok(0) | Err(Errno::AGAIN) => return complete,
                 Err(Errno::INTR) => continue,
                 other => other?,
@@ -96,7 +129,7 @@ impl FanotifyGroup {
                     complete = Err(Errno::OVERFLOW.into());
                 }
                 taken(bytes);
-                rest = after;
+                (rest, count) = (after, count + 1);
             }
             // A busy file system produces events without end, so stop here and leave the rest for
             // the next call.
@@ -104,6 +137,7 @@ impl FanotifyGroup {
                 return complete;
             }
         }
+        Err(Errno::OVERFLOW.into())
     }
 }
 
@@ -123,16 +157,25 @@ fn parse(events: &[u8]) -> Option<FanotifyEvent> {
     })
 }
 
-/// Finds the event's information record of type `kind`. Returns the record's file handle and the
-/// bytes after that handle.
-fn record(event: &[u8], kind: u8) -> Option<(KernelHandle, &[u8])> {
+/// The part of an event that identifies a file or a directory.
+struct EventRecord<'a> {
+    file_system: FileSystemId,
+    handle: KernelHandle,
+    /// The bytes after the handle. In the record of a directory, they begin with the entry's name.
+    rest: &'a [u8],
+}
+
+/// Finds the event's information record of type `kind`.
+fn record(event: &[u8], kind: u8) -> Option<EventRecord<'_>> {
     let mut records = event.get(24..)?;
     loop {
         let [own, _, length @ ..] = *records.first_chunk::<4>()?;
         let (record, rest) = records.split_at_checked(u16::from_ne_bytes(length).max(4).into())?;
         if own == kind {
-            // Skip the record's header and the `fsid`.
-            return KernelHandle::split_off(record.get(4 + 8..)?);
+            let half = |at| Some(u32::from_ne_bytes(*record.get(at..)?.first_chunk()?));
+            let file_system = FileSystemId(u64::from(half(4)?) | u64::from(half(8)?) << 32);
+            let (handle, rest) = KernelHandle::split_off(record.get(12..)?)?;
+            return Some(EventRecord { file_system, handle, rest });
         }
         records = rest;
     }

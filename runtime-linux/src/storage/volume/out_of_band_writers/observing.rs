@@ -22,7 +22,7 @@ use super::{
 };
 use crate::storage::volume::{
     fs::descriptor,
-    watch::{LinkWatch, LinkWatchError, Vigilance},
+    watch::{LinkWatch, LinkWatchError, NameWatch, Vigilance},
 };
 
 /// After a walk, the next walk waits this many times as long as that walk took. Any hard link on
@@ -149,6 +149,10 @@ impl ForeignWriterSearch {
             }
             Ok(())
         });
+        if named.is_err() {
+            self.names = NameWatch::new(&self.places).ok();
+        }
+        self.links.is_outdated |= linked.is_err();
         // Anything may have changed if events were lost, or if another module caches a shared file.
         if named.and(linked).is_err() || self.is_blind() || self.links.shared.is_some() {
             let everything = (0..self.directories.len()).map(|number| (number, PathBuf::new()));

@@ -529,3 +529,44 @@ fn a_write_through_a_short_lived_mount_in_another_namespace_is_compared() {
     resync_after_loss(&mut pair);
     assert_eq!(fs::read(pair.target.path("g")).expect("there"), b"old\n");
 }
+
+#[test]
+fn a_write_through_a_short_lived_mapping_in_another_namespace_is_compared() {
+    need::root();
+    need::programs(&["python3"]);
+    let mut pair = detecting_pair();
+    write_synced(&pair.source.path("f"), b"old");
+    begin(&mut pair);
+    let script = "import mmap; f = open('f', 'r+b'); mmap.mmap(f.fileno(), 0)[:] = b'new'";
+    let bypass = "umount -l $0 && cd $0 && exec python3 -c \"$1\"";
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", bypass]).arg(&pair.source.dir).arg(script);
+    assert!(command.status().expect("it starts").success());
+    resync_after_loss(&mut pair);
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new");
+}
+
+#[test]
+fn a_change_on_one_file_system_is_not_taken_for_a_change_on_another() {
+    need::root();
+    need::programs(&["mkfs.ext4"]);
+    // The root directories of all ext4 file systems have the same file handle.
+    let mount = "for d in $m $t/n; do mkdir -p $d && truncate -s 64M $d.disk && \
+        mkfs.ext4 -q $d.disk && mount $d.disk $d; done";
+    on_file_system(mount, |pair, shell| {
+        shell.keep("cd /");
+        let whole = pair.source.dir.ancestors().nth(2).expect("$t").join("n");
+        let other = tempdir().expect("tempdir");
+        for (node, dir) in [(&mut pair.source, whole.as_path()), (&mut pair.target, other.path())] {
+            let config = ReplicatedConfig { dir: dir.into(), ..ReplicatedConfig::default() };
+            node.settings.rfs.directories.push(config);
+        }
+        begin(pair);
+        shell.keep("touch $m/outside; unshare --mount sh -c \"umount -l $m/data; rm $m/data/f\"");
+        let reason = pair.source.wait_lost();
+        pair.source.ask_ok(VolumeRequest::Close { clean: true });
+        pair.target.ask_ok(VolumeRequest::Close { clean: false });
+        crate::fuse::unmount(&whole).expect("unmount");
+        assert!(reason.contains("data/f") && !reason.contains("outside"), "{reason}");
+    });
+}

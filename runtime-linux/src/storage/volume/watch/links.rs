@@ -8,6 +8,7 @@
 use std::{
     collections::{HashMap, HashSet},
     io,
+    os::fd::OwnedFd,
 };
 
 use havre_core::replication::record::Location;
@@ -16,7 +17,7 @@ use havre_replication::{
     fs::{FileIdentity, InodeStatus, OpenFor, found},
 };
 
-use super::{FanotifyGroup, parse, record};
+use super::{EventRecord, FanotifyGroup, FileSystemId, parse, record};
 use crate::storage::volume::{fs::descriptor, handles::KernelHandle, users::OwnProcesses};
 
 /// During the walk, pending events are read each time this many entries have been visited.
@@ -52,7 +53,7 @@ pub(in crate::storage::volume) struct LinkWatch {
     pub(in crate::storage::volume) met: Vec<(FileIdentity, Location)>,
     /// The files that other processes have changed, each with the writer's PID. The PID is zero if
     /// the writer is unknown.
-    changed: HashSet<(KernelHandle, u32)>,
+    changed: HashSet<(FileSystemId, KernelHandle, u32)>,
 }
 
 impl LinkWatch {
@@ -67,15 +68,8 @@ impl LinkWatch {
         let group = FanotifyGroup::of_file_systems(places, REPORTS, 0);
         let (files, met, changed) = Default::default();
         let mut watch = group.map(|group| Self { group, own, files, met, changed });
-        let (mut unmet, mut entries) = (HashMap::new(), 0);
-        let mut visit = |place, status: InodeStatus| {
-            if status.is_linked() {
-                let (_, names) = unmet.entry(status.identity).or_insert((place, status.links));
-                *names -= 1;
-                if *names == 0 {
-                    unmet.remove(&status.identity);
-                }
-            }
+        let mut entries = 0;
+        let mut on_entry = || {
             entries += 1;
             if entries % ENTRIES_PER_TAKE == 0 {
                 // The queue is unlimited, so nothing is dropped.
@@ -87,8 +81,11 @@ impl LinkWatch {
         let root = |top: Location| Ok((places.root(top.root)?.clone(), ExcludedEntries::default()));
         let all =
             ReplicatedDirectories::new(places.tops().map(root).collect::<io::Result<Vec<_>>>()?);
-        for top in all.tops() {
-            walk(&all, &top, &mut visit)?;
+        let mut unmet = with_missing_names(&all, &mut on_entry)?;
+        if !unmet.is_empty() {
+            // A walk also misses names that the application moves meanwhile, so confirm the result.
+            let earlier = std::mem::replace(&mut unmet, with_missing_names(&all, &mut on_entry)?);
+            unmet.retain(|file, _| earlier.contains_key(file));
         }
         let Some(first) = unmet.values().map(|(place, _)| place).min() else { return Ok(None) };
         let mut watch = watch.map_err(|_| LinkWatchError::Unwatchable(first.clone()))?;
@@ -103,29 +100,36 @@ impl LinkWatch {
     /// changed.
     pub(in crate::storage::volume) fn succeed(&mut self, earlier: Option<Self>) {
         let known = earlier.map(|earlier| earlier.files).unwrap_or_default();
-        let new = self.files.keys().filter(|file| !known.contains_key(file));
-        self.changed.extend(new.map(|file| (file.clone(), 0)));
+        let new = self.files.iter().filter(|(file, _)| !known.contains_key(file));
+        let file_system = |at: &Location| self.group.file_systems[usize::from(at.root)];
+        self.changed.extend(new.map(|(file, at)| (file_system(at), file.clone(), 0)));
     }
 
     fn collect(&mut self, places: &ReplicatedDirectories) -> io::Result<()> {
-        self.group.take(|bytes| {
-            let (Some(event), Some((file, _))) =
+        let group = &self.group;
+        group.take(|bytes| {
+            let (Some(event), Some(EventRecord { file_system, handle: file, .. })) =
                 (parse(bytes), record(bytes, libc::FAN_EVENT_INFO_TYPE_FID))
             else {
                 return;
             };
-            let directory = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME).map(|it| it.0);
+            let directory = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME).map(|it| it.handle);
+            let is_outside = |directory: KernelHandle| {
+                let is_here = |root| group.is_on(root, file_system);
+                let mut roots = places.roots().zip(0..=u8::MAX).filter(|(_, root)| is_here(*root));
+                directory.find(places, is_here).is_none()
+                    && roots.any(|(root, _)| exists(&directory, descriptor(root)))
+            };
             let counts = if self.own.writes_as(event.pid) {
                 // The daemon's own write counts only if it went through an outside link. That
                 // happens if the link is in another module.
-                self.files.contains_key(&file)
-                    && directory.is_some_and(|it| it.find(places).is_none())
+                self.files.contains_key(&file) && directory.is_some_and(is_outside)
             } else {
                 // Ignore a change of the link count, which is reported as `FAN_ATTRIB` without a
                 // name.
                 directory.is_some() || event.mask != libc::FAN_ATTRIB
             };
-            self.changed.extend(counts.then_some((file, event.pid)));
+            self.changed.extend(counts.then_some((file_system, file, event.pid)));
         })
     }
 
@@ -136,8 +140,10 @@ impl LinkWatch {
     ) -> io::Result<Vec<(Location, u32)>> {
         self.collect(places)?;
         let mut changes = Vec::new();
-        for (handle, pid) in std::mem::take(&mut self.changed) {
-            changes.extend(self.place_of(places, handle)?.map(|place| (place, pid)));
+        for (file_system, handle, pid) in std::mem::take(&mut self.changed) {
+            let place = self.place_of(places, handle)?;
+            let place = place.filter(|place| self.group.is_on(place.root, file_system));
+            changes.extend(place.map(|place| (place, pid)));
         }
         Ok(changes)
     }
@@ -165,6 +171,35 @@ impl LinkWatch {
         self.files.extend(now.clone().map(|place| (handle, place)));
         Ok(now)
     }
+}
+
+/// Returns the files that have more hard links than the walk finds names. Each file comes with one
+/// of its names and the number of missing names. Returns no files if `go_on` stops the walk.
+fn with_missing_names(
+    places: &ReplicatedDirectories,
+    go_on: &mut impl FnMut() -> bool,
+) -> io::Result<HashMap<FileIdentity, (Location, u32)>> {
+    let mut unmet = HashMap::new();
+    let mut visit = |place, status: InodeStatus| {
+        if status.is_linked() {
+            let (_, names) = unmet.entry(status.identity).or_insert((place, status.links));
+            *names -= 1;
+            if *names == 0 {
+                unmet.remove(&status.identity);
+            }
+        }
+        go_on()
+    };
+    for top in places.tops() {
+        if !walk(places, &top, &mut visit)? {
+            return Ok(HashMap::new());
+        }
+    }
+    Ok(unmet)
+}
+
+fn exists(directory: &KernelHandle, beside: &OwnedFd) -> bool {
+    directory.open(beside).is_ok_and(|it| rustix::fs::fstat(it).is_ok_and(|it| it.st_nlink > 0))
 }
 
 fn handle_at(places: &ReplicatedDirectories, at: &Location) -> io::Result<Option<KernelHandle>> {

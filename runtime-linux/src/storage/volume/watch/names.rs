@@ -8,7 +8,7 @@ use std::{collections::HashMap, ffi::OsStr, io, os::unix::ffi::OsStrExt as _, pa
 
 use havre_replication::files::directories::ReplicatedDirectories;
 
-use super::{FanotifyEvent, FanotifyGroup, parse, record};
+use super::{EventRecord, FanotifyEvent, FanotifyGroup, parse, record};
 use crate::storage::volume::{
     fs::{descriptor, handle},
     handles::KernelHandle,
@@ -27,20 +27,20 @@ pub(in crate::storage::volume) struct WatchedChange {
 /// Selects the events that count as out-of-band writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::storage::volume) enum Vigilance {
-    /// No other way into the directories is known. Two kinds of event do not count:
-    ///
-    /// - A process closes a file without having written to it. A child of the daemon does that when
-    ///   it starts a script, because the child briefly holds the data path's descriptors.
-    /// - The process is outside this PID namespace. Such a process belongs to the host that
-    ///   provides this machine's disk, so its writes are disk faults, which `havre verify` finds.
+    /// No other way into the directories is known. A process outside this PID namespace does not
+    /// count. Such a process belongs to the host that provides this machine's disk, so its writes
+    /// are disk faults, which `havre verify` finds.
     Routine,
     /// Another way into the directories is known, so every event counts.
     Raised,
 }
 
 impl Vigilance {
-    fn counts(self, event: &FanotifyEvent) -> bool {
-        self == Self::Raised || event.pid != 0 && event.mask != libc::FAN_CLOSE_WRITE
+    fn counts(self, event: &FanotifyEvent, group: &FanotifyGroup) -> bool {
+        // A child of the daemon briefly holds the data path's descriptors when it starts a script,
+        // so it may be the one that closes a file.
+        let may_be_child = !group.ignores_own_mounts && event.mask == libc::FAN_CLOSE_WRITE;
+        self == Self::Raised || event.pid != 0 && !may_be_child
     }
 }
 
@@ -72,16 +72,20 @@ impl NameWatch {
         is_own: impl Fn(u32) -> bool,
     ) -> io::Result<Vec<WatchedChange>> {
         let (mut changes, mut directories) = (Vec::new(), HashMap::new());
-        self.group.take(|bytes| {
-            let counts = |event: &FanotifyEvent| !is_own(event.pid) && vigilance.counts(event);
+        let group = &self.group;
+        group.take(|bytes| {
+            let counts =
+                |event: &FanotifyEvent| !is_own(event.pid) && vigilance.counts(event, group);
             let Some(event) = parse(bytes).filter(counts) else { return };
-            let Some((handle, rest)) = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME) else {
+            let Some(EventRecord { file_system, handle, rest }) =
+                record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME)
+            else {
                 return;
             };
             let name = OsStr::from_bytes(rest.split(|byte| *byte == 0).next().unwrap_or(rest));
             let is_named = event.mask & (libc::FAN_CREATE | libc::FAN_MOVED_TO) != 0;
-            let directory =
-                directories.entry(handle.clone()).or_insert_with(|| handle.find(places));
+            let find = || handle.find(places, |root| group.is_on(root, file_system));
+            let directory = directories.entry((file_system, handle.clone())).or_insert_with(find);
             let Some((number, directory)) = directory else {
                 self.has_seen_link |= is_named && is_linked(places, &handle, name);
                 return;
