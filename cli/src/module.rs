@@ -260,6 +260,9 @@ fn uninstall(target: &DaemonTarget, modules: &ModuleFolders, module: &str) -> Re
 
 fn deconfig(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Result<()> {
     check_name(name)?;
+    let node = target.node.as_deref().unwrap_or("this node");
+    // An unknown name is no error, because scripts may repeat this command.
+    let now = if is_configured(target, modules, name)? { "is no longer" } else { "was not" };
     let done = with_client(target, async |client| match client.deconfigure(name).await {
         Err(ClientError::NotRunning(_)) if target.node.is_none() => Ok(None),
         done => Ok(Some(done?)),
@@ -275,9 +278,8 @@ fn deconfig(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Resul
             report.unwrap_or_default()
         }
     };
-    let node = target.node.as_deref().unwrap_or("this node");
     print(&format!(
-        "module {name} is no longer configured on {node}\n{}",
+        "module {name} {now} configured on {node}\n{}",
         distribute::said(&report.lines)
     ))?;
     report.failure.map_or(Ok(()), |failure| bail!("{failure}"))

@@ -75,6 +75,7 @@ fn places_on(
             .map(|module| ModuleOnNode { target: target.clone(), module })
             .collect();
         if let (Some(name), true) = (&name, places.is_empty()) {
+            let known = if known.is_empty() { "none" } else { &known };
             bail!("module \"{name}\" is not configured here (configured: {known})");
         }
         Ok(places)

@@ -317,6 +317,26 @@ fn a_module_can_be_removed_without_a_daemon_only_if_it_was_stopped() {
     pair.cluster.havre(0, &["failover", MODULE, "off"]).expect("the switch is accepted");
     let settings = pair.cluster.havre(0, &["config", "show"]).expect("the settings are readable");
     assert!(settings.contains("failover = off (set by"), "{settings}");
+    assert!(settings.contains("quorum = lease (default)"), "{settings}");
+    assert!(settings.contains(" port = 5600 (default)"), "{settings}");
     pair.cluster.stop(0, LIMIT).expect("the daemon stops");
     pair.cluster.havre(0, &remove).expect("the module is stopped now");
+}
+
+#[test]
+fn the_verdict_points_to_a_reinstalled_node_that_may_have_the_newest_copy() {
+    let PairUnderLoad { pair, workload, _directory, .. } = PairUnderLoad::start();
+    workload.stop();
+    let run = |node, words: &[&str]| pair.cluster.havre(node, words).expect("it is accepted");
+    for node in [1, 0] {
+        run(node, &["stop", MODULE]);
+        run(node, &["waitstop", MODULE]);
+        assert!(node == 0 || pair.wait_for(0, State::Alone, LIMIT).is_ok());
+    }
+    run(0, &["module", "remove", MODULE]);
+    assert!(run(0, &["module", "deconfig", MODULE]).contains("was not configured"));
+    run(1, &["module", "config", MODULE]);
+    run(1, &["-H", "*", "start", MODULE]);
+    let state = || run(1, &["state", MODULE]).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(comes_true(|| state().contains("reinstalled on node1")), "{}", state());
 }

@@ -39,6 +39,7 @@ pub(super) fn run(dir: &Path, name: Option<&str>, json: bool) -> Result<ExitCode
             format!("the configuration of {name} has errors: see `havre config check -m {name}`")
         })?;
         let mut settings = settings_of(dir, &module)?;
+        settings.resolve(&module.config, module.id);
         if let Some(status) = running.iter().find(|status| status.name == name) {
             settings.apply_switches(&status.checks.switches);
         }

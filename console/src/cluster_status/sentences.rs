@@ -12,6 +12,7 @@ mod words;
 use std::time::Duration;
 
 use havre_core::{
+    generation::CopyState,
     status::WaitReason,
     verdict::{DataChoice, Protection, Verdict, VerdictAdvice, VerdictCause},
 };
@@ -40,9 +41,12 @@ pub(crate) fn of(
     {
         remedy = words::use_witness_again(l);
     }
+    if let Some(node) = without_record(cluster_status, module) {
+        (cause, remedy) = (wait_words::no_record(l, node), wait_words::compare_copies(l, node));
     // The option that may lose data comes after the safe remedy.
-    if let Some(DataChoice::InconsistentCopy | DataChoice::LostServer | DataChoice::NoQuorum) =
-        verdict.choice
+    } else if let Some(
+        DataChoice::InconsistentCopy | DataChoice::LostServer | DataChoice::NoQuorum,
+    ) = verdict.choice
     {
         remedy = format!("{remedy} {}", words::last_resort(l));
     }
@@ -65,6 +69,15 @@ pub(crate) fn of(
         }
     }
     VerdictSentences { headline, cause, remedy }
+}
+
+/// If two running nodes wait for each other, returns the one that has no record of its copy. That
+/// node may still hold the newest files, because uninstalling a module deletes only the record.
+fn without_record<'a>(cluster: &ClusterStatus, module: &'a ModuleOverview) -> Option<&'a String> {
+    let copy = |node: &String| Some(cluster.status(node, &module.name)?.lineage.copy);
+    let both_wait = module.verdict.choice == Some(DataChoice::InconsistentCopy)
+        && module.members.iter().all(|node| copy(node).is_some());
+    module.members.iter().find(|node| both_wait && copy(node) == Some(CopyState::Blank))
 }
 
 /// Returns a short label for a level of protection.

@@ -12,9 +12,11 @@ use crate::{
     config::{
         error::DiagnosticReport,
         macros,
+        module::{ModuleConfig, QuorumPolicy},
         schema::{AttributePresence, AttributeSpec, ElementSpec, SAFE, SettingSupport, ValueKind},
         xml::{self, XmlElement},
     },
+    ids::ModuleId,
 };
 
 /// One element of the file, with every attribute that has an effect.
@@ -64,6 +66,22 @@ pub fn service(text: &str, environment: &BTreeMap<String, String>) -> Option<Eff
 }
 
 impl EffectiveElement {
+    /// Replaces the descriptions of the derived quorum and ports in a `<service>` by their values.
+    pub fn resolve(&mut self, config: &ModuleConfig, module: ModuleId) {
+        for setting in self.settings.iter_mut().filter(|it| it.source == SettingSource::Derived) {
+            setting.value = match (self.element, setting.name, &config.quorum) {
+                (_, "quorum", QuorumPolicy::None) => "none".to_owned(),
+                (_, "quorum", QuorumPolicy::Ping(_)) => "ping".to_owned(),
+                (_, "quorum", QuorumPolicy::Lease) => "lease".to_owned(),
+                ("rfs", "port", _) => config.data_port(module).to_string(),
+                ("rfs", "iscsiport", _) => config.iscsi_port(module).to_string(),
+                _ => continue,
+            };
+            setting.source = SettingSource::Default;
+        }
+        self.children.iter_mut().for_each(|child| child.resolve(config, module));
+    }
+
     /// Applies the switches that `havre failover` and `havre boot` have set to a `<service>`.
     pub fn apply_switches(&mut self, switches: &SwitchPositions) {
         for setting in &mut self.settings {

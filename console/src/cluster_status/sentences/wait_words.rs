@@ -50,11 +50,34 @@ words! {
          sein Netzwerk, und starten Sie die Anwendung dort."
         "Para no perder datos, encienda el otro servidor o repare su red, e inicie allí la \
          aplicación.";
+    no_record(node)
+        "Neither server starts: Havre has no record of the data on {node}, and the other \
+         server’s copy is outdated or incomplete."
+        "Aucun serveur ne démarre : Havre n’a aucune trace des données de {node}, et la copie de \
+         l’autre serveur est périmée ou incomplète."
+        "Kein Server startet: Havre hat keine Aufzeichnung über die Daten auf {node}, und die \
+         Kopie des anderen Servers ist veraltet oder unvollständig."
+        "Ningún servidor se inicia: Havre no tiene registro de los datos de {node}, y la copia \
+         del otro servidor está desactualizada o incompleta.";
+    compare_copies(node)
+        "If the module was reinstalled on {node}, the files there may be the newest. Compare both \
+         copies, then run `havre stop` and `havre prim` on the server with the correct data."
+        "Si le module a été réinstallé sur {node}, ses fichiers sont peut-être les plus récents. \
+         Comparez les deux copies, puis lancez `havre stop` et `havre prim` sur le serveur qui a \
+         les bonnes données."
+        "Wurde das Modul auf {node} neu installiert, sind die Dateien dort womöglich die \
+         neuesten. Vergleichen Sie beide Kopien, und führen Sie dann `havre stop` und \
+         `havre prim` auf dem Server mit den richtigen Daten aus."
+        "Si el módulo se reinstaló en {node}, sus archivos pueden ser los más recientes. Compare \
+         las dos copias y ejecute `havre stop` y `havre prim` en el servidor con los datos \
+         correctos.";
     never_started(node)
-        "{node} is waiting: it does not have the application’s data yet."
-        "{node} est en attente : il n’a pas encore les données de l’application."
-        "{node} wartet: Der Server hat die Daten der Anwendung noch nicht."
-        "{node} está en espera: todavía no tiene los datos de la aplicación.";
+        "{node} is waiting: Havre has no record that this server has the application’s data."
+        "{node} est en attente : rien n’indique à Havre que ce serveur a les données de \
+         l’application."
+        "{node} wartet: Havre weiß nicht, ob dieser Server die Daten der Anwendung hat."
+        "{node} está en espera: a Havre no le consta que este servidor tenga los datos de la \
+         aplicación.";
     start_or_choose()
         "Start the application on the server that has the data. If this is the first start, \
          choose the server with the correct data."
