@@ -13,6 +13,7 @@ mod error;
 pub mod fs;
 mod handles;
 pub mod intent_log;
+mod kernel_writers;
 mod label;
 mod mounting;
 mod offline_changes;

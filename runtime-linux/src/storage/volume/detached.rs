@@ -93,7 +93,8 @@ fn user(
                         Some((place.root.into(), OsString::from_vec(place.path).into()))
                     });
                 user.directories.extend(file.as_ref().map(|(number, _)| *number));
-                user.mapped.extend(file);
+                user.can_write_unreported |= file.is_some();
+                user.files.extend(file);
             }
             _ => {}
         }

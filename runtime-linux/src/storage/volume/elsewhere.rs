@@ -137,15 +137,18 @@ pub(super) fn spread(
 }
 
 /// Returns the paths in other mount namespaces through which `places` are writable.
-pub(super) fn uncovered(places: &[FileSystemPlace]) -> Vec<UncoveredPath> {
+pub(super) fn uncovered(
+    namespaces: &[MountNamespace],
+    places: &[FileSystemPlace],
+) -> Vec<UncoveredPath> {
     let open = |table: &[MountEntry]| -> Vec<AccessPath> {
         places.iter().flat_map(|place| place.open_ways(table)).collect()
     };
     let mut found = Vec::new();
-    for MountNamespace { process, mounts: table, .. } in namespaces().into_iter().skip(1) {
+    for MountNamespace { process, mounts: table, .. } in namespaces.iter().skip(1) {
         // A read of the mount table may skip a line during an unmount, so confirm each path.
-        let again = |way: &AccessPath| mounts(&process).is_ok_and(|it| open(&it).contains(way));
-        let ways = open(&table).into_iter().filter(again);
+        let again = |way: &AccessPath| mounts(process).is_ok_and(|it| open(&it).contains(way));
+        let ways = open(table).into_iter().filter(again);
         found.extend(ways.map(|way| UncoveredPath { process: process.clone(), way }));
     }
     found

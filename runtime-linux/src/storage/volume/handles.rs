@@ -79,19 +79,18 @@ impl KernelHandle {
     ) -> Option<(usize, PathBuf)> {
         let identity =
             |file: &OwnedFd| rustix::fs::fstat(file).ok().map(|it| (it.st_dev, it.st_ino));
-        places.roots().zip(0..=u8::MAX).filter(|(_, number)| may_contain(*number)).find_map(
-            |(root, number)| {
-                let file = self.open(descriptor(root)).ok()?;
-                let path = path_of(&file)?;
-                let inside = path.strip_prefix(path_of(descriptor(root))?).ok()?;
-                // If a file lies outside a detached mount, the kernel wrongly reports the mount's root
-                // as the file's path. So check that the path leads to the same file.
-                let place = Location::new(number, inside.as_os_str().as_bytes());
-                let there = places.open(&place, OpenFor::Status).ok()?;
-                (identity(descriptor(&*there)) == identity(&file))
-                    .then(|| (number.into(), inside.into()))
-            },
-        )
+        let mut roots = places.roots().zip(0..=u8::MAX).filter(|(_, root)| may_contain(*root));
+        roots.find_map(|(root, number)| {
+            let file = self.open(descriptor(root)).ok()?;
+            let path = path_of(&file)?;
+            let inside = path.strip_prefix(path_of(descriptor(root))?).ok()?;
+            // If a file lies outside a detached mount, the kernel wrongly reports the mount's root
+            // as the file's path. So check that the path leads to the same file.
+            let place = Location::new(number, inside.as_os_str().as_bytes());
+            let there = places.open(&place, OpenFor::Status).ok()?;
+            (identity(descriptor(&*there)) == identity(&file))
+                .then(|| (number.into(), inside.into()))
+        })
     }
 }
 

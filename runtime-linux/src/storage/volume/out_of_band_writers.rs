@@ -4,9 +4,9 @@
 //! 1. Cover every additional path to the directory, which means mounting over the path
 //!    ([`elsewhere`]).
 //! 2. Find the processes that already had something open in the backing directory ([`users`],
-//!    [`detached`]).
-//! 3. Watch the changes that any other process makes ([`watch`]). Also watch the files that the
-//!    processes of step 2 can map into memory. If the file system cannot be watched, everything
+//!    [`detached`]), and likewise the loop devices and overlays ([`kernel_writers`]).
+//! 3. Watch the changes that any other process makes ([`watch`]). Also poll the timestamps of the
+//!    files of step 2. If the file system cannot be watched, everything
 //!    counts as changed for as long as another process has a way to write.
 //! 4. When such a process writes, report the changed path. The two nodes' copies then no longer
 //!    count as in sync. When the out-of-band writes have stopped for a while, the changed paths are
@@ -42,11 +42,12 @@ use self::observing::OutsideLinks;
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
+    kernel_writers::{self, KernelWriter, LoopDevices},
     offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
     watch::{NameWatch, Vigilance},
-    ways::{self, AccessPath, FileSystemPlace},
+    ways::{self, AccessPath, FileSystemPlace, MountNamespace},
 };
 use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreClient};
 
@@ -207,8 +208,8 @@ struct ForeignWriterSearch {
     /// is not covered, because a cover would prevent its owner from unmounting it. The flag
     /// stays until a scan finds no user, because a process can use a lazily unmounted mount.
     is_exposed: bool,
-    /// Whether the processes have been scanned at least once.
-    has_scanned: bool,
+    loop_devices: LoopDevices,
+    kernel_writers: Vec<KernelWriter>,
     links: OutsideLinks,
     stamps: BTreeMap<FileAt, Stamp>,
     /// Set after an out-of-band write. The copies are not compared until the writes have stopped.
@@ -265,7 +266,8 @@ impl ForeignWriterSearch {
             known_paths: Vec::new(),
             open_elsewhere: Vec::new(),
             is_exposed: false,
-            has_scanned: false,
+            loop_devices: LoopDevices::default(),
+            kernel_writers: Vec::new(),
             names: None,
             links: OutsideLinks::default(),
             stamps: BTreeMap::new(),
@@ -296,6 +298,7 @@ impl ForeignWriterSearch {
             self.wait_for_link_walk();
         }
         self.scan_processes();
+        self.scan_kernel(&ways::namespaces());
         if self.has_foreign_writers() || open > 0 {
             self.report_unwatched_changes();
         }
@@ -328,7 +331,9 @@ impl ForeignWriterSearch {
 
     fn scan_periodically(&mut self) {
         self.names = self.names.take().or_else(|| NameWatch::new(&self.places).ok());
-        self.open_elsewhere = elsewhere::uncovered(&self.located);
+        let namespaces = ways::namespaces();
+        self.scan_kernel(&namespaces);
+        self.open_elsewhere = elsewhere::uncovered(&namespaces, &self.located);
         self.is_exposed |= !self.open_elsewhere.is_empty();
         // Watches do not report memory mappings, so the processes must be scanned too.
         if self.has_other_ways() || self.links.watch.is_some() {
@@ -342,6 +347,12 @@ impl ForeignWriterSearch {
                 || !self.open_elsewhere.is_empty()
                 || !self.open_paths().is_empty();
         }
+    }
+
+    fn scan_kernel(&mut self, namespaces: &[MountNamespace]) {
+        self.kernel_writers = self.loop_devices.scan(&self.places);
+        let overlays = kernel_writers::overlays(namespaces, &self.places, &self.located);
+        self.kernel_writers.extend(overlays);
     }
 
     fn has_foreign_writers(&self) -> bool {
@@ -413,7 +424,8 @@ impl ForeignWriterSearch {
     /// Scans all processes, and reports the files that they may have changed unobserved.
     fn scan_processes(&mut self) {
         let go_on = || !self.halt.is_halted();
-        self.users = users::scan(&self.located, &self.own, go_on);
+        let earlier =
+            std::mem::replace(&mut self.users, users::scan(&self.located, &self.own, go_on));
         self.users.extend(detached::scan(
             &self.places,
             &self.located,
@@ -421,13 +433,20 @@ impl ForeignWriterSearch {
             self.links.watch.as_mut(),
             go_on,
         ));
-        let was_watched = std::mem::replace(&mut self.has_scanned, true);
-        // These processes may have written to their open files before the watch began.
-        let open = self
-            .users
-            .iter()
-            .flat_map(|user| user.files.iter().filter(|_| !was_watched).chain(&user.mapped));
-        let files = open.filter(|file| !self.stamps.contains_key(file)).cloned().collect();
+        for user in &mut self.users {
+            user.files.retain(|(number, path)| !self.places.excludes(&location(*number, path)));
+        }
+        // A process may have written to a file before this scan found the file, or found that the
+        // process can write without an event.
+        let is_known = |user: &ForeignProcess, file| {
+            earlier.iter().any(|known| {
+                known.files.contains(file)
+                    && known.can_write_unreported >= user.can_write_unreported
+            })
+        };
+        let open = self.users.iter().flat_map(|user| user.files.iter().map(move |it| (user, it)));
+        let files =
+            open.filter(|(user, file)| !is_known(user, file)).map(|it| it.1.clone()).collect();
         let mut writes = ObservedWrites { files, ..ObservedWrites::default() };
         self.modified(&mut writes);
         self.send_writes(&writes);

@@ -24,12 +24,12 @@ pub(super) struct ForeignProcess {
     name: String,
     /// The systemd unit that the process belongs to.
     unit: Option<String>,
-    /// The files that the process has open for writing. Each is given by the index of its
-    /// replicated directory and its path within that directory.
+    /// The files that the process has mapped, or has open for writing. Each is given by the index
+    /// of its replicated directory and its path within that directory.
     pub(super) files: BTreeSet<(usize, PathBuf)>,
-    /// The files that the process has mapped or can map. The process can change these files without
-    /// a system call.
-    pub(super) mapped: BTreeSet<(usize, PathBuf)>,
+    /// Whether the process can map one of these files, or uses asynchronous I/O (`io_submit`).
+    /// fanotify reports neither kind of write.
+    pub(super) can_write_unreported: bool,
     /// The indices of the replicated directories that the process uses.
     pub(super) directories: BTreeSet<usize>,
 }
@@ -48,8 +48,8 @@ impl fmt::Display for ForeignProcess {
 impl ForeignProcess {
     /// Creates an empty entry for `process`.
     pub(super) fn new(process: PathBuf) -> Self {
-        let (name, unit, files, mapped, directories) = Default::default();
-        Self { process, name, unit, files, mapped, directories }
+        let (name, unit, files, can_write_unreported, directories) = Default::default();
+        Self { process, name, unit, files, can_write_unreported, directories }
     }
 
     /// Fills in the process's name and unit. Returns `None` if it uses no replicated directory.
@@ -67,7 +67,7 @@ impl ForeignProcess {
     /// Returns the remedy for the administrator. `serves` is `true` on the primary. There it is
     /// enough to restart a service, because the service then writes through the FUSE mount.
     pub(super) fn remedy(&self, serves: bool) -> String {
-        match (&self.unit, self.files.is_empty() && self.mapped.is_empty()) {
+        match (&self.unit, self.files.is_empty()) {
             (Some(unit), _) if serves => {
                 format!("run `systemctl disable {unit}`, then `systemctl restart {unit}`")
             }
@@ -162,8 +162,9 @@ fn user(process: PathBuf, ways: &AccessPaths) -> Option<ForeignProcess> {
         let inside = |(number, way): &(usize, AccessPath)| {
             Some((*number, way.inside(&path).filter(|_| way.device == device)?))
         };
-        user.mapped.extend(ways.iter().find_map(inside));
+        user.files.extend(ways.iter().find_map(inside));
     }
+    user.can_write_unreported = !user.files.is_empty();
     for name in ["cwd", "root"] {
         user.uses(&user.process.join(name), ways, || OFlags::RDONLY);
     }
@@ -176,8 +177,14 @@ fn user(process: PathBuf, ways: &AccessPaths) -> Option<ForeignProcess> {
             OFlags::from_bits_retain(flags.unwrap_or(0))
         });
     }
-    user.directories.extend(user.mapped.iter().map(|(number, _)| *number));
+    user.directories.extend(user.files.iter().map(|(number, _)| *number));
+    user.can_write_unreported |= !user.files.is_empty() && uses_asynchronous_io(&user.process);
     user.named()
+}
+
+/// Returns whether the process has an AIO context, which the kernel maps into its memory.
+fn uses_asynchronous_io(process: &Path) -> bool {
+    fs::read(process.join("maps")).is_ok_and(|maps| maps.windows(6).any(|it| it == b"/[aio]"))
 }
 
 impl ForeignProcess {
@@ -198,9 +205,8 @@ impl ForeignProcess {
         match (kind, flags()) {
             (FileType::Directory, _) => {}
             (FileType::RegularFile, flags) if flags.intersects(OFlags::WRONLY | OFlags::RDWR) => {
-                let file = way.inside(&to).map(|path| (*number, path));
-                self.mapped.extend(file.clone().filter(|_| flags.contains(OFlags::RDWR)));
-                self.files.extend(file);
+                self.files.extend(way.inside(&to).map(|path| (*number, path)));
+                self.can_write_unreported |= flags.contains(OFlags::RDWR);
             }
             _ => return,
         }

@@ -40,6 +40,8 @@ pub(super) struct MountEntry {
     pub(super) kind: String,
     /// Whether the file system itself is writable, regardless of this mount's flags.
     pub(super) is_writable_inside: bool,
+    /// For an overlay, the path of the directory that receives the writes.
+    pub(super) upper_layer: Option<PathBuf>,
 }
 
 impl MountEntry {
@@ -84,8 +86,22 @@ fn parse(line: &[u8]) -> Option<MountEntry> {
         group = number.and_then(|number| number.parse().ok()).or(group);
     }
     let kind = String::from_utf8_lossy(fields.next()?).into_owned();
-    let is_writable_inside = !is_read_only(fields.next_back()?);
-    Some(MountEntry { id, parent, device, root, point, read_only, group, kind, is_writable_inside })
+    let options = fields.next_back()?;
+    let is_writable_inside = !is_read_only(options);
+    let mut options = options.split(|byte| *byte == b',');
+    let upper_layer = options.find_map(|option| option.strip_prefix(b"upperdir=")).map(unescape);
+    Some(MountEntry {
+        id,
+        parent,
+        device,
+        root,
+        point,
+        read_only,
+        group,
+        kind,
+        is_writable_inside,
+        upper_layer,
+    })
 }
 
 fn unescape(shown: &[u8]) -> PathBuf {

@@ -1,5 +1,5 @@
 //! Collects the changes that other processes have made. The information comes from the watches and
-//! from the timestamps of memory-mapped files.
+//! from the timestamps of the files that these processes hold.
 
 use std::{
     collections::BTreeMap,
@@ -165,17 +165,21 @@ impl ForeignWriterSearch {
     pub(super) fn is_blind(&self) -> bool {
         let is_open = || self.is_exposed && !self.open_paths().is_empty();
         let has_way = || self.has_foreign_writers() || !self.open_elsewhere.is_empty() || is_open();
-        self.links.failure.is_some() || self.names.is_none() && has_way()
+        !self.kernel_writers.is_empty()
+            || self.links.failure.is_some()
+            || self.names.is_none() && has_way()
     }
 
-    /// Adds the memory-mapped files that were modified since the last call. No watch reports writes
-    /// through a mapping.
+    /// Adds the files of other processes whose timestamps have changed since the last call.
     pub(super) fn modified(&mut self, writes: &mut ObservedWrites) {
         let mut stamps = BTreeMap::new();
         for user in &self.users {
-            for file in &user.mapped {
+            // On a secondary, replication changes every file that the application writes. So there
+            // a new timestamp is blamed only on a process that can write without an event.
+            let is_suspect = self.serves || user.can_write_unreported;
+            for file in &user.files {
                 let Ok(stamp) = self.stamp(file) else { continue };
-                if self.stamps.get(file).is_some_and(|before| *before != stamp) {
+                if is_suspect && self.stamps.get(file).is_some_and(|before| *before != stamp) {
                     writes.files.insert(file.clone());
                     writes.by.extend(user.pid());
                 }

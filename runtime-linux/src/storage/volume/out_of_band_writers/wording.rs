@@ -46,6 +46,9 @@ impl ForeignWriterSearch {
 
     /// Explains why the copies count as different although no write was observed.
     pub(super) fn unwatchable(&self) -> String {
+        if let Some(writer) = self.kernel_writers.first() {
+            return writer.to_string();
+        }
         let link = match &self.links.failure {
             Some(LinkWatchError::Walk(error)) => {
                 return format!(

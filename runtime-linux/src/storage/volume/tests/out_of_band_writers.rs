@@ -211,7 +211,7 @@ fn out_of_band_metadata_changes_are_replicated_and_seen_by_the_application() {
 }
 
 #[test]
-fn a_file_that_another_process_can_map_is_watched_before_it_is_mapped() {
+fn the_timestamp_reveals_unreported_writes_to_a_file_that_another_process_holds() {
     need::root();
     let mut pair = detecting_pair();
     write_synced(&pair.source.path("f"), b"old");
@@ -219,7 +219,7 @@ fn a_file_that_another_process_can_map_is_watched_before_it_is_mapped() {
     // modification time can therefore reveal the change.
     let file = File::options().read(true).write(true).open(pair.source.path("f")).expect("open");
     let mut shell = Shell::start("sh", &[]);
-    shell.keep(&format!("exec 5<>{}", pair.source.path("f").display()));
+    shell.keep(&format!("exec 5>>{}", pair.source.path("f").display()));
     begin(&mut pair);
     (&file).write_all(b"new").expect("write");
     resync_after_loss(&mut pair);
@@ -569,4 +569,30 @@ fn a_change_on_one_file_system_is_not_taken_for_a_change_on_another() {
         crate::fuse::unmount(&whole).expect("unmount");
         assert!(reason.contains("data/f") && !reason.contains("outside"), "{reason}");
     });
+}
+
+#[test]
+fn a_loop_device_or_an_overlay_ends_the_sync_only_if_it_bypasses_the_mount() {
+    need::root();
+    need::programs(&["losetup"]);
+    let overlay = "mount -t overlay o -o lowerdir=$PWD/l,upperdir=$PWD/u,workdir=$PWD/w $view";
+    let uses = [
+        ("device=$(losetup --find --show image)", "losetup --detach $device", "the loop device"),
+        (overlay, "umount $view", "the overlay at"),
+    ];
+    for (attach, detach, reason) in uses {
+        let (mut pair, view) = (detecting_pair(), tempdir().expect("tempdir"));
+        let (mut shell, dir) = (Shell::start("sh", &[]), pair.source.dir.display().to_string());
+        shell.keep(&format!("view={}", view.path().display()));
+        shell.keep(&format!("cd {dir} && truncate -s 1M image && mkdir l u w"));
+        shell.keep(&format!("{attach} && cd /"));
+        pair.source.boot();
+        pair.serve();
+        barred(&mut pair, reason);
+        shell.keep(&format!("{detach} && cd {dir} && {attach} && cd /"));
+        pair.admit(false);
+        pair.follow();
+        pair.in_sync();
+        shell.keep(detach);
+    }
 }
