@@ -8,16 +8,20 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     fs::{self, File},
-    os::{fd::AsRawFd as _, unix::ffi::OsStrExt as _},
+    os::{
+        fd::{AsFd as _, AsRawFd as _},
+        unix::ffi::OsStrExt as _,
+    },
     path::{Path, PathBuf},
 };
 
 use havre_core::replication::record::Location;
 use havre_replication::files::{directories::ReplicatedDirectories, links::walk};
+use rustix::io::Errno;
 
 use super::{
-    fs::descriptor,
-    ways::{FileSystemPlace, MountNamespace},
+    fs::{descriptor, magic_path},
+    ways::{AccessPath, FileSystemPlace, MountNamespace, resolved},
 };
 
 /// Source: Linux, include/uapi/linux/loop.h. The ioctl fills a `struct loop_info64` of 232 bytes,
@@ -29,8 +33,8 @@ const LOOP_INFO_WORDS: usize = 29;
 pub(super) enum KernelWriter {
     /// The path of a loop device.
     Loop(PathBuf),
-    /// The mount point of an overlay.
-    Overlay(PathBuf),
+    /// The mount point of an overlay, and the `/proc` directory of a process that sees it.
+    Overlay { point: PathBuf, process: PathBuf },
 }
 
 /// Prints the writer and the remedy.
@@ -43,26 +47,94 @@ impl fmt::Display for KernelWriter {
                  and detach it, and attach it in start_prim instead",
                 device.display()
             ),
-            Self::Overlay(point) => write!(
-                f,
-                "the overlay at {} writes to a replicated directory, bypassing replication: \
-                 unmount it, and mount it in start_prim instead",
-                point.display()
-            ),
+            Self::Overlay { point, process } => {
+                write!(f, "the overlay at {}", point.display())?;
+                if let Some(pid) = process.file_name().filter(|pid| *pid != "self") {
+                    write!(f, " in the mount namespace of pid {}", pid.display())?;
+                }
+                f.write_str(
+                    " writes to a replicated directory, bypassing replication: unmount it, and \
+                     mount it in start_prim instead",
+                )
+            }
         }
     }
 }
 
-/// Remembers which loop devices lead to a replicated file, because finding that out needs a walk.
+/// Remembers the results that needed a walk of the replicated directories.
 #[derive(Debug, Default)]
-pub(super) struct LoopDevices {
-    /// The key is the device's name and a text that changes when the device is attached again.
-    known: BTreeMap<(PathBuf, Vec<u8>), bool>,
+pub(super) struct KernelWriterSearch {
+    /// Whether each loop device leads to a replicated file. The key is the device's name and a text
+    /// that changes when the device is attached again.
+    loops: BTreeMap<(PathBuf, Vec<u8>), bool>,
+    /// The upper layers that were given as relative paths. The key is the overlay's device number
+    /// and that path.
+    layers: BTreeMap<(String, PathBuf), Option<Location>>,
 }
 
-impl LoopDevices {
-    pub(super) fn scan(&mut self, places: &ReplicatedDirectories) -> Vec<KernelWriter> {
-        let earlier = std::mem::take(&mut self.known);
+impl KernelWriterSearch {
+    pub(super) fn scan(
+        &mut self,
+        namespaces: &[MountNamespace],
+        places: &ReplicatedDirectories,
+        located: &[FileSystemPlace],
+    ) -> Vec<KernelWriter> {
+        [self.loop_devices(places), self.overlays(namespaces, places, located)].concat()
+    }
+
+    /// Returns the overlays whose upper layer lies in a backing directory.
+    fn overlays(
+        &mut self,
+        namespaces: &[MountNamespace],
+        places: &ReplicatedDirectories,
+        located: &[FileSystemPlace],
+    ) -> Vec<KernelWriter> {
+        let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+        let mut earlier = std::mem::take(&mut self.layers);
+        for MountNamespace { mounts, process, .. } in namespaces {
+            for (position, overlay) in mounts.iter().enumerate() {
+                // Only the first namespace counts, because a cloned namespace reorders the mounts.
+                let upper = overlay.upper_layer.as_ref().filter(|_| overlay.is_writable_inside);
+                let Some(upper) = upper.filter(|_| seen.insert(&overlay.device)) else { continue };
+                let top =
+                    process.join("root").join(overlay.point.iter().skip(1).collect::<PathBuf>());
+                let relative = upper.is_relative().then(|| {
+                    let key = (overlay.device.clone(), upper.clone());
+                    let layer =
+                        earlier.remove(&key).unwrap_or_else(|| find_layer(upper, &top, places));
+                    self.layers.entry(key).or_insert(layer).clone()
+                });
+                let real = relative.is_none().then(|| resolved(upper));
+                let bypasses = |way: &AccessPath, root: u8| {
+                    let layer = match &real {
+                        Some(real) => way
+                            .inside(real)
+                            .map(|it| Location::new(root, it.as_os_str().as_bytes())),
+                        None => relative.clone().flatten().filter(|layer| layer.root == root),
+                    };
+                    // The table lists mounts in the order of their creation. So the overlay is
+                    // replicated if Havre's mount precedes it.
+                    !way.read_only
+                        && layer.is_some_and(|layer| !places.excludes(&layer))
+                        && mounts[..position].iter().all(|mount| !mount.hides(way))
+                };
+                let mut all = located.iter().zip(0..=u8::MAX);
+                // A container can keep an overlay whose upper layer was on an earlier FUSE mount.
+                let is_dead =
+                    || matches!(rustix::fs::statfs(&top), Err(Errno::NOTCONN | Errno::STALE));
+                if all.any(|(place, root)| place.ways(mounts).iter().any(|way| bypasses(way, root)))
+                    && !is_dead()
+                {
+                    let (point, process) = (overlay.point.clone(), process.clone());
+                    found.push(KernelWriter::Overlay { point, process });
+                }
+            }
+        }
+        found
+    }
+
+    fn loop_devices(&mut self, places: &ReplicatedDirectories) -> Vec<KernelWriter> {
+        let earlier = std::mem::take(&mut self.loops);
         for entry in fs::read_dir("/sys/block").into_iter().flatten().flatten() {
             let read = |name| fs::read(entry.path().join(name));
             let Ok(file) = read("loop/backing_file") else { continue };
@@ -73,9 +145,9 @@ impl LoopDevices {
             let key = (device, [file, read("diskseq").unwrap_or_default()].concat());
             // If the check fails, the next scan repeats it.
             let verdict = earlier.get(&key).copied().or_else(|| is_replicated(&key.0, places));
-            self.known.extend(verdict.map(|verdict| (key, verdict)));
+            self.loops.extend(verdict.map(|verdict| (key, verdict)));
         }
-        let writers = self.known.iter().filter(|(_, is_replicated)| **is_replicated);
+        let writers = self.loops.iter().filter(|(_, is_replicated)| **is_replicated);
         writers.map(|((device, _), _)| KernelWriter::Loop(device.clone())).collect()
     }
 }
@@ -99,33 +171,22 @@ fn is_replicated(device: &Path, places: &ReplicatedDirectories) -> Option<bool> 
     Some(false)
 }
 
-/// Returns the overlays whose upper layer lies in a backing directory.
-pub(super) fn overlays(
-    namespaces: &[MountNamespace],
-    places: &ReplicatedDirectories,
-    located: &[FileSystemPlace],
-) -> Vec<KernelWriter> {
-    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-    for MountNamespace { mounts, .. } in namespaces {
-        for (position, overlay) in mounts.iter().enumerate() {
-            // Only the first namespace counts, because a cloned namespace reorders the mounts.
-            let upper = overlay.upper_layer.as_ref().filter(|_| overlay.is_writable_inside);
-            let Some(upper) = upper.filter(|_| seen.insert(&overlay.device)) else { continue };
-            // The table lists mounts in the order of their creation. So the overlay is replicated
-            // if Havre's mount precedes it.
-            let bypasses = |(place, root): (&FileSystemPlace, u8)| {
-                let mut ways = place.ways(mounts).into_iter();
-                ways.any(|way| {
-                    let inside = way.inside(upper).filter(|_| !way.read_only);
-                    let at = inside.map(|path| Location::new(root, path.as_os_str().as_bytes()));
-                    at.is_some_and(|at| !places.excludes(&at))
-                        && mounts[..position].iter().all(|mount| !mount.hides(&way))
-                })
-            };
-            if located.iter().zip(0..=u8::MAX).any(bypasses) {
-                found.push(KernelWriter::Overlay(overlay.point.clone()));
+/// Searches the replicated directories for the upper layer of the overlay at `top`. The layer's
+/// path ends like `upper`, and the overlay shows the layer's birth time.
+fn find_layer(upper: &Path, top: &Path, places: &ReplicatedDirectories) -> Option<Location> {
+    let born = |path: &Path| fs::metadata(path).and_then(|it| it.created().or(it.modified())).ok();
+    let wanted = born(top)?;
+    places.roots().zip(0..=u8::MAX).find_map(|(root, number)| {
+        let (root, mut due) = (magic_path(descriptor(root).as_fd(), b""), vec![PathBuf::new()]);
+        while let Some(path) = due.pop() {
+            let has_name = upper.file_name().is_none_or(|name| path.ends_with(name));
+            if has_name && born(&root.join(&path)) == Some(wanted) {
+                return Some(Location::new(number, path.as_os_str().as_bytes()));
             }
+            let entries = fs::read_dir(root.join(&path)).into_iter().flatten().flatten();
+            let directories = entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir()));
+            due.extend(directories.map(|entry| path.join(entry.file_name())));
         }
-    }
-    found
+        None
+    })
 }

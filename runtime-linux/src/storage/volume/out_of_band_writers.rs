@@ -4,7 +4,7 @@
 //! 1. Cover every additional path to the directory, which means mounting over the path
 //!    ([`elsewhere`]).
 //! 2. Find the processes that already had something open in the backing directory ([`users`],
-//!    [`detached`]), and likewise the loop devices and overlays ([`kernel_writers`]).
+//!    [`detached`]), and likewise the loop devices and overlays ([`KernelWriter`]).
 //! 3. Watch the changes that any other process makes ([`watch`]). Also poll the timestamps of the
 //!    files of step 2. If the file system cannot be watched, everything
 //!    counts as changed for as long as another process has a way to write.
@@ -38,11 +38,11 @@ use havre_core::{
 };
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
-use self::observing::OutsideLinks;
+use self::{anchor::DirectoryAnchor, observing::OutsideLinks};
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    kernel_writers::{self, KernelWriter, LoopDevices},
+    kernel_writers::{KernelWriter, KernelWriterSearch},
     offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
@@ -77,6 +77,12 @@ pub(super) enum ForeignWriterReport {
         /// A message that names the writer and the remedy.
         reason: String,
     },
+    /// The path of the replicated directory with this index no longer leads to Havre's mount.
+    Displaced {
+        number: usize,
+        /// Where the mount is now, if it has moved.
+        stray_mount: Option<PathBuf>,
+    },
     /// The current out-of-band writers. Replaces the previous `Present` report.
     Present {
         /// A message that names the writers and the remedy, or `None` if there are no writers.
@@ -103,6 +109,8 @@ pub(super) struct ForeignWriters {
     busy: bool,
     /// The deadline for the first report.
     first_until: Option<Instant>,
+    /// Havre's mounts that are no longer at their configured paths.
+    stray_mounts: Vec<PathBuf>,
 }
 
 impl ForeignWriters {
@@ -141,7 +149,8 @@ impl ForeignWriters {
                     failures.send(ForeignWriterReport::Present { text: Some(text), busy: true });
             }
         }
-        Self { reports, halt, busy, first_until: Some(Instant::now() + FIRST_MAX) }
+        let first_until = Some(Instant::now() + FIRST_MAX);
+        Self { reports, halt, busy, first_until, stray_mounts: Vec::new() }
     }
 
     /// Returns `true` if the copies must not be compared now. Also returns `true` while the data
@@ -154,13 +163,22 @@ impl ForeignWriters {
         let report = self.reports.try_recv().ok()?;
         self.busy = !matches!(report, ForeignWriterReport::Present { busy: false, .. });
         self.first_until = None;
+        if let ForeignWriterReport::Displaced { stray_mount, .. } = &report {
+            self.stray_mounts.extend(stray_mount.clone());
+        }
         Some(report)
     }
 
     /// Stops detection, and marks the last reported writes as dirty. No more paths are covered
-    /// after this call, and the thread soon closes all its descriptors.
+    /// after this call, and the thread soon closes all its descriptors. Also removes the mounts
+    /// that have moved, because the caller looks for its mounts only at the configured paths.
     pub(super) fn end(self, table: &mut DirtySet) {
         self.halt.halt();
+        for mount in &self.stray_mounts {
+            if let Err(error) = elsewhere::unmount(mount) {
+                tracing::warn!(place = %mount.display(), %error, "cannot unmount this path");
+            }
+        }
         let end = Instant::now() + END_MAX;
         while let Ok(report) =
             self.reports.recv_timeout(end.saturating_duration_since(Instant::now()))
@@ -208,7 +226,7 @@ struct ForeignWriterSearch {
     /// is not covered, because a cover would prevent its owner from unmounting it. The flag
     /// stays until a scan finds no user, because a process can use a lazily unmounted mount.
     is_exposed: bool,
-    loop_devices: LoopDevices,
+    kernel_search: KernelWriterSearch,
     kernel_writers: Vec<KernelWriter>,
     links: OutsideLinks,
     stamps: BTreeMap<FileAt, Stamp>,
@@ -266,7 +284,7 @@ impl ForeignWriterSearch {
             known_paths: Vec::new(),
             open_elsewhere: Vec::new(),
             is_exposed: false,
-            loop_devices: LoopDevices::default(),
+            kernel_search: KernelWriterSearch::default(),
             kernel_writers: Vec::new(),
             names: None,
             links: OutsideLinks::default(),
@@ -283,6 +301,9 @@ impl ForeignWriterSearch {
 
     fn run(mut self) {
         let list = std::fs::File::open("/proc/self/mountinfo").ok();
+        let anchor =
+            |(number, path): (usize, &PathBuf)| DirectoryAnchor::new(number, path, self.serves);
+        let mut anchors: Vec<_> = self.directories.iter().enumerate().filter_map(anchor).collect();
         let explain = |error: &_| tracing::info!(%error, "cannot watch for out-of-band writes");
         self.names = NameWatch::new(&self.places).inspect_err(explain).ok();
         let open = self.cover().unwrap_or_else(|error| {
@@ -306,6 +327,10 @@ impl ForeignWriterSearch {
         // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
+            for lost in anchors.extract_if(.., |anchor| anchor.is_lost()) {
+                let (number, stray_mount) = (lost.number, lost.stray_mount());
+                self.send_report(ForeignWriterReport::Displaced { number, stray_mount });
+            }
             let now = before_now();
             if mounts_changed && self.has_new_path() && !self.is_exposed {
                 self.is_exposed = true;
@@ -350,9 +375,7 @@ impl ForeignWriterSearch {
     }
 
     fn scan_kernel(&mut self, namespaces: &[MountNamespace]) {
-        self.kernel_writers = self.loop_devices.scan(&self.places);
-        let overlays = kernel_writers::overlays(namespaces, &self.places, &self.located);
-        self.kernel_writers.extend(overlays);
+        self.kernel_writers = self.kernel_search.scan(namespaces, &self.places, &self.located);
     }
 
     fn has_foreign_writers(&self) -> bool {
@@ -552,6 +575,7 @@ fn name(process: &Path) -> String {
     if name.is_empty() { "a process".to_owned() } else { name.trim_end().to_owned() }
 }
 
+mod anchor;
 mod observing;
 mod other_modules;
 mod wording;

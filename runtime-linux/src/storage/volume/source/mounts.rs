@@ -41,17 +41,27 @@ impl SourceDataPath {
 
     /// Reports a failure, because another process has unmounted or aborted a mount.
     pub(super) fn mount_ended(&mut self, index: usize) {
+        if self.is_unmounted(index) {
+            return self.directory_lost(index);
+        }
         self.gone.push(index);
         let place = self.directories[index].display();
-        let error = if self.is_unmounted(index) {
-            duty::record_unmount(&self.settings, &self.directories[index], &mut self.files.dirty);
-            format!(
-                "{place} was unmounted while it was replicated: do not change its mount while the \
-                 module runs"
-            )
-        } else {
-            format!("the mount over {place} was aborted by another process")
-        };
+        let error = format!("the mount over {place} was aborted by another process");
+        self.state.reports.events.push(VolumeEvent::Failed { error });
+    }
+
+    /// Reports a failure, because writes to the directory's path no longer pass through the mount.
+    pub(super) fn directory_lost(&mut self, index: usize) {
+        if self.gone.contains(&index) {
+            return;
+        }
+        self.gone.push(index);
+        duty::record_unmount(&self.settings, &self.directories[index], &mut self.files.dirty);
+        let error = format!(
+            "{} was unmounted, moved or hidden by another mount while it was replicated: do not \
+             change the directory's path or mount while the module runs",
+            self.directories[index].display()
+        );
         self.state.reports.events.push(VolumeEvent::Failed { error });
     }
 }

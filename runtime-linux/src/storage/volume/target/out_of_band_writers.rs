@@ -1,7 +1,7 @@
 //! Handles out-of-band writers on a target: processes that write to a backing directory despite the
 //! read-only mount over it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use havre_core::replication::target::{TargetInput, TargetState};
 use havre_replication::driver::TargetDriver as _;
@@ -27,13 +27,18 @@ impl TargetDataPath {
         // A read of the mount table may skip a line during an unmount, so check twice.
         let is_bare = |dir: &&PathBuf| readonly::lacks_cover(dir) && readonly::lacks_cover(dir);
         let mut directories = self.settings.rfs.directories.iter().map(|config| &config.dir);
-        let Some(bare) = directories.find(is_bare) else { return };
+        if let Some(bare) = directories.find(is_bare).cloned() {
+            self.directory_lost(&bare);
+        }
+    }
+
+    fn directory_lost(&mut self, directory: &Path) {
         let error = format!(
-            "{} was unmounted or made writable while it was replicated: do not change its mount \
-             while the module runs",
-            bare.display()
+            "{} was unmounted, moved, hidden by another mount or made writable while it was \
+             replicated: do not change the directory's path or mount while the module runs",
+            directory.display()
         );
-        duty::record_unmount(&self.settings, bare, &mut self.files.dirty);
+        duty::record_unmount(&self.settings, directory, &mut self.files.dirty);
         self.input(TargetInput::Spoiled { error });
     }
 
@@ -53,6 +58,10 @@ impl TargetDataPath {
                         );
                     }
                     self.input(TargetInput::Spoiled { error: reason });
+                }
+                ForeignWriterReport::Displaced { number, .. } => {
+                    let directory = self.settings.rfs.directories[number].dir.clone();
+                    self.directory_lost(&directory);
                 }
                 ForeignWriterReport::Present { text, busy } => {
                     self.state.reports.events.extend(out_of_band_writers::event(text, busy))

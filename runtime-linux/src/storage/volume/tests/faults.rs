@@ -313,7 +313,7 @@ fn a_lazy_unmount_with_open_files_is_detected() {
         VolumeEvent::Failed { error } => Some(error.clone()),
         _ => None,
     });
-    assert!(error.contains("was unmounted while it was replicated"), "{error}");
+    assert!(error.contains("was unmounted"), "{error}");
     drop(file);
 }
 

@@ -579,6 +579,7 @@ fn a_loop_device_or_an_overlay_ends_the_sync_only_if_it_bypasses_the_mount() {
     let uses = [
         ("device=$(losetup --find --show image)", "losetup --detach $device", "the loop device"),
         (overlay, "umount $view", "the overlay at"),
+        (&overlay.replace("$PWD/", ""), "umount $view", "the overlay at"),
     ];
     for (attach, detach, reason) in uses {
         let (mut pair, view) = (detecting_pair(), tempdir().expect("tempdir"));
@@ -594,5 +595,31 @@ fn a_loop_device_or_an_overlay_ends_the_sync_only_if_it_bypasses_the_mount() {
         pair.follow();
         pair.in_sync();
         shell.keep(detach);
+    }
+}
+
+#[test]
+fn a_node_gives_up_its_role_if_the_path_of_its_directory_leads_elsewhere() {
+    need::root();
+    let changes = [
+        ("mv p old && mkdir -p p/data", "true"),
+        ("mount -t tmpfs t p && mkdir p/data", "umount p && umount -l p/data"),
+    ];
+    for ((change, undo), is_source) in changes.iter().flat_map(|it| [(it, true), (it, false)]) {
+        let (mut pair, top) = (detecting_pair(), tempdir().expect("tempdir"));
+        let node = if is_source { &mut pair.source } else { &mut pair.target };
+        node.dir = top.path().join("p/data");
+        node.settings.rfs.directories[0].dir = node.dir.clone();
+        fs::create_dir_all(&node.dir).expect("mkdir");
+        begin(&mut pair);
+        let mut shell = Shell::start("sh", &[]);
+        shell.keep(&format!("(cd {} && {change})", top.path().display()));
+        let node = if is_source { &mut pair.source } else { &mut pair.target };
+        node.wait(|event| {
+            matches!(event, VolumeEvent::Failed { error } if error.contains("moved")).then_some(())
+        });
+        drop(pair);
+        shell.run(&format!("cd {} && {undo}", top.path().display()));
+        assert_eq!(crate::fuse::mounts_below(top.path()).expect("a table"), [""; 0], "{change}");
     }
 }

@@ -97,7 +97,7 @@ fn an_external_unmount_is_reported_once_and_the_mount_is_no_longer_polled() {
     let [VolumeEvent::Failed { error }] = &source.state.reports.events[..] else {
         panic!("{:?}", source.state.reports.events)
     };
-    assert!(error.contains("was unmounted while it was replicated"), "{error}");
+    assert!(error.contains("was unmounted"), "{error}");
     assert_eq!(source.descriptors().len(), polled - 1, "it would always be ready");
     let table = source.end(&node.settings);
     assert!(table.is_everything(), "writes to the backing directory are unknown");

@@ -1,0 +1,58 @@
+//! Checks that the configured path of a replicated directory still leads to Havre's mount.
+//!
+//! The path can be redirected without an unmount: a parent can be renamed, a symbolic link can be
+//! changed, or another file system can be mounted over the path. The application would then write
+//! to a directory that is not replicated.
+
+use std::path::{Path, PathBuf};
+
+use rustix::{
+    fs::{AtFlags, CWD, Statx, StatxFlags},
+    io::Errno,
+};
+
+use crate::storage::volume::ways::{mounts, resolved};
+
+/// Where the path of a replicated directory led when the data path started.
+#[derive(Debug)]
+pub(super) struct DirectoryAnchor {
+    /// The index of the replicated directory.
+    pub(super) number: usize,
+    path: PathBuf,
+    found: Statx,
+    /// The inode number of a FUSE mount's root changes when the root is first read.
+    compares_inode: bool,
+}
+
+impl DirectoryAnchor {
+    /// `serves` is `true` if the directory has a FUSE mount over it.
+    pub(super) fn new(number: usize, path: &Path, serves: bool) -> Option<Self> {
+        let found = status(path).ok()?;
+        Some(Self { number, path: path.to_owned(), found, compares_inode: !serves })
+    }
+
+    /// Returns whether the path leads elsewhere or nowhere. A clone of Havre's mount, as a
+    /// recursive bind mount creates it, counts as the same place.
+    pub(super) fn is_lost(&self) -> bool {
+        let place = |it: &Statx| {
+            (it.stx_dev_major, it.stx_dev_minor, self.compares_inode.then_some(it.stx_ino))
+        };
+        match status(&self.path) {
+            Ok(now) => place(&now) != place(&self.found),
+            Err(error) => matches!(error, Errno::NOENT | Errno::NOTDIR | Errno::LOOP),
+        }
+    }
+
+    /// Returns the place of Havre's mount, if that is no longer the configured path.
+    pub(super) fn stray_mount(&self) -> Option<PathBuf> {
+        let table = mounts(Path::new("/proc/self")).ok()?;
+        let ours = table.into_iter().find(|mount| mount.id == self.found.stx_mnt_id)?;
+        let is_visible = status(&ours.point).is_ok_and(|top| top.stx_mnt_id == ours.id);
+        (is_visible && ours.point != resolved(&self.path)).then_some(ours.point)
+    }
+}
+
+/// Uses cached attributes, so that no request is sent to Havre's own mount.
+fn status(path: &Path) -> Result<Statx, Errno> {
+    rustix::fs::statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO | StatxFlags::MNT_ID)
+}
