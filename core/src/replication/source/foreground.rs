@@ -66,11 +66,30 @@ impl ReplicationSource {
         let commutes = |ticket: &RequestTicket| {
             self.tickets[ticket.0 as usize].is_some_and(|open| open.change.commutes)
         };
+        change.commutes && self.has_room_to_overtake(change.bytes) && self.held.iter().all(commutes)
+    }
+
+    fn has_room_to_overtake(&self, bytes: u32) -> bool {
         matches!(self.mode, SourceState::InSync)
-            && change.commutes
-            && change.bytes <= OVERTAKING_BYTES_MAX - self.overtaking_bytes
-            && self.window.has_room(change.bytes)
-            && self.held.iter().all(commutes)
+            && bytes <= OVERTAKING_BYTES_MAX - self.overtaking_bytes
+            && self.window.has_room(bytes)
+    }
+
+    /// Admits the small changes that could not overtake when they arrived, the smallest first.
+    /// Otherwise a commit that met a full window would wait for every large write before it.
+    fn admit_overtakers(&mut self, now: Instant, out: &mut Out<SourceAction>) {
+        loop {
+            let changes = self.held.iter().filter_map(|ticket| self.tickets[ticket.0 as usize]);
+            let free = changes.map(|open| open.change).take_while(|change| change.commutes);
+            let smallest = free.map(|change| change.bytes).zip(0..).min();
+            let Some((bytes, place @ 1..)) = smallest else { return };
+            if !self.has_room_to_overtake(bytes) {
+                return;
+            }
+            let ticket = self.held.remove(place).expect("the place was just found");
+            self.overtaking_bytes += bytes;
+            self.admit(now, ticket, out);
+        }
     }
 
     fn is_sound(&self) -> bool {
@@ -373,7 +392,9 @@ impl ReplicationSource {
 
     /// Admits held changes in order, until one of them must keep waiting.
     pub(super) fn pump(&mut self, now: Instant, out: &mut Out<SourceAction>) {
-        while let Some(ticket) = self.held.front().copied() {
+        loop {
+            self.admit_overtakers(now, out);
+            let Some(ticket) = self.held.front().copied() else { break };
             let bytes = self.slot(ticket).change.bytes;
             if self.must_hold(now, bytes) {
                 break;

@@ -669,6 +669,25 @@ fn small_writes_overtake_held_large_writes_up_to_a_limit_but_never_a_rename() {
 }
 
 #[test]
+fn a_small_write_that_met_a_full_window_overtakes_as_soon_as_there_is_room() {
+    let mut bench = Bench::in_sync(BarrierAcknowledgement::Received, WriteMode::Back);
+    for (ticket, bytes) in (0..).zip([8 << 20, 8 << 20, 8 << 20, 4 << 10]) {
+        let (kind, dirty_regions) =
+            (SourceRequestKind::Change, DirtyRegionSet::one(DirtyRegionId(1)));
+        let change = SourceRequest { kind, bytes, dirty_regions, commutes: true };
+        let actions = bench.input(SourceInput::Submit { ticket: RequestTicket(ticket), change });
+        assert_eq!(actions.is_empty(), ticket > 0, "only the first write fits into the window");
+    }
+    let shipped = bench.applied(RequestTicket(0), ApplyOutcome::Changed);
+    let seq = shipped.iter().find_map(|action| match action {
+        SourceAction::Ship { seq, .. } => Some(seq.0),
+        _ => None,
+    });
+    let actions = bench.ack(seq.expect("the write is shipped"), 0);
+    assert!(actions.contains(&SourceAction::Apply { ticket: RequestTicket(3) }), "{actions:?}");
+}
+
+#[test]
 fn the_last_pass_holds_a_change_for_at_most_200_ms_or_warns() {
     let mut bench = Bench::standalone(BarrierAcknowledgement::Received, WriteMode::Back);
     bench.command(SourceCommand::Admit { full: false });
