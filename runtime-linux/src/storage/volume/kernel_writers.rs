@@ -1,4 +1,5 @@
-//! Finds loop devices and overlays that write to a backing directory.
+//! Finds loop devices and overlays that write to a backing directory, and mounts that divert writes
+//! from a replicated directory.
 //!
 //! No process holds the files that these write to, and fanotify misses some of their writes. The
 //! secondary is therefore out of sync for as long as one of them exists. A loop device or overlay
@@ -21,8 +22,9 @@ use rustix::io::Errno;
 
 use super::{
     fs::{descriptor, magic_path},
-    ways::{AccessPath, FileSystemPlace, MountNamespace, resolved},
+    ways::{AccessPath, FileSystemPlace, MountEntry, MountNamespace, resolved},
 };
+use crate::fuse;
 
 /// Source: Linux, include/uapi/linux/loop.h. The ioctl fills a `struct loop_info64` of 232 bytes,
 /// which begins with the device and inode numbers of the backing file.
@@ -31,6 +33,8 @@ const LOOP_INFO_WORDS: usize = 29;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KernelWriter {
+    /// The mount point of another file system inside a replicated directory.
+    Nested(PathBuf),
     /// The path of a loop device.
     Loop(PathBuf),
     /// The mount point of an overlay, and the `/proc` directory of a process that sees it.
@@ -41,6 +45,12 @@ pub(super) enum KernelWriter {
 impl fmt::Display for KernelWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Nested(point) => write!(
+                f,
+                "another file system is mounted at {}, so writes there are bypassing replication: \
+                 unmount it, and mount it outside the replicated directory",
+                point.display()
+            ),
             Self::Loop(device) => write!(
                 f,
                 "the loop device {} writes to a replicated file, bypassing replication: unmount \
@@ -150,6 +160,34 @@ impl KernelWriterSearch {
         let writers = self.loops.iter().filter(|(_, is_replicated)| **is_replicated);
         writers.map(|((device, _), _)| KernelWriter::Loop(device.clone())).collect()
     }
+}
+
+/// Returns the mounts inside the primary's `directories` whose files are not replicated.
+pub(super) fn nested_mounts(
+    mounts: &[MountEntry],
+    directories: &[PathBuf],
+    places: &ReplicatedDirectories,
+) -> Vec<KernelWriter> {
+    let directories: Vec<PathBuf> = directories.iter().map(|path| resolved(path)).collect();
+    let inside = |path: &Path| {
+        directories.iter().zip(0..=u8::MAX).find_map(|(directory, root)| {
+            let below = path.strip_prefix(directory).ok()?.as_os_str();
+            (!below.is_empty()).then(|| Location::new(root, below.as_bytes()))
+        })
+    };
+    let is_replicated = |path: &Path| inside(path).is_some_and(|at| !places.excludes(&at));
+    let diverts = |mount: &&MountEntry| {
+        let image =
+            || fs::read_to_string(format!("/sys/dev/block/{}/loop/backing_file", mount.device));
+        // Container engines mount overlays, namespaces and shared memory below their storage.
+        let holds_no_files = matches!(&*mount.kind, "overlay" | "fuse.fuse-overlayfs" | "nsfs")
+            || mount.kind == "tmpfs" && mount.point.ends_with("shm");
+        is_replicated(&mount.point)
+            && !(mount.read_only || holds_no_files || fuse::is_replicated(&mount.kind))
+            && mounts.iter().any(|it| it.id == mount.parent && fuse::is_replicated(&it.kind))
+            && !image().is_ok_and(|image| is_replicated(Path::new(image.trim_end())))
+    };
+    mounts.iter().filter(diverts).map(|mount| KernelWriter::Nested(mount.point.clone())).collect()
 }
 
 /// Returns whether the backing file of a loop device lies in a backing directory.

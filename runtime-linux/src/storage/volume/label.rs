@@ -164,8 +164,8 @@ impl CopyLabels {
         };
         DirectoryFinding::Foreign(format!(
             "{place} {what}: it will be resynchronised once the other node is primary (if both \
-             nodes wait, run `havre prim -m NAME` on the other node). Run `havre prim --force -m \
-             AM` here only if no other copy is left or this node has the correct data. If you \
+             nodes wait, run `havre prim -m NAME` on the other node). Run `havre prim --force \
+             -m NAME` here only if no other copy is left or this node has the correct data. If you \
              moved the data here yourself, delete {} instead",
             self.path.display()
         ))

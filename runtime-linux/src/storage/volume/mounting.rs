@@ -12,7 +12,7 @@ use std::{
 
 use rustix::io::Errno;
 
-use super::{elsewhere, settings::VolumeSettings};
+use super::{elsewhere, readonly, settings::VolumeSettings};
 use crate::{
     fuse::{self, DescriptorKeeper as _, FuseSession, MountOptions, MountedFileSystem},
     storage::{
@@ -188,7 +188,9 @@ pub(super) fn obstacle(settings: &VolumeSettings, directory: &Path) -> Option<St
              that daemon, or give each daemon a separate directory"
         ));
     }
-    beneath.iter().any(|mounted| fuse::is_replicated(&mounted.kind)).then(|| {
+    let hides_source = beneath.iter().any(|mounted| fuse::is_replicated(&mounted.kind));
+    let hides_target = !fuse::is_replicated(&top.kind) && readonly::is_cover_hidden(directory);
+    (hides_source || hides_target).then(|| {
         format!(
             "{} ({}) was mounted over {place} while the directory was replicated: remove that \
              mount with `umount {place}`",

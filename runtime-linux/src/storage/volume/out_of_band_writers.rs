@@ -42,7 +42,7 @@ use self::{anchor::DirectoryAnchor, observing::OutsideLinks};
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    kernel_writers::{KernelWriter, KernelWriterSearch},
+    kernel_writers::{KernelWriter, KernelWriterSearch, nested_mounts},
     offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
@@ -376,6 +376,9 @@ impl ForeignWriterSearch {
 
     fn scan_kernel(&mut self, namespaces: &[MountNamespace]) {
         self.kernel_writers = self.kernel_search.scan(namespaces, &self.places, &self.located);
+        if let Some(own) = namespaces.first() {
+            self.kernel_writers.extend(nested_mounts(&own.mounts, &self.directories, &self.places));
+        }
     }
 
     fn has_foreign_writers(&self) -> bool {

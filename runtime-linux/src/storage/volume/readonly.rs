@@ -75,6 +75,17 @@ pub(super) fn lacks_cover(directory: &Path) -> bool {
         .is_ok_and(|table| !table.iter().any(|mount| mount.point == at && is_cover(mount, &table)))
 }
 
+/// Returns whether the top mount at `directory` is another file system that lies over a cover.
+pub(super) fn is_cover_hidden(directory: &Path) -> bool {
+    let (at, table) = (resolved(directory), mounts(Path::new("/proc/self")).unwrap_or_default());
+    let mut here = table.iter().rev().filter(|mount| mount.point == at);
+    here.next().is_some_and(|top| {
+        here.any(|mount| {
+            mount.id == top.parent && mount.device != top.device && is_cover(mount, &table)
+        })
+    })
+}
+
 fn is_cover(mount: &MountEntry, table: &[MountEntry]) -> bool {
     let shown = |by: &MountEntry| FileSystemPlace::under(by, &mount.point);
     let beneath = table.iter().find(|other| other.id == mount.parent);

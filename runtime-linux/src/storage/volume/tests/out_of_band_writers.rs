@@ -623,3 +623,33 @@ fn a_node_gives_up_its_role_if_the_path_of_its_directory_leads_elsewhere() {
         assert_eq!(crate::fuse::mounts_below(top.path()).expect("a table"), [""; 0], "{change}");
     }
 }
+
+#[test]
+fn a_file_system_that_is_mounted_inside_the_primarys_directory_ends_the_sync() {
+    need::root();
+    let mut pair = detecting_pair();
+    begin(&mut pair);
+    let (mut shell, inside) = (Shell::start("sh", &[]), pair.source.path("inside"));
+    shell.keep(&format!("mkdir {0} && mount -t tmpfs t {0}", inside.display()));
+    let reason = pair.source.wait_lost();
+    crate::fuse::unmount(&inside).expect("unmount");
+    assert!(reason.contains(&format!("is mounted at {}", inside.display())), "{reason}");
+    pair.standalone();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+}
+
+#[test]
+fn a_secondary_does_not_adopt_a_file_system_that_was_mounted_over_its_directory() {
+    need::root();
+    let mut pair = detecting_pair();
+    begin(&mut pair);
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("mount -t tmpfs t {}", pair.target.dir.display()));
+    pair.source.wait_lost();
+    let settings = &pair.target.settings;
+    let checked = crate::storage::volume::usable::check(settings, &settings.rfs.directories[0]);
+    crate::fuse::unmount(&pair.target.dir).expect("unmount");
+    assert!(checked.is_err_and(|error| error.to_string().contains("was mounted over")));
+}
