@@ -33,8 +33,8 @@ const LOOP_INFO_WORDS: usize = 29;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KernelWriter {
-    /// The mount point of another file system inside a replicated directory.
-    Nested(PathBuf),
+    /// A mount inside a replicated directory, and the `/proc` directory of a process that sees it.
+    Nested { point: PathBuf, process: PathBuf },
     /// The path of a loop device.
     Loop(PathBuf),
     /// The mount point of an overlay, and the `/proc` directory of a process that sees it.
@@ -45,11 +45,11 @@ pub(super) enum KernelWriter {
 impl fmt::Display for KernelWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Nested(point) => write!(
+            Self::Nested { point, process } => write!(
                 f,
-                "another file system is mounted at {}, so writes there are bypassing replication: \
-                 unmount it, and mount it outside the replicated directory",
-                point.display()
+                "storage that is not replicated is mounted at {}, so writes there are bypassing \
+                 replication: unmount it, and mount it outside the replicated directory",
+                describe(point, process)
             ),
             Self::Loop(device) => write!(
                 f,
@@ -57,17 +57,20 @@ impl fmt::Display for KernelWriter {
                  and detach it, and attach it in start_prim instead",
                 device.display()
             ),
-            Self::Overlay { point, process } => {
-                write!(f, "the overlay at {}", point.display())?;
-                if let Some(pid) = process.file_name().filter(|pid| *pid != "self") {
-                    write!(f, " in the mount namespace of pid {}", pid.display())?;
-                }
-                f.write_str(
-                    " writes to a replicated directory, bypassing replication: unmount it, and \
-                     mount it in start_prim instead",
-                )
-            }
+            Self::Overlay { point, process } => write!(
+                f,
+                "the overlay at {} writes to a replicated directory, bypassing replication: \
+                 unmount it, and mount it in start_prim instead",
+                describe(point, process)
+            ),
         }
+    }
+}
+
+fn describe(point: &Path, process: &Path) -> String {
+    match process.file_name().filter(|pid| *pid != "self") {
+        Some(pid) => format!("{} in the mount namespace of pid {}", point.display(), pid.display()),
+        None => point.display().to_string(),
     }
 }
 
@@ -164,7 +167,7 @@ impl KernelWriterSearch {
 
 /// Returns the mounts inside the primary's `directories` whose files are not replicated.
 pub(super) fn nested_mounts(
-    mounts: &[MountEntry],
+    MountNamespace { mounts, process, .. }: &MountNamespace,
     directories: &[PathBuf],
     places: &ReplicatedDirectories,
 ) -> Vec<KernelWriter> {
@@ -176,18 +179,35 @@ pub(super) fn nested_mounts(
         })
     };
     let is_replicated = |path: &Path| inside(path).is_some_and(|at| !places.excludes(&at));
-    let diverts = |mount: &&MountEntry| {
-        let image =
-            || fs::read_to_string(format!("/sys/dev/block/{}/loop/backing_file", mount.device));
-        // Container engines mount overlays, namespaces and shared memory below their storage.
-        let holds_no_files = matches!(&*mount.kind, "overlay" | "fuse.fuse-overlayfs" | "nsfs")
-            || mount.kind == "tmpfs" && mount.point.ends_with("shm");
-        is_replicated(&mount.point)
-            && !(mount.read_only || holds_no_files || fuse::is_replicated(&mount.kind))
-            && mounts.iter().any(|it| it.id == mount.parent && fuse::is_replicated(&it.kind))
-            && !image().is_ok_and(|image| is_replicated(Path::new(image.trim_end())))
+    // Returns whether the files of a mount are stored in a replicated place, or need no copy.
+    let is_safe = |mount: &MountEntry| match &*mount.kind {
+        _ if mount.read_only => true,
+        kind if fuse::is_replicated(kind) => mounts.iter().any(|top| {
+            let shown = mount.root.strip_prefix(&top.root).map(|below| top.point.join(below));
+            top.device == mount.device
+                && directories.contains(&top.point)
+                && shown.is_ok_and(|shown| shown == top.point || is_replicated(&shown))
+        }),
+        // Container engines mount the next three kinds below their storage.
+        "overlay" => mount
+            .upper_layer
+            .as_ref()
+            .is_none_or(|it| it.is_relative() || is_replicated(&resolved(it))),
+        "tmpfs" => mount.point.ends_with("userdata/shm") || mount.point.ends_with("mounts/shm"),
+        "fuse.fuse-overlayfs" | "nsfs" => true,
+        _ => fs::read_to_string(format!("/sys/dev/block/{}/loop/backing_file", mount.device))
+            .is_ok_and(|image| is_replicated(Path::new(image.trim_end()))),
     };
-    mounts.iter().filter(diverts).map(|mount| KernelWriter::Nested(mount.point.clone())).collect()
+    let diverts = |mount: &&MountEntry| {
+        is_replicated(&mount.point)
+            && mounts.iter().any(|it| it.id == mount.parent && fuse::is_replicated(&it.kind))
+            && !is_safe(mount)
+    };
+    let nested = |mount: &MountEntry| KernelWriter::Nested {
+        point: mount.point.clone(),
+        process: process.clone(),
+    };
+    mounts.iter().filter(diverts).map(nested).collect()
 }
 
 /// Returns whether the backing file of a loop device lies in a backing directory.

@@ -23,7 +23,7 @@ use std::{
     os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         mpsc::{Receiver, Sender, channel},
     },
     time::{Duration, Instant},
@@ -78,11 +78,7 @@ pub(super) enum ForeignWriterReport {
         reason: String,
     },
     /// The path of the replicated directory with this index no longer leads to Havre's mount.
-    Displaced {
-        number: usize,
-        /// Where the mount is now, if it has moved.
-        stray_mount: Option<PathBuf>,
-    },
+    Displaced { number: usize },
     /// The current out-of-band writers. Replaces the previous `Present` report.
     Present {
         /// A message that names the writers and the remedy, or `None` if there are no writers.
@@ -109,8 +105,7 @@ pub(super) struct ForeignWriters {
     busy: bool,
     /// The deadline for the first report.
     first_until: Option<Instant>,
-    /// Havre's mounts that are no longer at their configured paths.
-    stray_mounts: Vec<PathBuf>,
+    anchors: SharedAnchors,
 }
 
 impl ForeignWriters {
@@ -127,7 +122,8 @@ impl ForeignWriters {
         let directories = directories.collect();
         let failures = sender.clone();
         let mut search = ForeignWriterSearch::new(serves, directories, places, waker, sender);
-        let halt = Arc::clone(&search.halt);
+        let (halt, anchors) = (Arc::clone(&search.halt), SharedAnchors::default());
+        let shared = Arc::clone(&anchors);
         let mut busy = false;
         if let Some(descriptor_store) = settings.descriptor_store.clone() {
             busy = true;
@@ -139,7 +135,7 @@ impl ForeignWriters {
                 search.own = OwnProcesses::with_descriptor_store(
                     descriptor_store.and_then(|descriptor_store| descriptor_store.pid()),
                 );
-                search.run();
+                search.run(&shared);
             }) {
                 let text = format!(
                     "cannot start the thread that detects out-of-band writers ({error}): raise the \
@@ -150,7 +146,7 @@ impl ForeignWriters {
             }
         }
         let first_until = Some(Instant::now() + FIRST_MAX);
-        Self { reports, halt, busy, first_until, stray_mounts: Vec::new() }
+        Self { reports, halt, busy, first_until, anchors }
     }
 
     /// Returns `true` if the copies must not be compared now. Also returns `true` while the data
@@ -163,9 +159,6 @@ impl ForeignWriters {
         let report = self.reports.try_recv().ok()?;
         self.busy = !matches!(report, ForeignWriterReport::Present { busy: false, .. });
         self.first_until = None;
-        if let ForeignWriterReport::Displaced { stray_mount, .. } = &report {
-            self.stray_mounts.extend(stray_mount.clone());
-        }
         Some(report)
     }
 
@@ -174,8 +167,8 @@ impl ForeignWriters {
     /// that have moved, because the caller looks for its mounts only at the configured paths.
     pub(super) fn end(self, table: &mut DirtySet) {
         self.halt.halt();
-        for mount in &self.stray_mounts {
-            if let Err(error) = elsewhere::unmount(mount) {
+        for mount in self.anchors.get().into_iter().flatten().filter_map(|it| it.stray_mount()) {
+            if let Err(error) = elsewhere::unmount(&mount) {
                 tracing::warn!(place = %mount.display(), %error, "cannot unmount this path");
             }
         }
@@ -201,6 +194,9 @@ impl Drop for ForeignWriters {
         self.halt.halt();
     }
 }
+
+/// The detection thread fills these in, because resolving a path may block.
+type SharedAnchors = Arc<OnceLock<Vec<DirectoryAnchor>>>;
 
 /// A file, given by the index of its replicated directory and its path within that directory.
 type FileAt = (usize, PathBuf);
@@ -299,11 +295,12 @@ impl ForeignWriterSearch {
         }
     }
 
-    fn run(mut self) {
+    fn run(mut self, anchors: &SharedAnchors) {
         let list = std::fs::File::open("/proc/self/mountinfo").ok();
         let anchor =
             |(number, path): (usize, &PathBuf)| DirectoryAnchor::new(number, path, self.serves);
-        let mut anchors: Vec<_> = self.directories.iter().enumerate().filter_map(anchor).collect();
+        let all = || self.directories.iter().enumerate().filter_map(anchor).collect();
+        let mut anchors: Vec<&DirectoryAnchor> = anchors.get_or_init(all).iter().collect();
         let explain = |error: &_| tracing::info!(%error, "cannot watch for out-of-band writes");
         self.names = NameWatch::new(&self.places).inspect_err(explain).ok();
         let open = self.cover().unwrap_or_else(|error| {
@@ -328,8 +325,7 @@ impl ForeignWriterSearch {
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
             for lost in anchors.extract_if(.., |anchor| anchor.is_lost()) {
-                let (number, stray_mount) = (lost.number, lost.stray_mount());
-                self.send_report(ForeignWriterReport::Displaced { number, stray_mount });
+                self.send_report(ForeignWriterReport::Displaced { number: lost.number });
             }
             let now = before_now();
             if mounts_changed && self.has_new_path() && !self.is_exposed {
@@ -376,9 +372,8 @@ impl ForeignWriterSearch {
 
     fn scan_kernel(&mut self, namespaces: &[MountNamespace]) {
         self.kernel_writers = self.kernel_search.scan(namespaces, &self.places, &self.located);
-        if let Some(own) = namespaces.first() {
-            self.kernel_writers.extend(nested_mounts(&own.mounts, &self.directories, &self.places));
-        }
+        let nested = namespaces.iter().map(|it| nested_mounts(it, &self.directories, &self.places));
+        self.kernel_writers.extend(nested.flatten());
     }
 
     fn has_foreign_writers(&self) -> bool {

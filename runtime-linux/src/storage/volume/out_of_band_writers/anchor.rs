@@ -11,7 +11,10 @@ use rustix::{
     io::Errno,
 };
 
-use crate::storage::volume::ways::{mounts, resolved};
+use crate::{
+    fuse::resolved,
+    storage::volume::ways::{MountEntry, mounts},
+};
 
 /// Where the path of a replicated directory led when the data path started.
 #[derive(Debug)]
@@ -20,6 +23,7 @@ pub(super) struct DirectoryAnchor {
     pub(super) number: usize,
     path: PathBuf,
     found: Statx,
+    mount: Option<MountEntry>,
     /// The inode number of a FUSE mount's root changes when the root is first read.
     compares_inode: bool,
 }
@@ -28,7 +32,8 @@ impl DirectoryAnchor {
     /// `serves` is `true` if the directory has a FUSE mount over it.
     pub(super) fn new(number: usize, path: &Path, serves: bool) -> Option<Self> {
         let found = status(path).ok()?;
-        Some(Self { number, path: path.to_owned(), found, compares_inode: !serves })
+        let mount = mount_with_id(found.stx_mnt_id);
+        Some(Self { number, path: path.to_owned(), found, mount, compares_inode: !serves })
     }
 
     /// Returns whether the path leads elsewhere or nowhere. A clone of Havre's mount, as a
@@ -45,11 +50,17 @@ impl DirectoryAnchor {
 
     /// Returns the place of Havre's mount, if that is no longer the configured path.
     pub(super) fn stray_mount(&self) -> Option<PathBuf> {
-        let table = mounts(Path::new("/proc/self")).ok()?;
-        let ours = table.into_iter().find(|mount| mount.id == self.found.stx_mnt_id)?;
-        let is_visible = status(&ours.point).is_ok_and(|top| top.stx_mnt_id == ours.id);
-        (is_visible && ours.point != resolved(&self.path)).then_some(ours.point)
+        let (before, now) = (self.mount.as_ref()?, mount_with_id(self.found.stx_mnt_id)?);
+        // The kernel reuses the ID of a removed mount, so the other properties must match too.
+        let (point, root) = (now.point.clone(), now.root.clone());
+        let is_same = MountEntry { point, root, ..before.clone() } == now;
+        let is_visible = || status(&now.point).is_ok_and(|top| top.stx_mnt_id == now.id);
+        (is_same && now.point != resolved(&self.path) && is_visible()).then_some(now.point)
     }
+}
+
+fn mount_with_id(id: u64) -> Option<MountEntry> {
+    mounts(Path::new("/proc/self")).ok()?.into_iter().find(|mount| mount.id == id)
 }
 
 /// Uses cached attributes, so that no request is sent to Havre's own mount.

@@ -59,7 +59,7 @@ impl TargetDataPath {
                     }
                     self.input(TargetInput::Spoiled { error: reason });
                 }
-                ForeignWriterReport::Displaced { number, .. } => {
+                ForeignWriterReport::Displaced { number } => {
                     let directory = self.settings.rfs.directories[number].dir.clone();
                     self.directory_lost(&directory);
                 }

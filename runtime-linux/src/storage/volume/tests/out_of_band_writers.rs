@@ -625,19 +625,27 @@ fn a_node_gives_up_its_role_if_the_path_of_its_directory_leads_elsewhere() {
 }
 
 #[test]
-fn a_file_system_that_is_mounted_inside_the_primarys_directory_ends_the_sync() {
+fn only_a_mount_of_unreplicated_storage_inside_the_primarys_directory_ends_the_sync() {
     need::root();
-    let mut pair = detecting_pair();
+    let (mut pair, outside) = (detecting_pair(), tempdir().expect("tempdir"));
     begin(&mut pair);
-    let (mut shell, inside) = (Shell::start("sh", &[]), pair.source.path("inside"));
-    shell.keep(&format!("mkdir {0} && mount -t tmpfs t {0}", inside.display()));
-    let reason = pair.source.wait_lost();
-    crate::fuse::unmount(&inside).expect("unmount");
-    assert!(reason.contains(&format!("is mounted at {}", inside.display())), "{reason}");
-    pair.standalone();
-    pair.admit(false);
-    pair.follow();
-    pair.in_sync();
+    let (mut shell, dir) = (Shell::apart(), pair.source.dir.display().to_string());
+    let overlay =
+        |at: &str| format!("mount -t overlay o -o lowerdir={at}/l,upperdir={at}/u,workdir={at}/w");
+    let outside = outside.path().display().to_string();
+    shell.keep(&format!("cd {outside} && mkdir l u w && cd {dir} && mkdir l u w a b c x.tmp"));
+    shell.keep(&format!("mount --bind l a && {} b", overlay(&dir)));
+    for mount in ["mount -t tmpfs t", "mount --bind x.tmp", &overlay(&outside)] {
+        shell.keep(&format!("{mount} c"));
+        let reason = pair.source.wait_lost();
+        assert!(reason.contains(&format!("is mounted at {dir}/c in the mount")), "{reason}");
+        shell.keep("umount c");
+        pair.standalone();
+        pair.admit(false);
+        pair.follow();
+        pair.in_sync();
+    }
+    shell.keep("umount a b && cd /");
 }
 
 #[test]
