@@ -4,7 +4,10 @@
 
 use std::{
     fs,
-    os::unix::fs::{FileExt as _, PermissionsExt as _},
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{FileExt as _, PermissionsExt as _},
+    },
     path::Path,
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -13,6 +16,7 @@ use std::{
 
 use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{demo, machines::pair::LaboratoryPair};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 use crate::{
     console_support::{Browser, add_account, comes_true, url},
@@ -34,6 +38,27 @@ fn pair_with_files(directory: &Path) -> LaboratoryPair {
     fs::write(at("db"), vec![7; 20 << 20]).expect("the file can be written");
     fs::hard_link(at("many/1"), at("link")).expect("the file can be written");
     pair
+}
+
+/// Hides later changes of node2's files from its daemon, so that they resemble the damage of a
+/// disk. This removes the marks of the daemon's fanotify groups, until its next resync.
+fn hide_changes(pair: &LaboratoryPair) {
+    let pid = pair.cluster.daemon_pid(1).expect("it runs");
+    let process = Pid::from_raw(pid.cast_signed()).expect("not zero");
+    let process = pidfd_open(process, PidfdFlags::empty()).expect("it runs");
+    for entry in fs::read_dir(format!("/proc/{pid}/fd")).expect("it runs").flatten() {
+        if fs::read_link(entry.path()).is_ok_and(|it| it.ends_with("anon_inode:[fanotify]"))
+            && let Ok(number) = entry.file_name().to_string_lossy().parse()
+            && let Ok(group) = pidfd_getfd(&process, number, PidfdGetfdFlags::empty())
+        {
+            for kind in [libc::FAN_MARK_FILESYSTEM, libc::FAN_MARK_INODE] {
+                let (group, flags) = (group.as_raw_fd(), libc::FAN_MARK_FLUSH | kind);
+                // SAFETY: a flush takes no path, so the call reads no memory.
+                let result = unsafe { libc::fanotify_mark(group, flags, 0, 0, std::ptr::null()) };
+                assert_eq!(result, 0);
+            }
+        }
+    }
 }
 
 fn corrupt_byte(file: &Path, offset: u64) {
@@ -62,6 +87,7 @@ fn every_kind_of_difference_is_named_changes_the_verdict_and_is_repaired() {
     let mut pair = pair_with_files(directory.path());
     pair.start_all().expect("both serve");
     assert!(pair.cluster.havre(1, &["rfsverify"]).expect("equal").contains("are equal"));
+    hide_changes(&pair);
     let at = |name: &str| pair.disk(1).join(name);
     corrupt_byte(&at("db"), 17 << 20);
     corrupt_byte(&at("many/599"), 0);
@@ -95,11 +121,25 @@ fn every_kind_of_difference_is_named_changes_the_verdict_and_is_repaired() {
 }
 
 #[test]
+fn a_write_by_the_host_of_a_container_needs_no_verification() {
+    need::root();
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut pair = pair_with_files(directory.path());
+    pair.start_all().expect("both serve");
+    corrupt_byte(&pair.disk(1).join("db"), 5);
+    assert!(comes_true(|| is_intact(&pair.disk(1).join("db"))));
+    pair.wait_until_whole(LIMIT).expect("both serve");
+    corrupt_byte(&pair.disk(0).join("db"), 5);
+    assert!(comes_true(|| !is_intact(&pair.disk(1).join("db"))));
+}
+
+#[test]
 fn a_resync_from_the_damaged_copy_keeps_the_good_version() {
     need::root();
     let directory = tempfile::tempdir().expect("a directory");
     let mut pair = pair_with_files(directory.path());
     pair.start_all().expect("both serve");
+    hide_changes(&pair);
     corrupt_byte(&pair.disk(1).join("db"), 17 << 20);
     pair.cluster.havre(0, &["verify"]).expect_err("they differ");
     pair.command(0, ModuleCommand::Swap).expect("a switchover");
@@ -128,6 +168,7 @@ fn a_repair_quarantines_the_files_beyond_the_limit_of_a_run_too() {
     (600..1_200)
         .for_each(|n| fs::write(many(0, &pair, n), "good").expect("the file can be written"));
     pair.start_all().expect("both serve");
+    hide_changes(&pair);
     (2..1_200).for_each(|n| corrupt_byte(&many(1, &pair, n), 0));
     let output = pair.cluster.havre(0, &["verify"]).expect_err("they differ").to_string();
     assert!(output.contains("differ in 1000 place(s), and the comparison stopped at that limit"));
@@ -175,6 +216,7 @@ fn the_console_verifies_lists_the_difference_and_repairs_it() {
     let mut pair = pair_with_files(directory.path());
     let browser = Browser::start(&mut pair.cluster);
     pair.start_all().expect("both serve");
+    hide_changes(&pair);
     corrupt_byte(&pair.disk(1).join("db"), 5);
     let password = add_account(&pair.cluster, "carl", "control");
     let page = browser.window(&url(&pair.cluster, 1, "/modules/demo"));

@@ -9,6 +9,7 @@
 
 mod detached;
 mod elsewhere;
+mod entries;
 mod error;
 pub mod fs;
 mod handles;

@@ -25,13 +25,22 @@ pub(super) struct KernelHandle(Vec<u8>);
 
 impl KernelHandle {
     pub(super) fn of(file: &OwnedFd) -> io::Result<Self> {
+        Self::with_flags(file, libc::AT_EMPTY_PATH)
+    }
+
+    /// Returns the handle by which fanotify names a file. It cannot always be opened, but since
+    /// Linux 6.7 it exists on every file system.
+    pub(super) fn in_events(file: &OwnedFd) -> io::Result<Self> {
+        Self::with_flags(file, libc::AT_EMPTY_PATH | libc::AT_HANDLE_FID)
+    }
+
+    fn with_flags(file: &OwnedFd, flags: libc::c_int) -> io::Result<Self> {
         let mut bytes = libc::MAX_HANDLE_SZ.to_ne_bytes().to_vec();
         bytes.resize(HEADER_BYTES + libc::MAX_HANDLE_SZ as usize, 0);
         let (file, buffer, mut mount) = (file.as_raw_fd(), bytes.as_mut_ptr().cast(), 0);
         // SAFETY: the buffer is as long as its header says, and the path is NUL-terminated.
-        let result = unsafe {
-            libc::name_to_handle_at(file, c"".as_ptr(), buffer, &raw mut mount, libc::AT_EMPTY_PATH)
-        };
+        let result =
+            unsafe { libc::name_to_handle_at(file, c"".as_ptr(), buffer, &raw mut mount, flags) };
         if result != 0 {
             return Err(io::Error::last_os_error());
         }

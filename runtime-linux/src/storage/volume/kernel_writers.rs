@@ -21,6 +21,7 @@ use havre_replication::files::{directories::ReplicatedDirectories, links::walk};
 use rustix::io::Errno;
 
 use super::{
+    entries,
     fs::{descriptor, magic_path},
     ways::{AccessPath, FileSystemPlace, MountEntry, MountNamespace, resolved},
 };
@@ -235,16 +236,11 @@ fn find_layer(upper: &Path, top: &Path, places: &ReplicatedDirectories) -> Optio
     let born = |path: &Path| fs::metadata(path).and_then(|it| it.created().or(it.modified())).ok();
     let wanted = born(top)?;
     places.roots().zip(0..=u8::MAX).find_map(|(root, number)| {
-        let (root, mut due) = (magic_path(descriptor(root).as_fd(), b""), vec![PathBuf::new()]);
-        while let Some(path) = due.pop() {
-            let has_name = upper.file_name().is_none_or(|name| path.ends_with(name));
-            if has_name && born(&root.join(&path)) == Some(wanted) {
-                return Some(Location::new(number, path.as_os_str().as_bytes()));
-            }
-            let entries = fs::read_dir(root.join(&path)).into_iter().flatten().flatten();
-            let directories = entries.filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir()));
-            due.extend(directories.map(|entry| path.join(entry.file_name())));
-        }
-        None
+        let is_layer = |path: &PathBuf| {
+            upper.file_name().is_none_or(|name| path.ends_with(name))
+                && born(&magic_path(descriptor(root).as_fd(), b"").join(path)) == Some(wanted)
+        };
+        let layer = entries::directories(descriptor(root), Path::new("")).find(is_layer)?;
+        Some(Location::new(number, layer.as_os_str().as_bytes()))
     })
 }

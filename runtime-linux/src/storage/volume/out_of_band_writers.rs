@@ -38,16 +38,15 @@ use havre_core::{
 };
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
-use self::{anchor::DirectoryAnchor, observing::OutsideLinks};
+use self::{anchor::DirectoryAnchor, kernel_scan::KernelScan, observing::OutsideLinks};
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    kernel_writers::{KernelWriter, KernelWriterSearch, nested_mounts},
     offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
-    watch::{NameWatch, Vigilance},
-    ways::{self, AccessPath, FileSystemPlace, MountNamespace},
+    watch::{DirectoryWatch, NameWatch, Vigilance},
+    ways::{self, AccessPath, FileSystemPlace},
 };
 use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreClient};
 
@@ -222,8 +221,7 @@ struct ForeignWriterSearch {
     /// is not covered, because a cover would prevent its owner from unmounting it. The flag
     /// stays until a scan finds no user, because a process can use a lazily unmounted mount.
     is_exposed: bool,
-    kernel_search: KernelWriterSearch,
-    kernel_writers: Vec<KernelWriter>,
+    kernel: KernelScan,
     links: OutsideLinks,
     stamps: BTreeMap<FileAt, Stamp>,
     /// Set after an out-of-band write. The copies are not compared until the writes have stopped.
@@ -239,9 +237,10 @@ struct ForeignWriterSearch {
     /// The fields above are dropped first, so a disconnected channel shows that the thread has
     /// closed the directories.
     sender: Sender<ForeignWriterReport>,
-    /// `None` if the file system cannot be watched. This field is dropped last, because the kernel
-    /// takes several milliseconds to end a watch.
+    /// `None` if the file system cannot be watched as a whole. The watches are dropped last,
+    /// because the kernel takes several milliseconds to end one.
     names: Option<NameWatch>,
+    directory_watch: Option<DirectoryWatch>,
 }
 
 /// Files that were written, and the processes that wrote them.
@@ -280,9 +279,9 @@ impl ForeignWriterSearch {
             known_paths: Vec::new(),
             open_elsewhere: Vec::new(),
             is_exposed: false,
-            kernel_search: KernelWriterSearch::default(),
-            kernel_writers: Vec::new(),
+            kernel: KernelScan::default(),
             names: None,
+            directory_watch: None,
             links: OutsideLinks::default(),
             stamps: BTreeMap::new(),
             busy: None,
@@ -301,8 +300,7 @@ impl ForeignWriterSearch {
             |(number, path): (usize, &PathBuf)| DirectoryAnchor::new(number, path, self.serves);
         let all = || self.directories.iter().enumerate().filter_map(anchor).collect();
         let mut anchors: Vec<&DirectoryAnchor> = anchors.get_or_init(all).iter().collect();
-        let explain = |error: &_| tracing::info!(%error, "cannot watch for out-of-band writes");
-        self.names = NameWatch::new(&self.places).inspect_err(explain).ok();
+        self.begin_watch();
         let open = self.cover().unwrap_or_else(|error| {
             tracing::warn!(
                 %error,
@@ -316,7 +314,8 @@ impl ForeignWriterSearch {
             self.wait_for_link_walk();
         }
         self.scan_processes();
-        self.scan_kernel(&ways::namespaces());
+        self.begin_kernel_scan(ways::namespaces());
+        self.kernel.wait(kernel_scan::DURATION_MAX);
         if self.has_foreign_writers() || open > 0 {
             self.report_unwatched_changes();
         }
@@ -337,6 +336,7 @@ impl ForeignWriterSearch {
             }
             self.unwatched_since = now;
             self.renew_link_watch();
+            self.kernel.wait(Duration::ZERO);
             if Instant::now() >= scan_at {
                 self.scan_periodically();
                 scan_at = Instant::now() + SCAN_PERIOD;
@@ -351,10 +351,13 @@ impl ForeignWriterSearch {
     }
 
     fn scan_periodically(&mut self) {
-        self.names = self.names.take().or_else(|| NameWatch::new(&self.places).ok());
+        if self.names.is_none() && self.directory_watch.is_none() {
+            self.names = NameWatch::new(&self.places).ok();
+        }
         let namespaces = ways::namespaces();
-        self.scan_kernel(&namespaces);
         self.open_elsewhere = elsewhere::uncovered(&namespaces, &self.located);
+        self.begin_kernel_scan(namespaces);
+        self.kernel.wait(PERIOD / 4);
         self.is_exposed |= !self.open_elsewhere.is_empty();
         // Watches do not report memory mappings, so the processes must be scanned too.
         if self.has_other_ways() || self.links.watch.is_some() {
@@ -368,12 +371,6 @@ impl ForeignWriterSearch {
                 || !self.open_elsewhere.is_empty()
                 || !self.open_paths().is_empty();
         }
-    }
-
-    fn scan_kernel(&mut self, namespaces: &[MountNamespace]) {
-        self.kernel_writers = self.kernel_search.scan(namespaces, &self.places, &self.located);
-        let nested = namespaces.iter().map(|it| nested_mounts(it, &self.directories, &self.places));
-        self.kernel_writers.extend(nested.flatten());
     }
 
     fn has_foreign_writers(&self) -> bool {
@@ -516,7 +513,7 @@ impl ForeignWriterSearch {
     fn present(&mut self) {
         let busy = self.busy.as_ref().filter(|_| self.is_busy()).map(|busy| busy.reason.clone());
         let (there, is_busy) = (self.has_foreign_writers(), busy.is_some());
-        let text = busy.or_else(|| there.then(|| self.in_use()));
+        let text = busy.or_else(|| there.then(|| self.in_use())).or_else(|| self.limitation());
         let report = ForeignWriterReport::Present { text, busy: is_busy };
         if self.last_present.as_ref() != Some(&report) {
             self.last_present = Some(report.clone());
@@ -574,6 +571,7 @@ fn name(process: &Path) -> String {
 }
 
 mod anchor;
+mod kernel_scan;
 mod observing;
 mod other_modules;
 mod wording;

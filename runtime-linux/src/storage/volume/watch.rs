@@ -4,6 +4,7 @@
 //! The kernel does not report writes through a shared mapping.
 
 use std::{
+    ffi::OsStr,
     io,
     os::{
         fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd},
@@ -21,11 +22,14 @@ use super::{
     ways::{mount_of, mounts},
 };
 
+mod directories;
 mod links;
 mod names;
+mod outside;
 
+pub(super) use directories::DirectoryWatch;
 pub(super) use links::{LinkWatch, LinkWatchError};
-pub(super) use names::{NameWatch, Vigilance};
+pub(super) use names::{NameWatch, Vigilance, WatchedChange};
 
 /// The size of the buffer for one read of events.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -101,6 +105,16 @@ impl FanotifyGroup {
         self.file_systems.get(usize::from(root)) == Some(&file_system)
     }
 
+    /// Returns a descriptor of each replicated directory on `file_system`.
+    fn roots_on<'a>(
+        &self,
+        places: &'a ReplicatedDirectories,
+        file_system: FileSystemId,
+    ) -> impl Iterator<Item = &'a OwnedFd> {
+        let roots = places.roots().zip(&self.file_systems);
+        roots.filter(move |(_, own)| **own == file_system).map(|(root, _)| &**descriptor(root))
+    }
+
     fn mark(&self, flags: libc::c_uint, events: u64, on: &OwnedFd) -> io::Result<()> {
         let path = magic_path(on.as_fd(), b"");
         let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
@@ -163,6 +177,13 @@ struct EventRecord<'a> {
     handle: KernelHandle,
     /// The bytes after the handle. In the record of a directory, they begin with the entry's name.
     rest: &'a [u8],
+}
+
+impl EventRecord<'_> {
+    /// Returns the entry's name in the record of a directory. The directory itself is named `.`.
+    fn name(&self) -> &OsStr {
+        OsStr::from_bytes(self.rest.split(|byte| *byte == 0).next().unwrap_or(self.rest))
+    }
 }
 
 /// Finds the event's information record of type `kind`.

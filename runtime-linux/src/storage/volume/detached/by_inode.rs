@@ -2,21 +2,14 @@
 //! has no file handles. This search compares inode numbers, so it must walk the directories.
 
 use std::{
-    fs,
-    os::{
-        fd::{AsFd as _, OwnedFd},
-        unix::fs::DirEntryExt as _,
-    },
-    path::{Path, PathBuf},
+    os::{fd::OwnedFd, unix::fs::DirEntryExt as _},
+    path::Path,
 };
 
 use havre_replication::files::directories::ReplicatedDirectories;
 use rustix::fs::{AtFlags, Mode, OFlags, StatVfsMountFlags, StatxFlags};
 
-use crate::storage::volume::{
-    fs::{descriptor, magic_path},
-    ways::FileSystemPlace,
-};
+use crate::storage::volume::{entries, fs::descriptor, ways::FileSystemPlace};
 
 /// Follows a `/proc` link, and returns the indices of the replicated directories that can be
 /// written to from there.
@@ -40,7 +33,7 @@ pub(super) fn reached_from(
         device(root) == device(&top)
             && (inode == wanted
                 || ends.any(|end| identify(&top, end) == Some((mount, wanted)))
-                || contains(magic_path(root.as_fd(), b""), inode))
+                || entries::below(root, Path::new("")).any(|(_, entry)| entry.ino() == inode))
     };
     let all = places.roots().map(descriptor).zip(located).enumerate();
     all.filter(|(_, (root, place))| reaches(root, place)).map(|(number, _)| number).collect()
@@ -65,18 +58,4 @@ fn top_of_mount(mut at: OwnedFd) -> OwnedFd {
         at = next;
     }
     at
-}
-
-/// Returns whether an entry below `top` has this inode number.
-fn contains(top: PathBuf, inode: u64) -> bool {
-    let mut due = vec![top];
-    while let Some(directory) = due.pop() {
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-            if entry.ino() == inode {
-                return true;
-            }
-            due.extend(entry.file_type().is_ok_and(|kind| kind.is_dir()).then(|| entry.path()));
-        }
-    }
-    false
 }

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::storage::volume::{
     fs::descriptor,
-    watch::{LinkWatch, LinkWatchError, NameWatch, Vigilance},
+    watch::{DirectoryWatch, LinkWatch, LinkWatchError, NameWatch, Vigilance, WatchedChange},
 };
 
 /// After a walk, the next walk waits this many times as long as that walk took. Any hard link on
@@ -56,9 +56,12 @@ impl ForeignWriterSearch {
         let (places, own, halt) = (self.places.clone(), self.own.clone(), Arc::clone(&self.halt));
         let (found, result) = channel();
         (self.links.walk, self.links.is_outdated) = (Some((result, Instant::now())), false);
-        let failed = found.clone();
+        let suspects = self.names.as_mut().map(|it| std::mem::take(&mut it.suspects));
+        let (suspects, failed) = (suspects.unwrap_or_default(), found.clone());
         // A send fails only if the detection thread has exited.
-        let walk = move || drop(found.send(LinkWatch::begin(&places, own, || !halt.is_halted())));
+        let walk = move || {
+            drop(found.send(LinkWatch::begin(&places, own, &suspects, || !halt.is_halted())));
+        };
         if let Err(error) = std::thread::Builder::new().name("havre-links".into()).spawn(walk) {
             drop(failed.send(Err(error.into())));
         }
@@ -122,21 +125,44 @@ impl ForeignWriterSearch {
         self.links.is_outdated |= self.links.shared.is_some();
     }
 
+    /// Watches the file systems as a whole. If that fails, watches each directory.
+    pub(super) fn begin_watch(&mut self) {
+        let explain = |error: &_| tracing::info!(%error, "cannot watch the whole file system");
+        self.names = NameWatch::new(&self.places).inspect_err(explain).ok();
+        self.directory_watch = None;
+        if self.names.is_none() {
+            let explain = |error: &_| tracing::info!(%error, "cannot watch the directories");
+            let watch = DirectoryWatch::new(&self.places, &|| !self.halt.is_halted());
+            self.directory_watch = watch.inspect_err(explain).ok();
+        }
+    }
+
+    fn watched_changes(&mut self, vigilance: Vigilance) -> io::Result<Vec<WatchedChange>> {
+        let is_own = |pid| self.own.writes_as(pid);
+        match (&mut self.names, &mut self.directory_watch) {
+            (Some(watch), _) => {
+                let changes = watch.take(&self.places, vigilance, is_own);
+                self.links.is_outdated |= std::mem::take(&mut watch.has_seen_link);
+                changes
+            }
+            (None, Some(watch)) => watch.take(&self.places, is_own),
+            (None, None) => Ok(Vec::new()),
+        }
+    }
+
     /// Returns what other processes have changed since the last call.
     pub(super) fn written(&mut self) -> ObservedWrites {
         let (mut writes, vigilance) = (ObservedWrites::default(), self.vigilance());
-        let named = self.names.iter_mut().try_for_each(|watch| -> io::Result<()> {
-            for change in watch.take(&self.places, vigilance, |pid| self.own.writes_as(pid))? {
-                let (number, path) = &change.place;
-                if !self.places.excludes(&location(*number, path)) {
-                    writes.trees.extend(change.is_new_directory.then(|| change.place.clone()));
-                    writes.files.insert(change.place);
-                    writes.by.insert(change.pid);
-                }
+        let mut named = self.watched_changes(vigilance);
+        for change in named.iter_mut().flat_map(std::mem::take) {
+            let (number, path) = &change.place;
+            if !self.places.excludes(&location(*number, path)) {
+                writes.trees.extend(change.is_new_directory.then(|| change.place.clone()));
+                writes.files.insert(change.place);
+                writes.by.insert(change.pid);
+                writes.is_by_link |= change.is_by_link;
             }
-            self.links.is_outdated |= std::mem::take(&mut watch.has_seen_link);
-            Ok(())
-        });
+        }
         // A write by an unknown process proves that a way into the directory exists.
         self.is_exposed |= vigilance == Vigilance::Routine && !writes.files.is_empty();
         // A process that cannot be watched may create or remove links at any time.
@@ -150,7 +176,7 @@ impl ForeignWriterSearch {
             Ok(())
         });
         if named.is_err() {
-            self.names = NameWatch::new(&self.places).ok();
+            self.begin_watch();
         }
         self.links.is_outdated |= linked.is_err();
         // Anything may have changed if events were lost, or if another module caches a shared file.
@@ -165,7 +191,7 @@ impl ForeignWriterSearch {
     pub(super) fn is_blind(&self) -> bool {
         let is_open = || self.is_exposed && !self.open_paths().is_empty();
         let has_way = || self.has_foreign_writers() || !self.open_elsewhere.is_empty() || is_open();
-        !self.kernel_writers.is_empty()
+        !self.kernel.writers.is_empty()
             || self.links.failure.is_some()
             || self.names.is_none() && has_way()
     }

@@ -46,7 +46,7 @@ impl ForeignWriterSearch {
 
     /// Explains why the copies count as different although no write was observed.
     pub(super) fn unwatchable(&self) -> String {
-        if let Some(writer) = self.kernel_writers.first() {
+        if let Some(writer) = self.kernel.writers.first() {
             return writer.to_string();
         }
         let link = match &self.links.failure {
@@ -73,6 +73,21 @@ impl ForeignWriterSearch {
             "this file system does not report which processes write to it; {}",
             listed(remedies)
         )
+    }
+
+    /// Explains which out-of-band writes can currently go undetected, if any.
+    pub(super) fn limitation(&self) -> Option<String> {
+        let text = if self.kernel.is_blocked() {
+            "Havre cannot check the mounts and loop devices that might write to the replicated \
+            directories, because a mounted file system does not respond: repair or unmount it"
+        } else if self.names.is_none() {
+            "the file system of the replicated directories does not report every write to Havre, \
+            so only `havre verify` finds some writes that bypass replication: keep the data on a \
+            file system such as ext4, XFS or Btrfs, or on a volume if Havre runs in a container"
+        } else {
+            return None;
+        };
+        Some(text.to_owned())
     }
 
     /// Describes which processes wrote to which files, and gives the remedy.
@@ -108,7 +123,7 @@ impl ForeignWriterSearch {
 
 fn named(process: &Path) -> String {
     if process.ends_with("0") {
-        return name(process);
+        return "a process outside Havre's container or PID namespace".to_owned();
     }
     format!("{} (pid {})", name(process), process.file_name().unwrap_or_default().display())
 }

@@ -3,7 +3,9 @@
 //! writers are child processes of the test, and no other process on the machine is scanned.
 
 use std::{
+    ffi::CString,
     io::{BufRead as _, BufReader, Write as _},
+    os::fd::AsRawFd as _,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
 };
@@ -660,4 +662,72 @@ fn a_secondary_does_not_adopt_a_file_system_that_was_mounted_over_its_directory(
     let checked = crate::storage::volume::usable::check(settings, &settings.rfs.directories[0]);
     crate::fuse::unmount(&pair.target.dir).expect("unmount");
     assert!(checked.is_err_and(|error| error.to_string().contains("was mounted over")));
+}
+
+#[test]
+fn a_write_through_a_temporary_hard_link_is_compared() {
+    need::root();
+    let mut pair = detecting_pair();
+    let parent = tempdir().expect("tempdir");
+    with_parent(&mut pair, parent.path());
+    begin(&mut pair);
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("cd {}", parent.path().display()));
+    let link = "unshare --mount sh -c 'umount -l data && ln data/f out'";
+    // The second write comes long after its link has gone.
+    let writes = ["echo 0 >out && rm out", "exec 5<>out && rm out && sleep 1 && echo 1 >&5"];
+    for (number, write) in writes.iter().enumerate() {
+        shell.keep(&format!("{link} && {write}"));
+        let text = format!("{number}\n");
+        while fs::read_to_string(pair.target.path("f")).expect("there") != text {
+            resync_after_loss(&mut pair);
+        }
+    }
+}
+
+#[test]
+fn a_short_lived_mount_is_detected_on_a_file_system_without_handles() {
+    need::root();
+    on_file_system(OVERLAY, |pair, shell| {
+        shell.keep("cd /");
+        begin(pair);
+        let mut bypass = |change: &str| {
+            shell.keep(&format!("unshare --mount sh -c \"umount -l $m/data; {change}\""));
+        };
+        fs::create_dir_all(pair.source.path("a/b")).expect("mkdir");
+        fs::rename(pair.source.path("a"), pair.source.path("c")).expect("rename");
+        bypass("mv $m/data/f $m/data/c/b");
+        resync_after_loss(pair);
+        bypass("echo new >$m/data/c/b/f");
+        resync_after_loss(pair);
+        assert_eq!(fs::read(pair.target.path("c/b/f")).expect("there"), b"new\n");
+    });
+}
+
+#[test]
+fn a_hung_mount_elsewhere_does_not_stop_the_detection() {
+    need::root();
+    let (mut pair, top) = (detecting_pair(), tempdir().expect("tempdir"));
+    write_synced(&pair.source.path("f"), b"old\n");
+    begin(&mut pair);
+    // The overlay's upper layer is named by a link, which then leads into a mount without a server.
+    let mut container = Shell::apart();
+    container.keep(&format!("t={}; cd $t && mkdir l u w o hung", top.path().display()));
+    container.keep("ln -s u up && mount -t overlay o -o lowerdir=l,upperdir=$t/up,workdir=w o");
+    let device = File::options().read(true).write(true).open("/dev/fuse").expect("open");
+    let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
+    let (options, hung) = (CString::new(options).expect("text"), top.path().join("hung"));
+    let flags = rustix::mount::MountFlags::empty();
+    rustix::mount::mount("hung", &hung, "fuse", flags, Some(&*options)).expect("mount");
+    let tested = catch_unwind(AssertUnwindSafe(|| {
+        container.keep("rm up && ln -s hung/u up");
+        named(&mut pair.source, "a mounted file system does not respond");
+        let dir = pair.source.dir.display();
+        container.keep(&format!("unshare --mount sh -c 'umount -l {dir} && echo new >{dir}/f'"));
+        resync_after_loss(&mut pair);
+    }));
+    drop(device);
+    crate::fuse::unmount(&hung).expect("unmount");
+    tested.unwrap_or_else(|panic| resume_unwind(panic));
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
 }

@@ -58,10 +58,11 @@ pub(in crate::storage::volume) struct LinkWatch {
 
 impl LinkWatch {
     /// Walks the directories and starts the watch. The walk stops early if `go_on` returns `false`.
-    /// Returns `None` if no file has an outside link.
+    /// Returns `None` if no file has an outside link. The `suspects` count as having one.
     pub(in crate::storage::volume) fn begin(
         places: &ReplicatedDirectories,
         own: OwnProcesses,
+        suspects: &HashSet<FileIdentity>,
         go_on: impl Fn() -> bool,
     ) -> Result<Option<Self>, LinkWatchError> {
         // Start the watch first, so that no change is missed during the walk.
@@ -81,10 +82,11 @@ impl LinkWatch {
         let root = |top: Location| Ok((places.root(top.root)?.clone(), ExcludedEntries::default()));
         let all =
             ReplicatedDirectories::new(places.tops().map(root).collect::<io::Result<Vec<_>>>()?);
-        let mut unmet = with_missing_names(&all, &mut on_entry)?;
+        let mut unmet = with_missing_names(&all, suspects, &mut on_entry)?;
         if !unmet.is_empty() {
             // A walk also misses names that the application moves meanwhile, so confirm the result.
-            let earlier = std::mem::replace(&mut unmet, with_missing_names(&all, &mut on_entry)?);
+            let again = with_missing_names(&all, suspects, &mut on_entry)?;
+            let earlier = std::mem::replace(&mut unmet, again);
             unmet.retain(|file, _| earlier.contains_key(file));
         }
         let Some(first) = unmet.values().map(|(place, _)| place).min() else { return Ok(None) };
@@ -115,10 +117,8 @@ impl LinkWatch {
             };
             let directory = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME).map(|it| it.handle);
             let is_outside = |directory: KernelHandle| {
-                let is_here = |root| group.is_on(root, file_system);
-                let mut roots = places.roots().zip(0..=u8::MAX).filter(|(_, root)| is_here(*root));
-                directory.find(places, is_here).is_none()
-                    && roots.any(|(root, _)| exists(&directory, descriptor(root)))
+                directory.find(places, |root| group.is_on(root, file_system)).is_none()
+                    && group.roots_on(places, file_system).any(|root| exists(&directory, root))
             };
             let counts = if self.own.writes_as(event.pid) {
                 // The daemon's own write counts only if it went through an outside link. That
@@ -173,15 +173,19 @@ impl LinkWatch {
     }
 }
 
-/// Returns the files that have more hard links than the walk finds names. Each file comes with one
-/// of its names and the number of missing names. Returns no files if `go_on` stops the walk.
+/// Returns the files that have more hard links than the walk finds names, and the `suspects` that
+/// it finds. Each file comes with one of its names and the number of missing names. Returns no
+/// files if `go_on` stops the walk.
 fn with_missing_names(
     places: &ReplicatedDirectories,
+    suspects: &HashSet<FileIdentity>,
     go_on: &mut impl FnMut() -> bool,
 ) -> io::Result<HashMap<FileIdentity, (Location, u32)>> {
     let mut unmet = HashMap::new();
     let mut visit = |place, status: InodeStatus| {
-        if status.is_linked() {
+        if suspects.contains(&status.identity) {
+            unmet.insert(status.identity, (place, 0));
+        } else if status.is_linked() {
             let (_, names) = unmet.entry(status.identity).or_insert((place, status.links));
             *names -= 1;
             if *names == 0 {

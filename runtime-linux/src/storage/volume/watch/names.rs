@@ -4,15 +4,15 @@
 //! The kernel reports these changes only for a whole file system, and identifies the parent
 //! directory by a file handle.
 
-use std::{collections::HashMap, ffi::OsStr, io, os::unix::ffi::OsStrExt as _, path::PathBuf};
-
-use havre_replication::files::directories::ReplicatedDirectories;
-
-use super::{EventRecord, FanotifyEvent, FanotifyGroup, parse, record};
-use crate::storage::volume::{
-    fs::{descriptor, handle},
-    handles::KernelHandle,
+use std::{
+    collections::{HashMap, HashSet},
+    io,
+    path::PathBuf,
 };
+
+use havre_replication::{files::directories::ReplicatedDirectories, fs::FileIdentity};
+
+use super::{FanotifyEvent, FanotifyGroup, outside::OutsideChanges, parse, record};
 
 /// A change that another process made in a replicated directory.
 #[derive(Debug)]
@@ -21,15 +21,27 @@ pub(in crate::storage::volume) struct WatchedChange {
     pub(in crate::storage::volume) place: (usize, PathBuf),
     /// Whether a directory was created at this path or moved here, possibly with contents.
     pub(in crate::storage::volume) is_new_directory: bool,
+    /// Whether the process used a hard link outside the replicated directories.
+    pub(in crate::storage::volume) is_by_link: bool,
+    /// The PID, or zero if the process is not visible in this PID namespace.
     pub(in crate::storage::volume) pid: u32,
+}
+
+impl WatchedChange {
+    pub(super) const fn at(place: (usize, PathBuf), pid: u32) -> Self {
+        Self { place, is_new_directory: false, is_by_link: false, pid }
+    }
+
+    pub(super) fn by_link(place: (usize, PathBuf), pid: u32) -> Self {
+        Self { is_by_link: true, ..Self::at(place, pid) }
+    }
 }
 
 /// Selects the events that count as out-of-band writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::storage::volume) enum Vigilance {
-    /// No other way into the directories is known. A process outside this PID namespace does not
-    /// count. Such a process belongs to the host that provides this machine's disk, so its writes
-    /// are disk faults, which `havre verify` finds.
+    /// No other way into the directories is known, so an event that may come from one of the
+    /// daemon's children does not count.
     Routine,
     /// Another way into the directories is known, so every event counts.
     Raised,
@@ -40,7 +52,7 @@ impl Vigilance {
         // A child of the daemon briefly holds the data path's descriptors when it starts a script,
         // so it may be the one that closes a file.
         let may_be_child = !group.ignores_own_mounts && event.mask == libc::FAN_CLOSE_WRITE;
-        self == Self::Raised || event.pid != 0 && !may_be_child
+        self == Self::Raised || !may_be_child
     }
 }
 
@@ -48,6 +60,9 @@ impl Vigilance {
 #[derive(Debug)]
 pub(in crate::storage::volume) struct NameWatch {
     group: FanotifyGroup,
+    outside: OutsideChanges,
+    /// The files that were written under an outside name, and that may be replicated files.
+    pub(in crate::storage::volume) suspects: HashSet<FileIdentity>,
     /// Set when a change may have created an outside hard link to a replicated file.
     pub(in crate::storage::volume) has_seen_link: bool,
 }
@@ -59,8 +74,10 @@ impl NameWatch {
     /// Fails if the kernel has no fanotify, or the file system does not support file handles.
     pub(in crate::storage::volume) fn new(places: &ReplicatedDirectories) -> io::Result<Self> {
         let names = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE | libc::FAN_ONDIR;
-        let group = FanotifyGroup::of_file_systems(places, libc::FAN_REPORT_DFID_NAME, names)?;
-        Ok(Self { group, has_seen_link: false })
+        let reports = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
+        let group = FanotifyGroup::of_file_systems(places, reports, names)?;
+        let (outside, suspects) = Default::default();
+        Ok(Self { group, outside, suspects, has_seen_link: false })
     }
 
     /// Returns the changes since the last call. Omits a change if `is_own` returns `true` for the
@@ -77,34 +94,29 @@ impl NameWatch {
             let counts =
                 |event: &FanotifyEvent| !is_own(event.pid) && vigilance.counts(event, group);
             let Some(event) = parse(bytes).filter(counts) else { return };
-            let Some(EventRecord { file_system, handle, rest }) =
-                record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME)
-            else {
-                return;
-            };
-            let name = OsStr::from_bytes(rest.split(|byte| *byte == 0).next().unwrap_or(rest));
+            let Some(entry) = record(bytes, libc::FAN_EVENT_INFO_TYPE_DFID_NAME) else { return };
             let is_named = event.mask & (libc::FAN_CREATE | libc::FAN_MOVED_TO) != 0;
-            let find = || handle.find(places, |root| group.is_on(root, file_system));
-            let directory = directories.entry((file_system, handle.clone())).or_insert_with(find);
-            let Some((number, directory)) = directory else {
-                self.has_seen_link |= is_named && is_linked(places, &handle, name);
+            let find = || entry.handle.find(places, |root| group.is_on(root, entry.file_system));
+            let directory = directories.entry((entry.file_system, entry.handle.clone()));
+            let Some((number, directory)) = directory.or_insert_with(find) else {
+                let file = record(bytes, libc::FAN_EVENT_INFO_TYPE_FID);
+                if event.mask & libc::FAN_ONDIR == 0 && (is_named || file.is_some()) {
+                    self.outside.note_name(&entry, is_named);
+                    file.into_iter().for_each(|file| self.outside.note_write(file, event.pid));
+                }
                 return;
             };
             self.has_seen_link |= is_named || event.mask & libc::FAN_MOVED_FROM != 0;
+            let name = entry.name();
             let path = if name == "." { directory.clone() } else { directory.join(name) };
             let is_new_directory = is_named && event.mask & libc::FAN_ONDIR != 0;
-            changes.push(WatchedChange {
-                place: (*number, path),
-                is_new_directory,
-                pid: event.pid,
-            });
+            let change = WatchedChange::at((*number, path), event.pid);
+            changes.push(WatchedChange { is_new_directory, ..change });
         })?;
+        let findings = self.outside.end_round(places, group);
+        self.has_seen_link |= findings.has_new_link || !findings.suspects.is_empty();
+        self.suspects.extend(findings.suspects);
+        changes.extend(findings.changes);
         Ok(changes)
     }
-}
-
-/// Returns whether an entry outside the replicated directories has several hard links.
-fn is_linked(places: &ReplicatedDirectories, directory: &KernelHandle, name: &OsStr) -> bool {
-    let mut opened = places.roots().filter_map(|root| directory.open(descriptor(root)).ok());
-    opened.any(|dir| handle(dir).status(name.as_bytes()).is_ok_and(|it| it.is_linked()))
 }
