@@ -5,15 +5,18 @@
 pub(crate) mod witness;
 pub(crate) mod words;
 
+use std::time::SystemTime;
+
 use havre_core::{
     status::{DrainState, FarmStatus, ModuleStatus, Phase, State},
     verdict::{DataChoice, Protection, VerdictCause},
 };
+use havre_runtime::events::time::unix_ms;
 use maud::{Markup, html};
 
 use crate::{
     cluster_status::{ClusterStatus, ModuleOverview, sentences},
-    page::parts::{Tone, fact},
+    page::parts::{Tone, fact, moment},
     words::Language,
 };
 
@@ -112,10 +115,21 @@ fn server(
                 (Some(status), _) => (facts(l, cluster_status, module, node, status)),
                 (None, Some(_)) => (fact(Tone::Off, words::only_heard(l))),
                 (None, None) if answers => {}
-                (None, None) => (fact(Tone::Off, words::power_or_network(l))),
+                (None, None) => {
+                    @if let Some(last) = last_response(cluster_status, node) {
+                        (fact(Tone::Off, html! { (words::last_response(l)) " " (moment(last)) }))
+                    }
+                    (fact(Tone::Off, words::power_or_network(l)))
+                }
             }
         }
     }
+}
+
+/// Returns when a silent node last responded, in milliseconds since 1970.
+fn last_response(cluster_status: &ClusterStatus, node: &str) -> Option<u64> {
+    let node = cluster_status.node(node).filter(|node| node.silence.is_some())?;
+    SystemTime::now().checked_sub(node.answer.as_ref()?.confirmed.elapsed()).map(unix_ms)
 }
 
 fn has_data(status: &ModuleStatus) -> bool {

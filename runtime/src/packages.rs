@@ -101,7 +101,7 @@ pub enum ModuleError {
         known: Vec<String>,
     },
     #[error(
-        "module \"{name}\" is not installed; installed: {}. Install it with \
+        "module \"{name}\" is not installed; installed: {}. A module is installed with \
          `havre module install -m {name} DIR`", list(.known)
     )]
     Unknown {

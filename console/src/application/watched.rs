@@ -23,6 +23,10 @@ fn label(l: Language, name: &ResourceName) -> Option<String> {
         "tcp" => words::port(l, id),
         "intf" => words::network_interface(l, id),
         "ip" => words::address(l, id),
+        "ping" => words::ping(l, id),
+        "service" => words::service(l, id),
+        "module" => words::module(l, id),
+        "custom" => words::custom(l, id),
         _ => name.to_string(),
     })
 }

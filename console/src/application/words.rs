@@ -147,6 +147,10 @@ crate::words::words! {
         "Network interface ({name})" "Interface réseau ({name})"
         "Netzwerkschnittstelle ({name})" "Interfaz de red ({name})";
     address(name) "IP address {name}" "Adresse IP {name}" "IP-Adresse {name}" "Dirección IP {name}";
+    ping(name) "Ping ({name})" "Ping ({name})" "Ping ({name})" "Ping ({name})";
+    service(name) "Service {name}" "Service {name}" "Dienst {name}" "Servicio {name}";
+    module(name) "Application {name}" "Application {name}" "Anwendung {name}" "Aplicación {name}";
+    custom(name) "Check {name}" "Contrôle {name}" "Prüfung {name}" "Comprobación {name}";
     witness() "Witness" "Témoin" "Witness" "Testigo";
     in_order() "OK" "OK" "OK" "OK";
     no_answer() "not responding" "injoignable" "antwortet nicht" "no responde";

@@ -40,6 +40,8 @@ crate::words::words! {
         "Split-brain : il manque les modifications de l’autre serveur"
         "Split-Brain: Die Änderungen des anderen Servers fehlen"
         "Split-brain: faltan los cambios del otro servidor";
+    last_response()
+        "Last response:" "Dernière réponse :" "Letzte Antwort:" "Última respuesta:";
     power_or_network()
         "Check power and network." "Vérifiez l’alimentation et le réseau."
         "Prüfen Sie Stromversorgung und Netzwerk." "Compruebe la alimentación y la red.";

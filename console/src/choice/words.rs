@@ -69,14 +69,14 @@ words! {
         "Die Dateien konnten nicht gezählt werden. Prüfen Sie sie direkt auf dem Server."
         "No se han podido contar los archivos. Revíselos directamente en el servidor.";
     other_replaced()
-        "This data will be copied to the other server. The current content of that server’s data \
-         folders will be replaced."
-        "Ces données seront copiées sur l’autre serveur. Le contenu actuel de ses dossiers de \
-         données sera remplacé."
-        "Diese Daten werden auf den anderen Server kopiert. Der bisherige Inhalt seiner \
-         Datenordner wird ersetzt."
-        "Estos datos se copiarán al otro servidor. Se sustituirá el contenido actual de sus \
-         carpetas de datos.";
+        "This data will be copied to the other server. Its files that differ are not deleted: they \
+         are quarantined in .havre/diverged in its data folder."
+        "Ces données seront copiées sur l’autre serveur. Ses fichiers divergents ne sont pas \
+         supprimés : ils sont mis en quarantaine dans .havre/diverged, dans son dossier de données."
+        "Diese Daten werden auf den anderen Server kopiert. Seine abweichenden Dateien werden \
+         nicht gelöscht, sondern in seinem Datenordner unter .havre/diverged in Quarantäne gestellt."
+        "Estos datos se copiarán al otro servidor. Sus archivos distintos no se eliminan: se ponen \
+         en cuarentena en .havre/diverged, dentro de su carpeta de datos.";
     other_quarantined()
         "If you are not sure, find out which server users worked on last. The other server will \
          be stopped and resynced. Its files that differ are not deleted: they are quarantined in \

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use havre_core::{
     generation::CopyState,
-    status::WaitReason,
+    status::{ModuleStatus, ReasonCode, State, WaitReason},
     verdict::{DataChoice, Protection, Verdict, VerdictAdvice, VerdictCause},
 };
 pub(crate) use havre_runtime::api::VerdictSentences;
@@ -32,6 +32,11 @@ pub(crate) fn of(
         && lacks_standby(&verdict.cause)
     {
         cause = format!("{cause} {}", words::if_it_fails(l, only));
+    }
+    if let VerdictCause::Changing { node } = &verdict.cause
+        && cluster_status.status(node, &module.name).is_some_and(is_starting)
+    {
+        cause = wait_words::starting(l, node);
     }
     // The witness was disabled on one node as a last resort. Do not advise copying that node's
     // settings to the other node, because that would disable the witness permanently.
@@ -89,6 +94,13 @@ pub(crate) fn protection(l: Language, protection: Protection) -> String {
         Protection::Unknown => words::unknown(l),
         Protection::RunsTwice => words::runs_twice(l),
     }
+}
+
+/// Returns whether a node that is changing its state is starting or restarting the application.
+fn is_starting(status: &ModuleStatus) -> bool {
+    matches!(status.state, State::Alone | State::Prim | State::Up)
+        && status.application
+        && status.reason_code() != ReasonCode::Failback
 }
 
 /// Returns why `node` is waiting, and what to do about it.

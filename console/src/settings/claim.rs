@@ -14,7 +14,6 @@ use std::{
 use axum::{
     Json,
     extract::{Path, State},
-    http::StatusCode,
     routing::post,
 };
 use futures_util::future::join_all;
@@ -172,7 +171,7 @@ impl<'a> HeldClaims<'a> {
             Ok(ClaimAnswer::HeldBy(by)) => Err(SettingsRefusal::Claimed(by)),
             // This node runs an old Havre release without claims. Such a release has no console
             // either, so no competing change can come from that node.
-            Err(ClientError::Unusable(why)) if why == StatusCode::NOT_FOUND.to_string() => Ok(None),
+            Err(ClientError::UnknownRoute) => Ok(None),
             Err(error) => {
                 let objection = NodeObjection { node: node.to_owned(), cause: error.into() };
                 Err(SettingsRefusal::Objections(vec![objection]))

@@ -58,6 +58,8 @@ pub enum ClientError {
         "unexpected reply from the havre daemon ({0}): update the daemon if its release is older"
     )]
     Unusable(String),
+    #[error("the havre daemon does not know this request: update the daemon to this release")]
+    UnknownRoute,
 }
 
 impl ClientError {
@@ -322,6 +324,9 @@ impl AdminClient {
         }
         match serde_json::from_slice::<ErrorReply>(&answer.body) {
             Ok(problem) => Err(ClientError::Refused(problem.into())),
+            Err(_) if answer.status == hyper::StatusCode::NOT_FOUND => {
+                Err(ClientError::UnknownRoute)
+            }
             Err(_) => Err(unusable(&answer.status)),
         }
     }

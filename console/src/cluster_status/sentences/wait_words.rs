@@ -3,6 +3,9 @@
 use crate::words::words;
 
 words! {
+    starting(node)
+        "The application is starting on {node}." "L’application démarre sur {node}."
+        "Die Anwendung wird auf {node} gestartet." "La aplicación se está iniciando en {node}.";
     transition(node)
         "A start, stop or role change is in progress on {node}."
         "Un démarrage, un arrêt ou un changement de rôle est en cours sur {node}."
