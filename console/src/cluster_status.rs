@@ -87,8 +87,8 @@ impl ClusterStatus {
         answers.any(|answer| answer.snapshot.is_resync_paused(&module.name))
     }
 
-    /// Returns whether all modules are in their configured state. If so, nothing is expected to
-    /// change unless an event occurs.
+    /// Returns whether no module needs any action, by Havre or by a person. If so, nothing is
+    /// expected to change unless an event occurs.
     pub(crate) fn is_calm(&self) -> bool {
         self.modules.iter().all(|module| module.verdict.responsible == Responsible::Nobody)
     }

@@ -120,12 +120,14 @@ impl fmt::Display for Phase {
     }
 }
 
-/// The reason why a module waits. The displayed text includes the remedy.
+/// The reason why a module waits. If an administrator must act, the displayed text includes the
+/// remedy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum WaitReason {
     /// The module is starting or stopping.
     Transition,
-    /// The local copy may be outdated, and the peer has not started yet (`notuptodate_server`).
+    /// The local copy may be outdated, and the peer has not started yet. SafeKit calls this
+    /// `notuptodate_server`.
     NotUpToDate,
     /// Neither node has ever held data. An administrator must run `prim` on the node with the
     /// correct data.
@@ -197,8 +199,8 @@ impl fmt::Display for WaitReason {
             Self::NoQuorum => f.write_str(
                 "no heartbeat and no witness answers: repair the network or the witness. Only if \
                  you are certain that the other node is off, run `stop` and then `prim`. With \
-                 quorum=\"lease\", first set quorum=\"none\" on this node with `havre module \
-                 config -m NAME --local`",
+                 quorum=\"lease\", first write quorum=\"none\" into userconfig.xml, and apply it \
+                 with `havre module config -m NAME --local`",
             ),
             Self::LeaseHeld(node) => write!(f, "the witness says that {node} may still be primary"),
             Self::NotInSync => f.write_str(

@@ -64,8 +64,8 @@ pub struct CheckerSettings {
 /// An action that a checker triggers directly, without a failover rule.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum DirectAction {
-    /// The action of an `<errd>` entry. The string is `restart_services`, which limits the action
-    /// to some services.
+    /// The action of an `<errd>` entry. The string is the value of the attribute
+    /// `restart_services`, which limits the action to some services.
     Act(ProcessAction, Option<String>),
     /// A `<module>` checker triggers a stopstart when the monitored module's application has
     /// restarted.
@@ -211,7 +211,7 @@ impl Checker {
     }
 
     /// Makes the next probe due immediately. If a probe is in progress, the next probe starts when
-    /// that one has finished.
+    /// that one has finished. A running checker program keeps its usual pause.
     pub fn hurry(&mut self, now: Instant) {
         if let Some(running) = self.running.as_mut() {
             running.next = running.next.min(now);

@@ -17,12 +17,13 @@
 //! Suppose that a set of nodes `L` is lost. If a bucket's list so far consists of exactly the nodes
 //! of `L`, the bucket needs a new owner. Every other bucket already has a surviving owner in its
 //! list. Each bucket that needs an owner goes to the node that is furthest below its share, and
-//! that node is appended to the bucket's list. Each position of each list is decided by only one
-//! `L`, so balancing one set of losses never unbalances another.
+//! that node is appended to the bucket's list. Each position of a list is filled once, for the set
+//! `L` of nodes before it, and is never changed for another set.
 //!
 //! # Quality of the balance
-//! In a large farm, the load cannot be balanced for *every* set of lost nodes. There are more such
-//! sets than 256 lists can satisfy. With equal powers, the shares of two nodes differ:
+//! In a large farm, the load cannot be balanced for *every* set of lost nodes. With only 256
+//! buckets, too few remain to even out every combination of lost nodes. With equal powers, the
+//! shares of two nodes differ:
 //! - by at most one bucket in farms of up to seven nodes, whichever nodes are lost;
 //! - by at most one bucket in larger farms while at most one node is lost;
 //! - by at most two buckets while two nodes are lost, and by a few more after further losses.
@@ -143,8 +144,7 @@ impl BucketPlan {
         let need = |slot: MemberSlot| {
             let count = counts[usize::from(slot.0)];
             let exact = power(slot) * BUCKETS as u64;
-            // `full` is 0 below the node's share rounded down, 2 at or above its share rounded up,
-            // and 1 in between.
+            // `full` is 0 if `count` < floor(share), 2 if `count` ≥ ceil(share), and otherwise 1.
             let full = u8::from(count >= exact / total) + u8::from(count >= exact.div_ceil(total));
             (full, 2 * count + 1, power(slot))
         };

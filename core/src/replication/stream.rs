@@ -92,8 +92,8 @@ pub struct StreamHello {
 }
 
 /// Returns the error message for two releases that have no version of the stream in common. `local`
-/// belongs to the node that shows the message, and `remote` belongs to the other node. Each is the
-/// supported version that comes closest to the other side's versions.
+/// belongs to the node that shows the message, and `remote` belongs to the other node. They are the
+/// older node's newest version and the newer node's oldest version.
 pub(super) fn mismatch(local: u16, remote: u16) -> String {
     let older = if local < remote { "this" } else { "the other" };
     format!(
@@ -175,8 +175,8 @@ pub enum ToTarget {
     /// The size of each replicated directory of the source, in the order of the configuration.
     Sizes(Vec<CopySize>),
     /// The source has marked these items as dirty, or has cleared them. The target does the same in
-    /// its own write-intent log. The source may later be restored from a snapshot, and would then
-    /// have lost these dirty regions.
+    /// its own write-intent log. The target's record is needed because a source that is restored
+    /// from a snapshot loses its own record.
     Marked { items: Vec<ItemKey>, cleared: bool },
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{site::DirectoryKind, work::BenchmarkWork};
 
-/// The result of one workload in one place.
+/// The result of one workload in one column of the table.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BenchmarkResult {
     /// Operations per second.

@@ -2,10 +2,11 @@
 //! collector, does this work.
 //!
 //! `syncfs` on the mount starts write-back, but it waits for completion only on Linux 6.16 to 6.18.
-//! Older kernels copy the pages and count the copy as written, and newer kernels skip FUSE. In
-//! contrast, `close` waits for write-back on every kernel, no matter which process wrote to the
-//! file. The collector therefore opens and closes every file that the kernel knows. It opens the
-//! files by node number. This takes microseconds for a file with no cached data.
+//! Older kernels treat a page as written once they have copied it to a temporary buffer. Newer
+//! kernels do not wait for FUSE write-back at all. In contrast, `close` waits for write-back on
+//! every kernel, no matter which process wrote to the file. The collector therefore opens and
+//! closes every file that the kernel knows. It opens the files by node number. This takes
+//! microseconds for a file with no cached data.
 //!
 //! A process that keeps writing must get an error, because its data would no longer be stored. If
 //! the kernel has no cached attributes for a file, it requests them before a write. The collector

@@ -1,9 +1,10 @@
 //! Merges the filter tables of modules into the single table of an interface. Performs no I/O.
 //!
 //! Several modules may have virtual IP addresses on one interface, so their nodes, groups and rules
-//! get a common numbering. Nodes are numbered in the order of their cluster-wide IDs. This matters
-//! for the holders, which are the nodes that may still have a packet's connection. A packet visits
-//! the holders one by one, and the numbering makes all nodes agree on the order.
+//! get a common numbering. Nodes are numbered in the order of their cluster-wide IDs. The numbers
+//! matter after a bucket has moved, because its former owners (the *holders*) may still have
+//! connections. A packet visits the holders one by one, and the numbering makes all nodes agree on
+//! the order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -8,8 +8,8 @@ use std::{
 
 use super::fs::magic_path;
 
-/// Returns every entry below `top`, with its path. Both paths are relative to `root`. A directory
-/// is returned before its entries are read. Unreadable directories are skipped.
+/// Returns every entry below `top`, with its path. `top` and the returned paths are relative to
+/// `root`. A directory is returned before its entries are read. Unreadable directories are skipped.
 pub(super) fn below(root: &OwnedFd, top: &Path) -> impl Iterator<Item = (PathBuf, DirEntry)> {
     let mut due = vec![top.to_owned()];
     let mut listed = Vec::new();

@@ -162,8 +162,8 @@ impl ForeignWriters {
     }
 
     /// Stops detection, and marks the last reported writes as dirty. No more paths are covered
-    /// after this call, and the thread soon closes all its descriptors. Also removes the mounts
-    /// that have moved, because the caller looks for its mounts only at the configured paths.
+    /// after this call, and the thread soon closes all its descriptors. Also unmounts Havre's
+    /// mounts that are no longer at their configured paths, because the caller would not find them.
     pub(super) fn end(self, table: &mut DirtySet) {
         self.halt.halt();
         for mount in self.anchors.get().into_iter().flatten().filter_map(|it| it.stray_mount()) {
@@ -219,7 +219,8 @@ struct ForeignWriterSearch {
     open_elsewhere: Vec<UncoveredPath>,
     /// Whether a mount that appeared after start-up has exposed a backing directory. Such a mount
     /// is not covered, because a cover would prevent its owner from unmounting it. The flag
-    /// stays until a scan finds no user, because a process can use a lazily unmounted mount.
+    /// outlasts the mount, because a process can keep writing after `umount -l`. It is cleared when
+    /// a scan finds no such process.
     is_exposed: bool,
     kernel: KernelScan,
     links: OutsideLinks,
@@ -228,14 +229,13 @@ struct ForeignWriterSearch {
     busy: Option<RecentWrites>,
     /// The last `Present` report that was sent.
     last_present: Option<ForeignWriterReport>,
-    /// Until this time, all paths to the directories were watched. Later changes may have been
-    /// missed.
+    /// Changes since this time may have been missed.
     unwatched_since: FileTime,
     halt: Arc<CoveringHalt>,
     waker: Arc<Waker>,
     places: ReplicatedDirectories,
-    /// The fields above are dropped first, so a disconnected channel shows that the thread has
-    /// closed the directories.
+    /// Keep this field after `places`. Fields are dropped in order, so the channel disconnects only
+    /// after the directories are closed.
     sender: Sender<ForeignWriterReport>,
     /// `None` if the file system cannot be watched as a whole. The watches are dropped last,
     /// because the kernel takes several milliseconds to end one.
@@ -364,7 +364,8 @@ impl ForeignWriterSearch {
             self.bare.retain(|bare| bare.process.exists());
             self.scan_processes();
             self.check_other_modules();
-            // Collect the writes while the flag is still set, because the flag selects them.
+            // Collect the writes before `is_exposed` is cleared, because fewer events count as
+            // writes afterwards.
             self.report_writes();
             self.is_exposed &= self.has_foreign_writers()
                 || self.is_busy()
@@ -454,8 +455,8 @@ impl ForeignWriterSearch {
         for user in &mut self.users {
             user.files.retain(|(number, path)| !self.places.excludes(&location(*number, path)));
         }
-        // A process may have written to a file before this scan found the file, or found that the
-        // process can write without an event.
+        // Treat a file as written if it is newly found open, or if its process can now write
+        // without causing an event.
         let is_known = |user: &ForeignProcess, file| {
             earlier.iter().any(|known| {
                 known.files.contains(file)
@@ -528,9 +529,9 @@ impl ForeignWriterSearch {
     }
 }
 
-/// Returns the paths that were mounted while a data path was running as source or target. These
-/// paths stay uncovered even when the data path starts its next role, because such a mount may
-/// itself have caused the restart. A cover would prevent the mount's owner from unmounting it.
+/// Returns the paths that were mounted while a data path was running as source or target. Havre
+/// does not mount over them, even after the node has changed its role. A cover would prevent the
+/// mount's owner from unmounting it.
 fn later_paths() -> MutexGuard<'static, Vec<AccessPath>> {
     static PATHS: Mutex<Vec<AccessPath>> = Mutex::new(Vec::new());
     PATHS.lock().unwrap_or_else(PoisonError::into_inner)

@@ -7,8 +7,8 @@
 //! 16  run that the notice is about (8)        24  value (8)
 //! 32  holder's address (16)                   48  duplicate's address (16)          64  MAC (32)
 //! ```
-//! A notice is authenticated (keyed BLAKE3) but not encrypted, because it contains nothing that
-//! datagram headers do not already show. A notice needs no nonce. This matters because a sender
+//! A notice is authenticated (keyed BLAKE3) but not encrypted, because it contains only addresses
+//! and what datagram headers already show. A notice needs no nonce. This matters because a sender
 //! that was restored from a snapshot could repeat a nonce. A notice names the run that it is about,
 //! so replaying it to any other run has no effect. Older releases do not know notices. They reject
 //! a notice as another program's datagram, because byte 3 is not zero.
@@ -37,14 +37,14 @@ pub(crate) enum RunNotice {
     /// The receiver's run number is too low. The receiver must switch to a number greater than
     /// `above`.
     Renumber { above: u64 },
-    /// The receiver's run has reused a counter. `highest` is the highest counter seen from that
-    /// run.
+    /// The receiver has sent a datagram counter that it had already used since it started.
+    /// `highest` is the highest counter seen from that run.
     Repeated { highest: u64 },
     /// The receiver's run is rejected, because another machine is accepted as that member.
     Duplicate { addresses: RivalAddresses, is_outranked: bool },
-    /// The sender does not have its configured `address`, and asks whether the machine at that
-    /// address is the same member. `incarnation` lets the sender recognise its own probe if the
-    /// probe comes back.
+    /// The sender's configured `address` is not one of its own. It asks whether the machine at that
+    /// address has the sender's identity. `incarnation` lets the sender recognise its own probe if
+    /// the probe comes back.
     Probe { incarnation: u64, address: IpAddr },
     /// The sender's run is a duplicate, and has stopped acting as the member.
     Withdrawn { addresses: RivalAddresses },
