@@ -155,7 +155,8 @@ pub enum WaitReason {
         /// The digest of the peer's configuration.
         remote: u64,
     },
-    /// A member of the farm uses a different cluster key, and that member's side has priority.
+    /// The farm is split because some members use another cluster key. The group of `name` serves,
+    /// so this node waits.
     OtherKey { name: String },
     /// This node lost its lease while it was running the application.
     Fenced,

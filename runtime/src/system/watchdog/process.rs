@@ -65,7 +65,7 @@ static DAEMON_GONE: AtomicBool = AtomicBool::new(false);
 /// The arguments are invalid, or the configuration cannot be read.
 pub fn run<G: WatchdogModule>(arguments: &[OsString]) -> Result<()> {
     let [state_dir, owner, deadlines @ ..] = arguments else {
-        bail!("watchdog: only the daemon may start this command")
+        bail!("watchdog is an internal command: only the daemon may start it")
     };
     let state_dir = Path::new(state_dir);
     let owner =
