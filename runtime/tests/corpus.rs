@@ -1,8 +1,8 @@
-//! The seeds of the fuzzer (`fuzz/corpus`), as they are and with random changes.
+//! Runs the fuzz targets on their seeds (`fuzz/corpus`), both unchanged and with random changes.
 //!
-//! The names of the seeds for `userconfig.xml` say what must be found in them: `bad-` an error,
-//! `warn-` a warning or notice and no error, `good-` no error. Each stands for one oddity of real
-//! files.
+//! Each seed for `userconfig.xml` stands for one oddity of real files, and its name gives the
+//! expected result. A `bad-` seed must cause an error, and a `good-` seed must not. A `warn-` seed
+//! must cause a warning or notice, but no error.
 
 use std::{fs, path::Path};
 
@@ -14,10 +14,10 @@ mod iscsi;
 #[path = "../../fuzz/targets.rs"]
 mod targets;
 
-/// Changed copies of each seed that are tried.
+/// The number of changed copies that are tried for each seed.
 const CHANGES_PER_SEED: u32 = 24;
 
-/// The seeds of a target with their names, in order.
+/// Returns the name and content of each seed of a fuzz target, sorted by name.
 fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(target);
     let entries = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
@@ -33,7 +33,7 @@ fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
     found
 }
 
-/// A change of some bytes: overwritten, removed, repeated.
+/// Generates a few random edits, each of which overwrites, removes or repeats bytes.
 fn change() -> impl Strategy<Value = Vec<(prop::sample::Index, u8, u8)>> {
     prop::collection::vec((any::<prop::sample::Index>(), 0u8..3, any::<u8>()), 1..6)
 }

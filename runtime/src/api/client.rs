@@ -229,8 +229,8 @@ impl AdminClient {
     }
 
     /// Sends a configuration package to the node, which checks and stores it. The configuration
-    /// takes effect only with [`apply_staged`](Self::apply_staged). This request already fails if
-    /// the node would be unable to apply the package.
+    /// takes effect only with [`apply_staged`](Self::apply_staged). If the node would be unable to
+    /// apply the package, staging fails too.
     pub async fn stage(
         &self,
         module: &str,

@@ -19,7 +19,7 @@
 //! | any request to `/api/v1/nodes/NODE/...` | the reply of node NODE to `/api/v1/...` |
 //!
 //! These routes do not authenticate the caller, because only root on this machine can open the
-//! socket ([`super::local`]). Other nodes get the same API without the last two rows
+//! socket ([`super::local`]). Other nodes get the same API without the `/api/v1/nodes` routes
 //! ([`super::remote`]), so a request is forwarded at most once.
 
 pub mod checks;

@@ -95,7 +95,7 @@ impl LogEntry {
         }
     }
 
-    /// Returns whether the entry is shown even without the `-A` option.
+    /// Returns whether `havre log` shows the entry even without the `-A` option.
     pub fn is_notable(&self) -> bool {
         !matches!(self.level, 'D' | 'I')
     }

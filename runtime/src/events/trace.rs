@@ -85,8 +85,8 @@ pub fn print_error(message: &str) {
     flush();
 }
 
-/// Reports a panic. This function replaces the standard panic hook. That hook could block on
-/// standard error, and the broken daemon would then never exit.
+/// Reports a panic. This function replaces the standard panic hook, which could block while writing
+/// to standard error. The broken daemon would then never exit.
 fn report_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let mut message = format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));

@@ -40,7 +40,7 @@ pub struct IscsiInitiator<S = TcpStream> {
     cmd_sn: u32,
     exp_stat_sn: u32,
     /// Whether a reply is still outstanding. If so, no further command is sent, because the late
-    /// reply could be mistaken for that command's reply.
+    /// reply could be mistaken for the new command's reply.
     is_broken: bool,
 }
 

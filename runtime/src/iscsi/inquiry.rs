@@ -15,9 +15,9 @@ use crate::volume::block::TRANSFER_BYTES_MAX;
 const PRODUCT: &[u8; 28] = b"HAVRE   Replicated disk 0001";
 /// The version descriptors of the supported standards: SAM-5, iSCSI, SPC-4 and SBC-3.
 const STANDARDS: [u8; 8] = [0x00, 0xa0, 0x09, 0x60, 0x04, 0x60, 0x04, 0xc0];
-/// The maximum number of blocks in one UNMAP or WRITE SAME command (128 MiB). Each step of such a
-/// command may wait until a dirty region has been logged, and all steps must finish before the
-/// initiator times out.
+/// The maximum number of blocks in one UNMAP or WRITE SAME command (128 MiB). The limit lets the
+/// command finish before the initiator times out. The command runs in steps, and each step may have
+/// to wait until its region has been logged as dirty.
 pub(super) const FREED_BLOCKS_MAX: u64 = 1 << 15;
 const UNMAP_ENTRIES_MAX: u64 = 32;
 

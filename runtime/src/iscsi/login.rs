@@ -198,8 +198,8 @@ impl IscsiLogin {
         let response = value_of(text, "CHAP_R").and_then(binary_value);
         response == Some(self.challenge.response(&access.secret))
             && value_of(text, "CHAP_N") == Some(&access.user)
-            // Mutual CHAP is refused, because the target has no second secret to authenticate
-            // itself.
+            // Mutual CHAP is refused, because the target has no second secret with which to
+            // authenticate itself.
             && value_of(text, "CHAP_C").is_none()
     }
 }

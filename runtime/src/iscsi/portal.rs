@@ -169,8 +169,8 @@ impl InitiatorSocket {
             match self.stream.write(output) {
                 Err(error) if is_transient(&error) => {
                     self.is_full = true;
-                    // Ask for another iteration of the loop. That iteration starts the initiator's
-                    // timeout.
+                    // If the socket has just become full, ask for another iteration of the loop.
+                    // That iteration starts the timeout within which the initiator must read.
                     return is_active || !was_full;
                 }
                 Ok(0) | Err(_) => target.close(self.id),

@@ -25,8 +25,8 @@ pub(super) const CONNECTIONS_MAX: usize = 36;
 /// connections could evict every login before it completes.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
 
-/// Identifies a connection, and is never reused. After the connection has ended, its input space
-/// and its output are empty.
+/// Identifies a connection, and is never reused. For a connection that has ended, `room` and
+/// `output` return empty slices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IscsiConnectionId(u64);
 

@@ -99,7 +99,8 @@ impl ScsiTask {
         let TaskStage::Due(operation) = self.stage else { return None };
         self.enter(Ok(TaskStage::Running(operation)));
         let (len_max, buffer) = match operation {
-            // The task keeps its buffer, because the buffer holds the parameter list of an UNMAP.
+            // These operations carry no data, so the task keeps its buffer. During an UNMAP, the
+            // buffer holds the parameter list, which the task still needs.
             BlockOperation::Zero | BlockOperation::Flush => {
                 (ZERO_BYTES_MAX, BlockBuffer::default())
             }

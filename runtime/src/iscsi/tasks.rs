@@ -48,9 +48,9 @@ impl TaskSet {
         self.units.get((header.get(field::LUN) & !FLAT_ADDRESSING) as usize)
     }
 
-    /// Returns whether the connection's next command should wait for a free buffer. There is one
-    /// case in which waiting could deadlock, so the command must not wait: all tasks are waiting
-    /// for data, and some of that data is queued behind the command.
+    /// Returns whether the connection's next command should wait for a free buffer. The command
+    /// does not wait if all tasks are waiting for data and one of them belongs to this connection.
+    /// That task's data is queued behind the command, so waiting could deadlock.
     pub(super) fn must_wait(&self, id: IscsiConnectionId) -> bool {
         let is_receiving = |task: &ScsiTask| matches!(task.stage, TaskStage::Receiving { .. });
         self.free.is_empty() && !(self.awaits_data(id) && self.open.iter().all(is_receiving))

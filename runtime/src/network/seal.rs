@@ -15,9 +15,9 @@
 //! old key until that peer has used the new key. From then on, it accepts only the new key from
 //! that peer.
 //!
-//! The seal does not stop one kind of replay. A receiver that has just restarted would accept
-//! datagrams of an old run if the real sender is not sending. That attack fails anyway, because
-//! each message names the receiver's run.
+//! One kind of replay passes the seal: a receiver that has just restarted accepts datagrams of an
+//! old run if the real sender is silent. The attack still fails, because each message names the
+//! receiver's run, and a replayed message names a run that has ended.
 
 pub(crate) mod gate;
 pub(crate) mod notice;
@@ -188,8 +188,8 @@ pub struct Sealer {
     counter: u64,
     /// The number of datagrams sealed for the witness.
     to_witness: u64,
-    /// The keys of this run. The two flags in the index say whether a key is for the witness, and
-    /// whether it is derived from the old cluster key.
+    /// The keys of this run. The map is indexed by the pair (is for the witness, is derived from
+    /// the old cluster key).
     own_keys: BTreeMap<(bool, bool), LessSafeKey>,
     heard: BTreeMap<NodeId, SenderSession>,
 }
@@ -271,8 +271,9 @@ impl Sealer {
         };
         let earlier = self.identity.earlier_between(from, to).filter(|_| !self.has_renewed(to));
         self.to_witness += u64::from(to == NodeId::WITNESS);
-        // The witness only replies, so it never uses the new key first. It may also have stopped
-        // accepting the old key. Therefore try the new key periodically.
+        // Try the new key periodically instead of waiting for the witness to use it. The witness
+        // only replies, so it never uses the new key first, and it may no longer accept the old
+        // key.
         let tried = to == NodeId::WITNESS && self.to_witness.is_multiple_of(WITNESS_TRIED_EVERY);
         let earlier = earlier.filter(|_| !tried);
         let kind = (to == NodeId::WITNESS, earlier.is_some());

@@ -54,8 +54,8 @@ use crate::{
 
 /// The maximum number of inputs that are handled in one wake-up before the deadline is checked.
 const TAKEN_PER_WAKING_MAX: usize = 4096;
-/// Two datagrams that are already waiting in a socket are read in quick succession. If more than
-/// this time passes between the two reads, this process is assumed to have been suspended.
+/// If more than this time passes between reading two datagrams, this process is assumed to have
+/// been suspended. Datagrams that are already waiting in a socket are normally read much faster.
 const SUSPENSION_MIN: Duration = Duration::from_millis(20);
 
 /// The configuration of an agent, apart from its machine, [`Net`] and [`Os`].
@@ -216,8 +216,8 @@ where
                 continues &= self.ended(now, ended);
             } else if let Some(datagram) = self.net.try_receive() {
                 // Read the clock again, because the datagram may have arrived after `now`. A
-                // heartbeat can make this node promise not to take over for a while, and that time
-                // counts from the arrival.
+                // heartbeat can make this node promise not to take over for a while, and the
+                // promised period must not start before the heartbeat arrived.
                 let before = std::mem::replace(&mut now, self.os.now());
                 continues &= self.received(now, &datagram);
                 if continues && now.since(before) > SUSPENSION_MIN {

@@ -243,8 +243,8 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     inbox.stop();
     let ended = agent.await;
     drop(serving);
-    // This must run after the agent has exited. The agent recorded the modules as stopped, and this
-    // call corrects those records.
+    // This must run after the agent has exited. The agent recorded the modules that it stopped as
+    // not started. This call marks them as started again, so that a restarted daemon resumes them.
     end::note(platform, state_dir, &end).await;
     agent_ended(ended)
 }

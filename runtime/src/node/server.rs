@@ -331,8 +331,8 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
 
     fn watchdog(&self, changes: &[(ModuleId, Option<Instant>)]) {
         if let Err(error) = self.watchdog.borrow_mut().set_deadlines(changes) {
-            // The watchdog's file still has the older deadline, so the watchdog fences too early
-            // rather than too late.
+            // The watchdog's file still has the older deadline. If a renewal was lost, the watchdog
+            // therefore fences too early rather than too late.
             self.complain(format!("cannot update the watchdog's deadline: {error}"));
         }
         self.system.supervised(self.watchdog.borrow().deadlines());

@@ -110,9 +110,9 @@ impl ModuleFolders {
     }
 }
 
-/// Reports newly replicated directories that do not exist. A misspelt directory would stop the
-/// application and prevent it from starting again. Directories that are already replicated are not
-/// checked, because they are this daemon's own mounts.
+/// Reports newly replicated directories that do not exist. With a misspelt directory, the
+/// application would be stopped for the change and could not start again. Directories that are
+/// already replicated are not checked, because they are this daemon's own mounts.
 fn missing_directories(
     source: ConfigText<'_>,
     old: &ModuleConfig,

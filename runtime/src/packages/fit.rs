@@ -172,8 +172,8 @@ fn share(a: IpAddr, b: IpAddr, bits: u8) -> bool {
 }
 
 /// Warns about virtual IP addresses that are probably unreachable. On a node, the address must be
-/// in a subnet of one of the network interfaces. On any other machine, an address is reported only
-/// if it shares no site prefix with the nodes' addresses.
+/// in a subnet of one of the network interfaces. If the check runs on a machine that is not a node,
+/// an address is reported only if it shares no site prefix with the nodes' addresses.
 fn far_addresses(
     file: &Path,
     text: &str,

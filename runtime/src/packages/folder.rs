@@ -90,8 +90,8 @@ pub(super) fn remove(path: &Path) -> Result<(), ModuleError> {
     }
 }
 
-/// Copies a folder, with the permissions of its files. Symbolic links are followed, because their
-/// targets may not exist where the copy is used.
+/// Copies a folder, with the permissions of its files. A symbolic link is replaced by a copy of its
+/// target, because the target may not exist where the copy is used.
 fn copy(from: &Path, to: &Path, depth: usize, budget: &mut usize) -> Result<(), ModuleError> {
     let too_much = || failed(from)(io::Error::other("too many files or levels for a module"));
     if depth == 0 {

@@ -73,8 +73,8 @@ pub(super) fn list(kept: &Path, name: &str) -> Result<Vec<EarlierConfiguration>,
         let dir = entry.map_err(failed(kept))?.path();
         let file = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let label = file.strip_prefix(name).and_then(|rest| rest.strip_prefix('_'));
-        // Check the label's format. Another module's name may begin with this module's name, and
-        // temporary copies have an extension.
+        // Accept only a plain timestamp as the label. This skips temporary copies, which have an
+        // extension, and other modules whose names begin with this module's name.
         let plain = |label: &&str| {
             label.len() == STAMP_CHARS
                 && label.chars().all(|c| c.is_ascii_digit() || "-_".contains(c))

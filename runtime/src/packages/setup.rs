@@ -177,8 +177,8 @@ fn run_one(
     let begun = Instant::now();
     let mut child = loop {
         match command.spawn() {
-            // While another thread spawns a process, that process may briefly keep the script file
-            // open for writing.
+            // Retry, because a script cannot be executed while it is open for writing. A process
+            // that another thread is spawning may briefly hold an inherited handle to the script.
             Err(error)
                 if error.kind() == io::ErrorKind::ExecutableFileBusy
                     && begun.elapsed() < Duration::from_secs(1) =>

@@ -162,10 +162,11 @@ impl Store {
 
         static IN_USE: Mutex<()> = Mutex::new(());
         let _lock = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
-        // A record that does not exist yet must use the reserve instead.
+        // A new record has no file to exchange, so fail. The caller then uses the reserve file.
         fs::metadata(path)?;
-        // Make the previous exchange durable first. Otherwise a power cut could undo that exchange,
-        // and the spare file that is overwritten here would be a record again.
+        // Make the previous exchange durable first. The spare file was a record's file before that
+        // exchange. If a power cut undid the exchange, the write below would have overwritten that
+        // record.
         sync_dir(&self.dir)?;
         let mut file = File::options().write(true).open(self.spare())?;
         file.write_all(bytes)?;

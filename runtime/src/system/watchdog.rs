@@ -1,11 +1,11 @@
 //! The watchdog: a separate process that fences a module on this node when the daemon stops
 //! renewing the module's deadline.
 //!
-//! A daemon that hangs, is stopped by a debugger or is killed cannot fence itself. After each step,
-//! the daemon therefore writes a *deadline* for each module: the time until which the module may
-//! run its application (`Effect::Watchdog`). If a deadline passes without renewal, the watchdog
-//! removes the module's virtual IP addresses and kills its application. This happens before the
-//! peer is allowed to take over. The watchdog needs only the kernel to do this.
+//! A daemon that hangs, is stopped by a debugger or is killed cannot fence itself. After each step
+//! of its state machine, the daemon therefore writes a *deadline* for each module: the time until
+//! which the module may run its application (`Effect::Watchdog`). If a deadline passes without
+//! renewal, the watchdog removes the module's virtual IP addresses and kills its application. This
+//! happens before the peer is allowed to take over. The watchdog needs only the kernel to do this.
 //!
 //! ```text
 //!  daemon --(deadlines)--> memory --(read at each deadline)--> watchdog: VIP off, scripts killed
@@ -121,8 +121,9 @@ impl Watchdog {
         wait_until_ready(&mut from)?;
         let mut memory = memory.map(|(file, _)| WatchdogFile::new(file, owner));
         memory.iter_mut().try_for_each(|file| file.publish(&deadlines))?;
-        // This write must finish before any deadline is renewed. The write makes the previous
-        // watchdog exit. That watchdog would not see a renewal, and would fence the module.
+        // This write makes the previous watchdog exit, so it must finish before any deadline is
+        // renewed. If the previous watchdog kept running, it would miss the renewal and fence the
+        // module.
         on_disk.publish(&deadlines)?;
         let (file, handover) = match memory {
             Some(file) => (file, Some(HandoverWriter::start(on_disk)?)),

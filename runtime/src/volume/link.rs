@@ -86,8 +86,8 @@ impl PeerLinks {
     }
 
     /// Locates a peer that `cluster.xml` specifies by host name. Returns the peer's current
-    /// address, and a [`PeerAddresses`] that supplies later addresses. Those have the IP address of
-    /// the peer's daemon and the port of the data path.
+    /// address, and a [`PeerAddresses`] that supplies later addresses. Each later address combines
+    /// an IP address of the peer's daemon with `port`, the port of the data path.
     fn whereabouts(&self, peer: NodeId, link: LinkId, port: u16) -> (IpAddr, PeerAddresses) {
         let peers = self.peers.clone();
         let now = peers.on(peer, link).first().map_or([0; 4].into(), SocketAddr::ip);

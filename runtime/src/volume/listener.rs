@@ -30,7 +30,8 @@ const HELLO_LIMIT: Duration = Duration::from_secs(10);
 /// A busy loop checks at this interval for new connections and for their `Hello` messages.
 const CHECK_PERIOD: Duration = Duration::from_millis(10);
 /// The maximum number of connections that one check accepts. It is less than the limit on
-/// unidentified connections, so that each connection gets a chance before it can be evicted.
+/// unidentified connections, so that each connection gets a chance to identify itself before it can
+/// be evicted.
 const ACCEPTED_MAX: usize = 16;
 /// The maximum number of connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;

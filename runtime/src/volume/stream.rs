@@ -47,9 +47,9 @@ const FILL_BYTES_MAX: usize = 64 << 10;
 /// written that data to the socket.
 const TLS_CHUNK: usize = 128 << 10;
 /// The length of the source's TLS records. It is deliberately not a multiple of the page size. With
-/// records of 16 KiB, the distance between two buffers ends up a few bytes above a multiple of the
-/// page size. On AMD's Zen 3, the C library copies between such buffers 25 times more slowly
-/// (measured: 1.6 GB/s instead of 40 GB/s).
+/// records of 16 KiB, data is copied between two buffers whose distance is a few bytes above a
+/// multiple of the page size. On AMD's Zen 3, the C library's `memcpy` is 25 times slower at that
+/// distance (measured: 1.6 GB/s instead of 40 GB/s).
 const RECORD_BYTES: usize = 15_000;
 /// The kernel closes the connection if the peer does not respond for this long.
 #[cfg(target_os = "linux")]

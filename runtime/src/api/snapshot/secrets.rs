@@ -3,8 +3,8 @@
 //!
 //! A name does not always reveal that a value is secret. The value of every `<var>` is therefore
 //! masked, and so are the macros that those values use. In addition, a setting whose name suggests
-//! a secret is masked in every file. If such a setting is a `<var>` or `<macro>`, its value is also
-//! masked wherever else it occurs, because scripts may print it.
+//! a secret is masked in every file. If a `<var>` or `<macro>` has a name of that kind, its value
+//! is also masked wherever else the value occurs, because scripts may print it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

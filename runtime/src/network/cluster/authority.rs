@@ -91,8 +91,8 @@ fn named(name: &str) -> DistinguishedName {
     distinguished
 }
 
-/// Returns a unique name for a CA. The name is a hash, so that it does not reveal the cluster id.
-/// Datagrams carry that id, and any client that connects can see the certificates.
+/// Returns a unique name for a CA. Any client that connects can see this name in the certificates.
+/// The name is therefore a hash, which does not reveal the cluster id that datagrams carry.
 fn authority_name(cluster: ClusterId, public_key: &[u8]) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&cluster.0.to_be_bytes()).update(public_key);

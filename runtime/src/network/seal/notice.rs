@@ -8,10 +8,11 @@
 //! 32  holder's address (16)                   48  duplicate's address (16)          64  MAC (32)
 //! ```
 //! A notice is authenticated (keyed BLAKE3) but not encrypted, because it contains only addresses
-//! and what datagram headers already show. A notice needs no nonce. This matters because a sender
-//! that was restored from a snapshot could repeat a nonce. A notice names the run that it is about,
-//! so replaying it to any other run has no effect. Older releases do not know notices. They reject
-//! a notice as another program's datagram, because byte 3 is not zero.
+//! and what datagram headers already show. Without encryption, a notice needs no nonce, so it is
+//! safe even from a sender that was restored from a snapshot and could repeat a nonce. A notice
+//! names the run that it is about, so replaying it to any other run has no effect. Older releases
+//! do not know notices. They reject a notice as another program's datagram, because byte 3 is not
+//! zero.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -42,9 +43,9 @@ pub(crate) enum RunNotice {
     Repeated { highest: u64 },
     /// The receiver's run is rejected, because another machine is accepted as that member.
     Duplicate { addresses: RivalAddresses, is_outranked: bool },
-    /// The sender's configured `address` is not one of its own. It asks whether the machine at that
-    /// address has the sender's identity. `incarnation` lets the sender recognise its own probe if
-    /// the probe comes back.
+    /// `cluster.xml` assigns `address` to the sender, but the sender's machine does not have that
+    /// address. The sender asks whether the machine at that address has the same identity.
+    /// `incarnation` lets the sender recognise its own probe if the probe comes back.
     Probe { incarnation: u64, address: IpAddr },
     /// The sender's run is a duplicate, and has stopped acting as the member.
     Withdrawn { addresses: RivalAddresses },

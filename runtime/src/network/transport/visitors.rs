@@ -3,8 +3,9 @@
 //!
 //! Any client can connect and then send nothing. Such connections displace only each other. They
 //! never displace a member of the cluster that connects from its configured address. A new
-//! connection is never refused. Instead, the oldest connection that has sent nothing is closed. If
-//! all connections have begun their handshake, the oldest of them is closed.
+//! connection is never refused. When a limit is reached, the oldest connection that has sent
+//! nothing is closed instead. If all connections have begun their handshake, the oldest of them is
+//! closed.
 
 use std::{
     fmt::Display,

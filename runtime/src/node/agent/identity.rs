@@ -48,8 +48,9 @@ const FIRST_PROBES: u32 = 3;
 const WAITING_MAX: usize = 256;
 /// The minimum interval between two commands that stop a clone's modules.
 const STOP_PAUSE: Duration = Duration::from_millis(100);
-/// Another node can report that a rival machine has the better address, and so is more likely to be
-/// the real node. After such a report, this machine does not reply to probes for this long.
+/// Another node can report that a rival machine outranks this one: the rival sends from an address
+/// in `cluster.xml`, and this machine does not. After such a report, this machine does not reply to
+/// probes for this long.
 const DOUBT: Duration = Duration::from_secs(15);
 
 const RESTORED: &str = "this machine was restored from a snapshot of its memory, or copied while \
@@ -118,8 +119,8 @@ impl IdentityCheck {
 
     /// Returns an error if the daemon must exit because its memory was restored from a snapshot.
     /// The restored daemon would reuse the sequence numbers of its heartbeats and requests, so the
-    /// other members accept only a new daemon. A notice from the witness is not trusted enough to
-    /// cause an exit.
+    /// other members would reject them until a new daemon starts. A notice from the witness is not
+    /// trusted enough to cause an exit.
     pub(super) fn outcome(&self) -> anyhow::Result<()> {
         match self.restore_reported_by {
             Some(member) if member != NodeId::WITNESS => Err(anyhow::anyhow!(
@@ -246,9 +247,9 @@ where
     }
 
     /// Handles a notice from a member that accepts a rival machine as this node. This machine
-    /// withdraws only if two conditions hold: the member reports that the rival has the better
-    /// address, and this machine really lacks a configured address. One member's mistake therefore
-    /// cannot stop the real node.
+    /// withdraws only if two conditions hold: the member reports that the rival outranks this
+    /// machine (see [`DOUBT`]), and this machine really lacks a configured address. One member's
+    /// mistake therefore cannot stop the real node.
     fn refused_as_duplicate(&mut self, now: Instant, addresses: RivalAddresses, is_proven: bool) {
         if is_proven {
             self.identity.doubted_until = now + DOUBT;
@@ -272,8 +273,8 @@ where
         for member in self.peers.nodes().into_iter().filter(|member| *member != me) {
             let datagrams = self.sealer.seal_notice(member, self.sealer.run(), notice);
             for (link, to) in self.peers.along(member, Route::All) {
-                // Also send from the probe socket. A network has no socket of its own if this
-                // machine lacks an address on it.
+                // Also send from the probe socket, because a network's usual socket is closed while
+                // this machine lacks its address on that network.
                 for (link, bytes) in datagrams.iter().flat_map(|d| [(link, d), (PROBE_LINK, d)]) {
                     self.net.send(link, to, bytes);
                 }

@@ -47,8 +47,8 @@ const STOP_POLL: Duration = Duration::from_millis(50);
 /// exits without a successor. A new daemon therefore finds the record only if the previous daemon
 /// was restarted or crashed.
 const RUN: &str = "machine";
-/// The message that is logged before a module is stopped. Without it, the stop would look like a
-/// command from root.
+/// The message that is logged before a module is stopped. Without this message, the stop would look
+/// like a command from root.
 const RESTART_CAUSE: &str = "The daemon is being restarted: this module is stopped now, and the \
     new daemon starts the module again";
 const STOP_CAUSE: &str = "The daemon was asked to exit, so it stops this module";

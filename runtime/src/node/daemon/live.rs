@@ -112,8 +112,8 @@ impl<O: Os> RunningModules<O> {
 
     async fn configure(&mut self, module: InstalledModule) -> Result<(), ReloadError> {
         self.os.make_files(&module).await;
-        // Update the operating system before sending the command. The command restarts the
-        // checkers' programs, which must see the new configuration.
+        // Pass the new configuration to `self.os` before sending the command. The command restarts
+        // the checkers' programs, which must see the new configuration.
         self.os.configure(&module);
         let ModuleSetup { name, signature, config } = module.setup();
         let (id, config) = (module.id, Box::new(config));

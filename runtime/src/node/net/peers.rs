@@ -108,9 +108,9 @@ impl Peers {
     }
 
     /// Records the source address of an authentic datagram. Datagrams for the sender then go to
-    /// that address in addition to the configured addresses. If the source address replaced the
-    /// configured addresses, an attacker could capture all replies by copying a datagram and
-    /// delivering the copy first.
+    /// that address in addition to the configured addresses. The configured addresses stay in use,
+    /// because an attacker could otherwise capture all replies by copying a datagram and delivering
+    /// the copy first.
     pub fn heard(&self, from: NodeId, link: LinkId, address: SocketAddr) {
         if let Some(peer_link) = self.table().get_mut(&(from, link)) {
             (peer_link.heard, peer_link.is_heard) = (Some(address), true);
@@ -138,8 +138,8 @@ impl Peers {
             }
             peer_link.is_spoken_to = true;
             found.extend(peer_link.addresses.iter().map(|address| (*link, *address)));
-            // The witness may reply from any of its addresses, but it listens on all of them, so
-            // its configured address is enough.
+            // For the witness, do not add the address from which it was heard. It may reply from
+            // another address, but it listens on all of them, including the configured one.
             let heard = peer_link.heard.filter(|heard| !peer_link.addresses.contains(heard));
             if to != NodeId::WITNESS || peer_link.addresses.is_empty() {
                 found.extend(heard.map(|heard| (*link, heard)));

@@ -22,8 +22,8 @@ const WAITED_MAX: usize = 1024;
 /// The longest interval between scans while there is no process to wait for.
 const EMPTY_PERIOD: Duration = Duration::from_millis(500);
 /// The first interval between scans while there is no process to wait for. The interval doubles
-/// with each scan. It starts short, because a new process appears within milliseconds and its exit
-/// goes unnoticed until a scan has seen the process.
+/// with each scan. It starts short, because a process that is being started appears within
+/// milliseconds, and its exit can be watched only after a scan has found it.
 const EMPTY_FIRST: Duration = Duration::from_millis(10);
 /// Scans take at most 1/`SHARE` of the time, even if many processes start and exit.
 const SHARE: u32 = 4;
@@ -38,8 +38,8 @@ pub trait ProcessSearch: Clone + Send + 'static {
     fn end_of(pid: u32) -> Option<impl Future<Output = ()> + 'static>;
 }
 
-/// Distinguishes an application's processes from other users' processes of the same name. If those
-/// were counted, the application's exit would go unnoticed.
+/// Distinguishes an application's processes from other users' processes of the same name. If the
+/// other users' processes were counted, the application's exit would go unnoticed.
 ///
 /// At first, all matching processes count, because the application may run in a login session of
 /// its user. As soon as the module or the service manager has started enough matching processes,

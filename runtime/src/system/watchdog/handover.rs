@@ -1,8 +1,8 @@
 //! Hands running applications over from one daemon to the next, through the file `STATE/guard`.
 //!
 //! The next daemon reads from this file which modules the old watchdog still supervises. It then
-//! writes its own id into the file, which makes the old watchdog exit. All releases use the same
-//! file format, so both upgrades and downgrades work.
+//! writes its own id into the file as the *owner*, which makes the old watchdog exit. All releases
+//! use the same file format, so both upgrades and downgrades work.
 //!
 //! The file's disk may hang. The daemon therefore writes the file on a background thread, and the
 //! watchdog reads it on one too.

@@ -90,15 +90,15 @@ impl ModuleDisks {
         path: &Path,
         quarantine: &ImageQuarantine,
     ) -> Result<bool> {
-        // In these cases the image is quarantined even if it is damaged.
+        // Test these reasons before opening the image, because they apply even to a damaged image.
         if self.notes.was_left_out(path)? || quarantine.is_due(path, false) {
             return Ok(path.try_exists()?);
         }
         let FoundImage { image, foreign } = self.find(settings, path)?;
         let Some(image) = image.filter(|image| image.size() > 0) else { return Ok(false) };
         let marked = image.marked();
-        // An image that never had a peer needs no quarantine, because `take_shape` refuses to
-        // overwrite it with the primary's disk.
+        // An image that never had a peer needs no quarantine. It was created separately from the
+        // primary's disk, so `DiskImage::take_shape` refuses to overwrite it.
         let is_apart = marked.contains(&None)
             && self.notes.judge(path, Some(&image))? == CopyIdentity::Unlabelled;
         let has_changes = !marked.is_empty() && !is_apart && self.notes.has_own_dirty_regions();

@@ -62,8 +62,8 @@ impl ImageNotes {
         !matches!(self.0.read(FOLLOWER), Ok(Some(_)))
     }
 
-    /// Records that the source has taken over this node's dirty regions, and that all later dirty
-    /// regions are the source's.
+    /// Records that the source (the primary) has taken over this node's dirty regions. Any region
+    /// that is marked dirty from now on stands for a change on the source, not on this node.
     pub(super) fn dirty_regions_handed_over(&self) {
         if self.has_own_dirty_regions()
             && let Err(error) = self.0.write(FOLLOWER, &[])
@@ -134,8 +134,8 @@ fn mount_point(path: &Path) -> Option<PathBuf> {
     folder.ancestors().take_while(|at| device(at) == device(&folder)).last().map(Path::to_owned)
 }
 
-/// Windows needs no mount point, because the image's folder is missing whenever its drive is
-/// missing.
+/// Returns `None`. On Unix, the mount point tells an unmounted disk from a deleted image. Windows
+/// does not need it, because the image's folder is missing whenever its drive is missing.
 #[cfg(windows)]
 fn mount_point(_: &Path) -> Option<PathBuf> {
     None

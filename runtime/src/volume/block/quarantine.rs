@@ -64,7 +64,8 @@ impl ImageQuarantine {
     /// `has_changes` says whether the image has changes that the primary never received.
     pub(super) fn is_due(&self, path: &Path, has_changes: bool) -> bool {
         // After a split brain, the folder is named after the generation that this node gave up.
-        // That generation's image is quarantined only once.
+        // If that folder already holds the image, the split brain is no reason to quarantine it
+        // again.
         self.is_split && !kept_at(path, &self.name).exists()
             || self.is_forced && has_changes
             || self.is_damaged

@@ -103,8 +103,9 @@ impl BlockRoles {
     }
 
     fn change(&mut self, request: &VolumeRequest) -> Result<Outcome> {
-        // Discard the secret with which iSCSI initiators log in. It is reused in only one case:
-        // this daemon starts as a source directly after an earlier daemon.
+        // Discard the secret with which iSCSI initiators log in. The exception is a change from
+        // idle to source, because this daemon may be resuming the disks that an earlier daemon
+        // served.
         if !matches!((request, &self.roles.role), (VolumeRequest::Serve { .. }, DataPathRole::Idle))
         {
             self.end_role();
@@ -125,8 +126,8 @@ impl BlockRoles {
                 self.roles.role = DataPathRole::Source(Box::new(source));
             }
             VolumeRequest::Follow { generation, quarantine_as, full, .. } => {
-                // This node could not take over without the port, so it must not appear ready to
-                // take over.
+                // Fail if the iSCSI port cannot be opened. Without the port, this node could not
+                // take over, so it must not appear ready to do so.
                 self.port.open()?;
                 let target = target::start(&self.settings, generation, quarantine_as, &self.waker);
                 self.report_quarantined();
@@ -174,8 +175,8 @@ impl BlockRoles {
                 let limit = limit(earliest(source.deadline(), Some(source.host.deadline())));
                 self.waker.sleep(source.host.before_sleep(), limit);
             }
-            // If the target has no free buffer, the socket is not polled. The loop is then woken
-            // when a job ends.
+            // If the target has no free buffer, it cannot receive, so the peer's socket is not
+            // polled. The loop is then woken when a disk job ends.
             DataPathRole::Target(target) => {
                 let peer = Some(&target.host.peer).filter(|_| target.has_room());
                 let deadline = earliest(target.deadline(), peer.and_then(|peer| peer.deadline()));

@@ -81,7 +81,7 @@ impl CopyReader for ModuleDisks {
 }
 
 /// Saves the regions that are known to differ, because the resync may overwrite their only good
-/// version. If an administrator has requested a repair, it also marks those regions as dirty.
+/// version. If an administrator has requested a repair, those regions are also marked as dirty.
 /// Returns a warning for each region that cannot be saved or marked.
 pub(super) fn before_resync(settings: &BlockSettings, disks: &ModuleDisks) -> Vec<VolumeEvent> {
     let (differences, repair) = match RequestedRepair::take(&settings.notes) {

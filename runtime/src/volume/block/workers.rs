@@ -22,8 +22,8 @@ const WORKERS: usize = 8;
 /// The initial capacity of the queues. It is enough for the jobs of all requests, resync reads and
 /// updates of dirty regions together.
 const JOBS_MAX: usize = 128;
-/// The interval at which the labels of changed images are renewed. If an image is restored from a
-/// backup, the label reveals that, provided that the backup is older than this interval.
+/// The interval at which the labels of changed images are renewed. A restored image is recognised
+/// by its outdated label, so only backups older than this interval are sure to be detected.
 pub(super) const EDITION_PERIOD: Duration = Duration::from_secs(5);
 
 type EndedJob = (DiskJob, Result<(), DiskFailure>);

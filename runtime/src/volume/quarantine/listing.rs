@@ -42,8 +42,8 @@ pub struct QuarantinedFile {
 }
 
 impl QuarantineRecords {
-    /// Lists the quarantined files. A data path's own thread must not call this. The folders are
-    /// read by path, and that path leads through the data path's own mount.
+    /// Lists the quarantined files. A data path's thread must not call this, because the folders
+    /// are read through the mount that this thread serves. The thread would wait for itself.
     pub fn report(&self) -> QuarantineReport {
         let folders = self.folders().into_iter().filter(|folder| folder.entries > 0);
         let folders = folders.map(|folder| QuarantineFolder {

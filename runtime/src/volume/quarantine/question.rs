@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::terminal::bytes;
 
-/// The command that confirms a resync. Older releases recognise the request for confirmation by
-/// this text.
+/// The command that confirms a resync. Older releases recognise a request for confirmation by
+/// finding this text in the message.
 const CONFIRM_COMMAND: &str = "havre quarantine confirm";
 
 /// The reason why a secondary needs confirmation before its copy is replaced.

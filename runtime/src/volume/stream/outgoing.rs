@@ -1,8 +1,9 @@
 //! The queue of data that waits to be sent on a connection. Small messages are copied into the
 //! queue. Frames are only referenced, because their owner keeps them too.
 //!
-//! The kernel delivers the data of an application's write in a buffer. The data goes directly from
-//! that buffer to the socket or the cipher. It is never copied into a contiguous buffer.
+//! The data of an application's write stays in the buffer in which the kernel delivered it, and
+//! goes directly from that buffer to the socket or the cipher. It is never copied to join it to the
+//! frame's header.
 
 use std::{collections::VecDeque, io::IoSlice, ops::Range, sync::Arc};
 

@@ -33,7 +33,7 @@ fn not_primary() -> Refusal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum VerifyCommand {
-    /// Starts a run. If a run is already in progress, it continues at full speed.
+    /// Starts a run. If a run is already in progress, that run switches to full speed.
     Start,
     Stop,
     Repair,

@@ -65,14 +65,14 @@ pub enum VerificationStep {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RepairStage {
     Sent,
-    /// The secondary performs the repair when it starts to follow a later generation than the one
-    /// stored here.
+    /// The secondary performs the repair when it starts to follow a generation that is later than
+    /// this variant's value.
     Resyncing(Generation),
 }
 
 pub struct SourceVerification {
-    /// The total size to compare. It is declared before `counter`, because dropping it makes the
-    /// counting thread stop.
+    /// The total size to compare. Dropping this field makes the counting thread stop. It is
+    /// declared before `counter`, so that it is dropped first.
     total: Arc<OnceLock<u64>>,
     counter: HelperThread<()>,
     node: VerifyingNode,

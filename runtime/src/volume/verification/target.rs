@@ -54,7 +54,7 @@ impl TargetVerification {
         self.node.desk.publish(report);
     }
 
-    /// Handles the body of a verification element. If it is an exact request, the request is
+    /// Handles the body of a `StreamElement::Verify`. An exact request (an [`ExactQuestion`]) is
     /// returned for the caller to answer. Fails if the primary has violated the protocol.
     pub fn take(&mut self, body: &[u8]) -> Result<Option<ExactQuestion>, ReplicationError> {
         const MALFORMED: ReplicationError = ReplicationError::Protocol(

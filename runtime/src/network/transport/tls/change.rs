@@ -3,7 +3,8 @@
 //! other, and each peer is sent the certificate that it can verify.
 //!
 //! A server lists the CAs that it trusts in the handshake (RFC 8446, section 4.2.4). A client lists
-//! its CAs as ALPN protocol names (RFC 7301), and the server selects none of those protocols.
+//! its CAs in the form of ALPN protocol names (RFC 7301). The server only reads those names, and
+//! selects no protocol.
 
 use std::sync::Arc;
 

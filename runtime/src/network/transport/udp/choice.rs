@@ -50,9 +50,9 @@ fn common_bits(one: IpAddr, other: IpAddr) -> u32 {
     }
 }
 
-/// Returns the destination addresses for datagrams to a member. Each of this node's addresses
-/// selects the member's address that shares the longest prefix with it. If the member is not
-/// responding, all its addresses are returned.
+/// Returns the destination addresses for datagrams to a member. For each of this node's addresses,
+/// the member's address with the longest common prefix is chosen. If the member is not responding,
+/// all its addresses are returned.
 pub(super) fn ways(own: &[IpAddr], member: &[IpAddr], is_heard: bool) -> Vec<IpAddr> {
     if !is_heard {
         return member.to_vec();

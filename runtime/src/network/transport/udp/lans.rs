@@ -317,9 +317,9 @@ impl LocalNetworks {
         heard.get(&(node, link)).is_some_and(|looks| *looks < UNANSWERED_CHECKS_MAX)
     }
 
-    /// Chooses a single address for the witness. All nodes choose the same address as long as the
-    /// witness replies there. The witness's name may resolve to two machines, and they must not
-    /// both grant a lease.
+    /// Chooses a single address for the witness, because its name may resolve to two machines,
+    /// which must not both grant a lease. All nodes choose the same address as long as the witness
+    /// replies at that address.
     fn one_witness(&self, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
         // Skip unreachable addresses, such as IPv6 addresses on a node without IPv6.
         if addresses.len() > 1 && addresses.iter().any(|addr| towards(*addr).is_some()) {
