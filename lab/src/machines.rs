@@ -78,7 +78,8 @@ pub struct Lab {
     /// The disk size for machines that are added from now on.
     disk_bytes: u64,
     machines: Vec<LaboratoryMachine>,
-    /// Empty filters on the switch's ports, see [`carry_whole_frames`](Self::carry_whole_frames).
+    /// XDP packet filters without rules, attached to the switch's ports. See
+    /// [`carry_whole_frames`](Self::carry_whole_frames).
     filters: Vec<InterfaceFilter>,
 }
 

@@ -93,8 +93,8 @@ pub(super) fn run(arguments: &TryArguments) -> Result<ExitCode> {
         Ok(found) => found,
         Err(error) => {
             eprintln!("havre: {}", terminal::lines(&format!("{error:#}")));
-            // Ignore a failure to write the results file. That failure would be the error that was
-            // just printed.
+            // Ignore a failure to write the results file. If the file is not writable, the error
+            // that was just printed already says so.
             let _ = arguments.results.publish(&[refusal(&error)]);
             return Ok(ExitCode::from(USAGE));
         }

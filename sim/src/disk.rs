@@ -97,8 +97,8 @@ struct InFlight {
     /// For a flush: the number of the last completed write that the flush covers.
     covers: u64,
     outcome: Option<DiskError>,
-    /// Whether the operation began while the disk was slow. It then stays slow even after the fault
-    /// ends.
+    /// Whether the operation began while the disk was slow. The operation then stays slow even
+    /// after the fault ends, unless the slowdown was at least [`CRAWL`].
     is_slow: bool,
 }
 
@@ -338,12 +338,13 @@ impl SimDisk {
     /// Replaces the data with the backup, or erases the data if `from_backup` is `false`. The
     /// records and the write-intent log stay unchanged.
     ///
-    /// In some cases the node's records would not reveal that a backup was restored. Havre gives no
-    /// guarantee then, so this function does nothing.
+    /// Does nothing if the node's records would not reveal that the backup was restored, because
+    /// Havre gives no guarantee in that case.
     pub fn put_back(&mut self, from_backup: bool) {
         // The label identifies a copy of the data, and is the last block of the data range. The
         // node keeps a note of the label in the last block of the second range. While the data
-        // change, the label and the note are renewed at least every 5 s.
+        // change, both get a new edition number at least every 5 s. A label reveals a restored
+        // backup only if the label is older than the note.
         let edition = |blocks: &[Block]| blocks.last().map(|block| block.0[0]);
         let has_noted_label = edition(&self.backup) >= edition(self.durable.second());
         let is_of_last_seconds = self.data_written_at <= self.backed_up_at.plus_micros(5_000_000);
@@ -470,7 +471,8 @@ impl SimDisk {
         for write in self.unsynced.iter().filter(|w| w.number <= covers && !w.forgotten) {
             newest.insert(write.block, write.number);
         }
-        // Drop a forgotten write only if a later write to the same block is now durable.
+        // A write that an earlier flush missed (`forgotten`) stays in `unsynced` until a later
+        // write to the same block is durable.
         self.unsynced.retain(|write| newest.get(&write.block).is_none_or(|n| write.number > *n));
     }
 

@@ -360,8 +360,8 @@ fn fault(
     steps: &mut Vec<PlanStep>,
 ) {
     let timeout = crate::time::micros(setup.timeout) / 1_000;
-    // Choose a duration near the heartbeat timeout. The cluster reacts differently to a fault that
-    // is shorter than the timeout, as long as it, or longer.
+    // Choose a duration near the heartbeat timeout. The cluster's reaction depends on whether the
+    // fault ends before, at or after that timeout.
     let span = draw.millis(timeout / 10, timeout * 4);
     let back_after = Some(draw.millis(50, timeout * 5));
     let mut push = |at: u64, action| {
@@ -468,7 +468,7 @@ fn more_faults(
             push(now, PlanAction::Command { who: any_node(draw), command });
         }
         _ => {
-            // A step that waits for an event is armed by the previous step, so add a timed step
+            // A step begins to wait for its event when the previous step fires, so add a timed step
             // first.
             push(now, PlanAction::Load(true));
             let (when, action) = at_event(draw);

@@ -549,9 +549,8 @@ pub struct RunPlan {
     pub expect: Expectations,
     /// The latest time at which the run ends.
     pub ends: SimTime,
-    /// If a step is still waiting for its event when the cluster is healed, this flag decides
-    /// whether the step may still fire. Scenarios set the flag, because a fault that never fires
-    /// has tested nothing. Fuzzed plans do not, because the late fault would disturb the final
-    /// recovery.
+    /// Whether a step that waits for an event may still fire after the cluster has been healed.
+    /// Scenarios allow it, because a fault that never fires has tested nothing. Fuzzed plans do
+    /// not, because the late fault would disturb the final recovery.
     pub every_fault_must_hit: bool,
 }

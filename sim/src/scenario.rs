@@ -524,7 +524,7 @@ pub fn pair_steps() -> Vec<PlanStep> {
         first,
         expect(Condition::State(a, State::Alone, Some(Phase::Ready)), 30),
         then(PlanAction::Command { who: b, command: ModuleCommand::Start }),
-        // Under heavy load on a lossy network, a resync may need 30 s to throttle the writes.
+        // Allow 120 s: under load on a lossy network, a resync may take 30 s to throttle writes.
         expect(Condition::InSync, 120),
     ]
 }

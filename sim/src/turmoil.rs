@@ -50,8 +50,8 @@ mod volume;
 
 pub(crate) use clone::CloneStart;
 
-/// A plan runs with 1 ms ticks if it ends by this time. The value is two minutes, plus the margin
-/// that plans leave after their last step.
+/// A plan runs with 1 ms ticks if it ends by this time. The value is two minutes of steps, plus the
+/// two minutes of margin that a plan has after its last step.
 const FINE_MAX: SimTime = SimTime::from_secs(240);
 /// The maximum number of datagrams or segments queued in one socket.
 const CAPACITY: usize = 65_536;

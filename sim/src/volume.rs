@@ -221,8 +221,8 @@ impl SimVolume {
                 (&mut target.host, &mut target.jobs)
             }
         };
-        // Some data may have existed only in the cache. A finished resync has rewritten and flushed
-        // all of them.
+        // After a failed flush, some data may exist only in the cache. A finished resync has
+        // rewritten and flushed those data, so the cache can be trusted again.
         self.image.distrusts_cache &= !std::mem::take(&mut host.has_caught_up);
         let mut has_begun = false;
         while let Some(job) = jobs.begin_next(self.now) {

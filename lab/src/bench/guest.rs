@@ -24,7 +24,8 @@ use super::{
 /// The number of data blocks that a guest writes before each flush. One more block holds the
 /// flush's number.
 const BLOCKS_PER_FLUSH: usize = 4;
-/// The pause after each flush. It is needed because 32 guests and both nodes share one disk.
+/// The pause after each flush. It limits the load, because all guests (32, for example) and both
+/// nodes share one disk.
 const PAUSE: Duration = Duration::from_millis(100);
 const MIB: usize = 1 << 20;
 const IMAGE: &str = "guest.raw";

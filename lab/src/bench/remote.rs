@@ -207,8 +207,8 @@ fn scripts(directory: &Path) -> Result<Vec<(String, String)>> {
 impl Drop for RemoteModule {
     fn drop(&mut self) {
         let node = &self.0;
-        // A step also fails on a node where the module was never installed. So errors are printed
-        // only if the module is still installed afterwards.
+        // A removal command also fails on a node where the module was never installed, so print the
+        // errors only if the module is still installed afterwards.
         let failures =
             Vec::from_iter(node.removal_commands().iter().filter_map(|w| node.havre(w).err()));
         if node.has_module().unwrap_or(true) {

@@ -60,8 +60,8 @@ pub(super) fn run(args: &DemoArgs) -> Result<ExitCode> {
     let addresses: Vec<IpAddr> = farm.add_clients(CLIENTS)?.into_iter().map(IpAddr::from).collect();
     shares(&farm, &addresses)?;
     let spec = CrowdSpec::of(&addresses, STANDING);
-    // With so few clients, all of them can retry quickly. That makes the measured takeover time
-    // more precise.
+    // The demo has few clients, so those without an open connection can retry as quickly as the
+    // others. That makes the measured takeover time more precise.
     let spec = CrowdSpec { passing_retry: spec.standing_retry, ..spec };
     let crowd = farm.crowd(spec)?;
     say(&format!(

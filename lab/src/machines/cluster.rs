@@ -553,7 +553,8 @@ impl Drop for Cluster {
             self.reap(number);
         }
         for number in 0..self.nodes() {
-            // Remove the control groups that a killed daemon leaves behind for the next daemon.
+            // A killed daemon leaves its control groups behind for the next daemon. No daemon will
+            // follow, so remove them.
             let var = self.own_state_dir(number).join("var");
             let found = fs::read_dir(&var).into_iter().flatten().flatten();
             let found = found.map(|place| place.file_name().to_string_lossy().into_owned());

@@ -193,8 +193,8 @@ impl LaboratoryPair {
         self.cluster.lab().machine(number).disk(0)
     }
 
-    /// Starts the daemons, then starts the module as primary on node 1 and as secondary on node 2.
-    /// Returns when the pair is in sync.
+    /// Starts the daemons, then starts the module as primary on the first node and as secondary on
+    /// the second. Returns when the pair is in sync.
     ///
     /// # Errors
     /// Fails if a daemon or the module does not start in time.
@@ -207,8 +207,8 @@ impl LaboratoryPair {
         }
         self.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })?;
         self.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false })?;
-        // If the host is so busy that node 2 receives no heartbeat within the timeout, node 2 takes
-        // over. Switch back in that case.
+        // If the host is so busy that the second node receives no heartbeat within the timeout,
+        // that node takes over. Switch back in that case.
         if self.wait_until_whole(START_LIMIT)? != 0 {
             self.command(1, ModuleCommand::Swap)?;
         }

@@ -34,7 +34,8 @@ pub(super) const NODES: [usize; 2] = [0, 1];
 const CLIENT_MACHINE: usize = 2;
 /// The service counts as available after this many successful calls.
 const CALLS: usize = 10;
-/// If a wait lasts this long, the current state is printed for the first time.
+/// After a wait has lasted this long, the current state is printed. It is printed again each time
+/// the waiting time has doubled.
 const REMARK_PERIOD: Duration = Duration::from_secs(20);
 const VOLUME_SIZE: &str = "1G";
 const POLL: Duration = Duration::from_millis(100);

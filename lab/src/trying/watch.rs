@@ -2,8 +2,8 @@
 //! and must not run on a node whose stop script has finished.
 //!
 //! Shortly after a stop script finishes, Havre kills most processes that the script left running.
-//! That would hide a faulty script. The last stop script therefore gets a wrapper, which waits
-//! until [`ProcessWatch`] has checked the node.
+//! That would hide a faulty script. The stop script that runs last (`stop_both`) therefore gets a
+//! wrapper, which waits until [`ProcessWatch`] has checked the node.
 
 use std::{
     fs,
@@ -93,8 +93,8 @@ impl ProcessWatch {
         }
         let mut one = processes.within(first);
         one.retain(|process| !process.is_dying());
-        // Check the second node's processes again. They may have exited before the first node's
-        // processes started.
+        // Check that the second node's processes are still alive. They were listed first, so they
+        // may have exited before the first node's processes started.
         if !one.is_empty() && other.iter().any(|process| !process.is_dying()) {
             let (one, other) = (names_of(&one), names_of(&other));
             watched.two_ran = Some(format!("two ran at once: {one} on node1, {other} on node2"));

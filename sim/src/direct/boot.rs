@@ -236,8 +236,9 @@ pub(super) fn daemon_config(
     let setup = &plan.setup;
     let mut config = match &setup.farm {
         Some(farm) if is_outsider => {
-            // Different powers (load weights) give different shares of the clients. If the outsider
-            // applied its shares, it would take clients from other nodes.
+            // Give the outsider different powers (load weights), so that it computes different
+            // shares of the clients. If it applied those shares, it would take clients from other
+            // nodes.
             let powers = (1..=u32::from(farm.nodes)).collect();
             super::farm::node_config(setup, &FarmSetup { powers, ..farm.clone() }, host)
         }
@@ -276,7 +277,7 @@ pub(super) fn saved_state(machine: &SimulatedMachine) -> SavedState {
         saved.checks.insert(MODULE, record);
     }
     // A real daemon sees only the mounts and the watchdog deadline. It cannot see whether the
-    // application is running.
+    // application is running, so report the deadline even if only the virtual IP is left.
     if (machine.os.app != ApplicationState::Stopped || machine.os.address)
         && let Some(until) = machine.os.watchdog
     {

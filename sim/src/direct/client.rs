@@ -120,7 +120,8 @@ impl DirectEngine<'_> {
         let client = self.net.is_open(0, HostId::C, host) && self.net.is_open(0, host, HostId::C);
         let writes = match machine.os.app {
             ApplicationState::Runs => without_client || (machine.os.address && client),
-            // An application commits during its recovery, before its start script has finished.
+            // A starting application serves no clients yet, but it may already commit writes as
+            // part of its crash recovery.
             ApplicationState::Starting => without_client,
             _ => false,
         };

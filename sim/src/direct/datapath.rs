@@ -149,9 +149,8 @@ impl DirectEngine<'_> {
             VolumeAction::Completed { op, outcome } => {
                 self.later(host, 1, MachineInput::VolumeCompleted { op, outcome });
             }
-            // Delay a failure event, so that the node may first learn of the closed stream in
-            // another way. It may see the stream close, or the peer's heartbeat may report the
-            // close.
+            // A failure may also close the stream. Delay the failure event, so that the node
+            // sometimes learns of the close first, either directly or from the peer's heartbeat.
             VolumeAction::Event(event @ VolumeEvent::Failed { .. }) => {
                 let delay = self.machines[host.index()].draw(1, FAILURE_EVENT_US);
                 self.later(host, delay, MachineInput::VolumeEvent(event));

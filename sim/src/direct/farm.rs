@@ -3,8 +3,8 @@
 //! All nodes of a farm share one virtual IP address, so a client's packets reach every node
 //! (`vmac_invisible`). Each client is hashed to a *bucket*, and each bucket is owned by a node.
 //! Each node's kernel filters packets with its own table of bucket owners. The owner of a bucket
-//! accepts new connections. The owner replies with a reset to a packet of an unknown connection,
-//! unless another node may still hold that connection.
+//! accepts new connections. If a packet belongs to a connection that the owner does not know, the
+//! owner replies with a reset, unless another node may still hold that connection.
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
@@ -242,8 +242,9 @@ impl DirectEngine<'_> {
         )
     }
 
-    /// Reports a node's connections to that node. The report gives their number, and lists the
-    /// buckets that contain such connections but belong to other nodes.
+    /// Reports a node's connections to that node. The report gives the number of connections. It
+    /// also lists the buckets in which the node still has connections although it does not own
+    /// them.
     pub(super) fn report_connections(&mut self, host: HostId) {
         self.at(self.now + REPORT_PERIOD, SimulatedEvent::FarmLooks(host));
         let machine = &self.machines[host.index()];

@@ -45,8 +45,8 @@ pub(super) struct SimulatedMachine {
     pub(super) lag_us: u64,
     /// The inputs that arrived while the machine was paused or busy, oldest first.
     pub(super) inbox: VecDeque<MachineInput>,
-    /// Set if the next queued input is already scheduled for processing. The value is `run` at the
-    /// time of scheduling.
+    /// Set if the next queued input is already scheduled for processing. The value is a copy of the
+    /// field `run` from the time of scheduling.
     pub(super) turn_due: Option<u32>,
     pub(super) clock: Clock,
     pub(super) disk: SimDisk,
@@ -83,8 +83,8 @@ pub(super) struct NodeDaemon {
     pub(super) wake: Option<SimTime>,
     pub(super) volume_wake: Option<SimTime>,
     pub(super) requests: u64,
-    /// The last `Serve` request to the data path. The application blocks while the daemon is down,
-    /// and resumes when this request completes.
+    /// The last `Serve` request to the data path. An application that outlived the previous daemon
+    /// stays blocked until this request completes.
     pub(super) serving: Option<OpId>,
     /// The stream to the peer's data path.
     pub(super) stream: Option<StreamId>,

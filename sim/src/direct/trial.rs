@@ -69,8 +69,8 @@ impl VerdictTrials {
             disturbed: SimTime::ZERO,
             check_at: None,
             was_protected: false,
-            // Skip these trials for farms, because computing a large farm's verdict after each
-            // change is too slow.
+            // For a farm, start this count at its limit, so that no trial follows a change of the
+            // verdict. Computing a large farm's verdict after each change would be too slow.
             after_changes: if plan.setup.farm.is_some() { TRIALS_MAX } else { 0 },
             under_faults: 0,
         })
@@ -116,7 +116,8 @@ impl DirectEngine<'_> {
         let is_check_due = trials.check_at.take_if(|at| *at <= self.now).is_some();
         if is_check_due && trials.after_changes < TRIALS_MAX {
             let verdict = self.verdict_of(&self.plan.setup.nodes());
-            // No event reports the witness's reply, so poll for it.
+            // The verdict will change when the witness replies. No event reports that reply, so
+            // poll the verdict.
             if matches!(verdict.cause, VerdictCause::WitnessBehind { .. }) {
                 trials.check_at = Some(self.now + CHECK_PERIOD);
             }
@@ -171,8 +172,9 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Records the event as a disturbance if it is a switchover caused by `defaultprim`. A
-    /// switchover that an administrator requests counts as a disturbance too.
+    /// Postpones trials, as a fault does, if the event is a switchover caused by `defaultprim`. A
+    /// switchover that an administrator requests is a step of the plan, so it already postpones
+    /// them.
     pub(super) fn note_switchover(&mut self, event: &Event) {
         if let EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary } =
             event.kind
@@ -234,7 +236,8 @@ impl DirectEngine<'_> {
         let setup = &self.plan.setup;
         let noticed = if self.is_fully_up() { Duration::ZERO } else { WITNESS_NOTICED };
         let daemons = setup.daemons();
-        // No daemon monitors the links to the router or the client.
+        // No daemon monitors the links to the router or the client, so a cut there makes the trial
+        // unfair.
         let watched = |host| daemons.contains(&host);
         let sound_link = |net, from, to| {
             self.net.weather(net, from, to) == setup.weather

@@ -21,8 +21,8 @@ use crate::{
 /// The earliest time of the first fault. The farm has formed by then.
 const FIRST_FAULT_US: u64 = 15_000_000;
 
-/// One seed in this many temporarily gives a node a different configuration. The next seed after
-/// each of these reinstalls modules.
+/// Seeds that are multiples of this number temporarily give a node a different configuration. Seeds
+/// with the remainder 1 reinstall modules.
 const OUTSIDERS: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -205,7 +205,8 @@ fn fault(
                 1 => PlanAction::Pause { who, span: Some(span) },
                 _ => PlanAction::PowerCut { who, in_write: false, back_after },
             };
-            // Add a timed step first. It arms the next step, which waits for an event.
+            // Add a timed step first, because a step begins to wait for its event when the previous
+            // step fires.
             push(now, PlanAction::Command { who, command: ModuleCommand::StopStart });
             push(When::Event { trigger, nth: 1, delay }, action);
         }
@@ -237,7 +238,7 @@ fn finish(at: u64, setup: &ClusterSetup, steps: &mut Vec<PlanStep>) {
     let within = HEALED_WITHIN + setup.leader_timeout() * 4;
     let when = When::At(SimTime::from_micros(at));
     steps.push(PlanStep { when, action: PlanAction::Calm, line: None });
-    // Make drained nodes accept clients again. The other nodes refuse this command.
+    // Make drained nodes accept clients again. Nodes that are not drained refuse this command.
     let who = Selector::Nodes;
     let undrain = PlanAction::Command { who, command: ModuleCommand::Undrain };
     steps.push(then(Duration::from_secs(30), undrain));

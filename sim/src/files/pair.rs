@@ -213,7 +213,8 @@ impl FilePair {
     }
 
     fn event(&mut self, event: PairEvent) {
-        // No barrier completes while the peer is lost, so the secondary may still take over.
+        // While the primary is in `PeerLost`, no barrier (`fsync`) completes. The secondary
+        // therefore still has every acknowledged write, and may take over.
         let is_in_sync = self.is_in_sync() || self.primary.mode() == SourceMode::PeerLost;
         match event {
             PairEvent::Cut => self.primary.lose_secondary("the stream is cut"),

@@ -1,8 +1,8 @@
 //! Checks that copies which are reported as in sync really are in sync.
 //!
-//! Suppose that a copy finishes its resync during some generation. It must then contain every write
-//! that was acknowledged before the next generation began. At the end of a run, two nodes that are
-//! in sync must have identical data.
+//! A generation is one period in the history of the data. Suppose that a copy finishes its resync
+//! during some generation. It must then contain every write that was acknowledged before the next
+//! generation began. At the end of a run, two nodes that are in sync must have identical data.
 
 use std::collections::VecDeque;
 

@@ -6,7 +6,8 @@ use havre_core::event::{Actor, EventKind, ModuleAction};
 use super::Invariant;
 use crate::{expect::Property, fact::Fact, oracle::InvariantContext, time::SimTime};
 
-/// Counts the repairs on each node. A command or a retry resets the count.
+/// Counts the repairs on each node. An administrator's command resets the count, and so does a
+/// retry after `maxloop_retry`.
 #[derive(Default)]
 pub(super) struct LoopsBounded {
     repairs: [u32; 2],
@@ -16,8 +17,8 @@ pub(super) struct LoopsBounded {
     sequel: [Option<RepairSequel>; 2],
     /// For each node, the last time that saving the repair count failed.
     refused: [Option<SimTime>; 2],
-    /// For each node, set while a `stopstart` has not reached its start yet. The value is the
-    /// repair count of that `stopstart`.
+    /// For each node, set while a `stopstart` has begun but has not started the module again. The
+    /// value is the repair count of that `stopstart`.
     unfinished: [Option<u32>; 2],
 }
 
@@ -74,7 +75,9 @@ impl Invariant for LoopsBounded {
             // A disk failure has the count 0, because the restart limit does not apply to it.
             Actor::Detected(cause) if cause.count > 0 && !matches!(action, ModuleAction::Stop) => {
                 // A command resets the count, but the node may count a repair before it processes
-                // the command. In that case, the reset is saved after that first repair.
+                // the command. The node's count is then 1 for two repairs in a row, so reset this
+                // count too. Do not reset it if a power cut came before the next save, because the
+                // node may then have forgotten a repair.
                 let was_reset = self.sequel[index].take() != Some(RepairSequel::PowerCut);
                 if self.repairs[index] == 1 && cause.count == 1 && was_reset {
                     self.repairs[index] = 0;
@@ -86,8 +89,8 @@ impl Invariant for LoopsBounded {
                     self.repairs[index] = 0;
                     self.first[index] = cx.now;
                 }
-                // If the node waited to save this repair and the save failed, the node has not
-                // counted the repair.
+                // A save that failed at this same instant was the save of this repair's count. Do
+                // not count the repair then, because the node has not recorded it either.
                 self.repairs[index] += u32::from(self.refused[index] != Some(cx.now));
                 let (repairs, max) = (self.repairs[index], watchdog.maxloop);
                 if repairs > max && !watchdog.interval.is_zero() {

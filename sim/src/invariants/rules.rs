@@ -1,7 +1,8 @@
 //! Checks that a module waits for as long as a failover rule tells it to wait.
 //!
-//! There is one exception, which is checked too. The host or service that a checker monitors can be
-//! marked as shared. If no node can reach it, no module waits for it.
+//! There is one exception: a checker can mark the host or service that it monitors as shared. If no
+//! node can reach a shared host or service, the module must not wait for it. This file checks the
+//! exception too.
 
 use std::{collections::BTreeMap, time::Duration};
 

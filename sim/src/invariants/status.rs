@@ -83,8 +83,8 @@ impl Invariant for StatusTruthful {
         for host in HostId::DATA {
             let Some(module) = cx.world.module(host) else { continue };
             self.judge(host, module.state, module.phase, cx);
-            // Skip transient states. A node reports that it holds the address as soon as it has
-            // asked the system to set it.
+            // Skip transient states, because a node reports that it holds the address as soon as it
+            // has requested it, before the system has set it.
             let settled = module.phase != Phase::Transient;
             if settled && module.address_held != self.address[host.index()] {
                 cx.violated(

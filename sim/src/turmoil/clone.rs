@@ -39,8 +39,8 @@ use super::{
 use crate::net::HostId;
 
 /// A daemon's run number increases with each start. The clone's run number is this far ahead of the
-/// real node's, as if the clone's clock were fast. The real node does not catch up even if it
-/// restarts.
+/// real node's, as if the clone's clock were fast. The lead is so large that the real node does not
+/// catch up by restarting.
 const RUN_LEAD: u64 = 1_000;
 
 /// The initial state of a clone.

@@ -54,8 +54,8 @@ enum OpeningStage {
     /// The jobs of the previous role are finishing.
     Leaving,
     Reading,
-    /// The dirty regions are being made durable, because the log that was read may be only in the
-    /// cache.
+    /// The write-intent log is being made durable, because the entries that were just read may
+    /// exist only in the cache.
     Marking,
     Labelling,
 }
@@ -166,7 +166,7 @@ impl SimulatedImage {
             _ => is_foreign,
         };
         // After a failed flush, the kernel may consider a page clean although it was never written,
-        // so write the dirty regions again.
+        // so write the log's entries for the dirty regions again.
         let mut written =
             if self.distrusts_cache { opening.disk.dirty_regions() } else { Vec::new() };
         written.extend(is_unknown.then_some(DirtyRegionId::EVERYTHING));

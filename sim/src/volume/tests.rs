@@ -150,7 +150,8 @@ fn a_stream_that_was_cut_is_resumed_without_copying() {
 
 #[test]
 fn a_resync_finishes_under_constant_writes() {
-    // Each item needs a round trip of up to 80 ms, and every region changes constantly.
+    // Each item of the resync needs a round trip of up to 80 ms, while the application keeps
+    // changing every region.
     let profile =
         Profile { network_us: 40_000, ..Profile::plain(BarrierAcknowledgement::Received) };
     let mut world = VolumePair::new(11, profile);

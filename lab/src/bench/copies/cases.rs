@@ -213,8 +213,8 @@ impl CopyTrial {
             rsync::copy(from, &self.directories[1], self.limit)
         };
         let mut figures = Vec::new();
-        // rsync is not measured in the other cases. It would read every byte of a hole, and it
-        // would scan every file name for a resync.
+        // Measure rsync only in these two cases. In `Sparse` it would read every byte of the holes,
+        // and in `Quiet` it would scan every file name.
         if matches!(case, CopyCase::Large | CopyCase::Small) {
             figures.push((self.initial_sync_row(case), time(&store.join(TREE))?));
         }

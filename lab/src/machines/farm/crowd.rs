@@ -33,11 +33,12 @@ use crate::machines::ClientNamespace;
 
 /// How long a client waits for one connection and its first reply.
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
-/// The timeout for a client that tries only once. TCP retransmits a lost segment after 1 s and
-/// after 3 s.
+/// The timeout for a client that tries only once. It leaves time for TCP to retransmit a lost
+/// segment, which happens after 1 s and after 3 s.
 const WAIT_LIMIT_ONCE: Duration = Duration::from_secs(10);
-/// If a slow connection does not reply within this time, it counts as broken. TCP retransmits lost
-/// segments at growing intervals, after 3 s and then after 6 s.
+/// After a retry has been answered, the client waits this long for a reply on its old connection
+/// before it counts that connection as broken. The wait covers TCP's retransmissions, which come
+/// after 3 s and then after 6 s.
 const WAIT_LIMIT_FIRST: Duration = Duration::from_secs(8);
 /// The number of clients that send requests at the same time in [`ask_each`].
 const CONCURRENT_CLIENTS: usize = 64;

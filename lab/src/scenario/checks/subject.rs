@@ -32,7 +32,8 @@ const HELPER_PORT: u16 = 7_100;
 /// The machine outside the cluster gets a separate address for each checker that monitors it. The
 /// last byte of that address is this value plus the checker's number.
 const OUTSIDE_HOST: u8 = 150;
-/// The maximum number of checkers. There are no more separate addresses for checkers to monitor.
+/// The maximum number of checkers. Each checker may need its own address on the machine outside the
+/// cluster, and only this many addresses are available.
 pub(in crate::scenario) const SUBJECTS_MAX: usize = 50;
 /// The minimum timeout of a checker in the laboratory, where many machines share the CPUs.
 const LIMIT_MIN: Duration = Duration::from_secs(2);

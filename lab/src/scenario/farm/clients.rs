@@ -207,8 +207,8 @@ impl ScenarioClient {
         Ok((stream, node))
     }
 
-    /// Sends requests until the planned end of the connection. If a reply is late, the client waits
-    /// for it no longer than that.
+    /// Sends requests until the planned end of the connection. The client does not wait beyond that
+    /// end for a late reply.
     async fn keep_connection(&self, mut stream: TcpStream) -> io::Result<()> {
         let ends = Instant::now() + self.lasts;
         let pause = PAUSE.mul_f64(self.common.scale);

@@ -119,7 +119,7 @@ impl ObservedFilter {
         };
         if self.attached.as_ref().is_none_or(|(known, _)| *known != attachment) {
             // The filter's pinned objects are removed one at a time. If the maps are already gone,
-            // the filter is about to be detached.
+            // the filter is about to be detached, so treat it as accepting no buckets.
             self.attached = FilterMapReader::open(&place).ok().map(|reader| (attachment, reader));
         }
         let Some((_, reader)) = &mut self.attached else { return Ok(BucketSet::EMPTY) };

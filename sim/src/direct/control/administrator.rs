@@ -30,7 +30,8 @@ impl DirectEngine<'_> {
         let asks = |host: &HostId| {
             self.module(*host).is_some_and(|module| module.wait == Some(WaitReason::Diverged))
         };
-        // If exactly one copy is consistent, the module must choose that copy without help.
+        // Do not intervene if exactly one copy is consistent, because the module must then choose
+        // that copy without help.
         let whole = |host: &HostId| {
             self.record(*host).is_some_and(|record| record.lineage.copy == CopyState::Consistent)
         };

@@ -185,8 +185,8 @@ impl Inodes {
         self.attach(to.0, to.1, moved)
     }
 
-    /// Returns the data that a file has in this state. The file is given as it appears in another
-    /// state: `inode`, with the inode number `number`. Returns no data if this state does not
+    /// Returns the data that a file has in this state of the file system. `number` and `inode`
+    /// identify the file, and come from another state. Returns no data if this state does not
     /// contain the file.
     fn data_of(&self, number: usize, inode: &Inode) -> &[Option<u8>] {
         let same = self.0.get(number).filter(|own| own.birth == inode.birth);

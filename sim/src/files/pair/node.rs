@@ -118,8 +118,8 @@ impl FileNode {
             block_bytes: LOG_BLOCK_BYTES,
             capacity_blocks: LOG_BLOCKS,
         };
-        // Derive the seed from the last nonces in the two log headers, so that each run draws new
-        // nonces.
+        // Derive the seed from the nonces in the two log headers, so that the log gets new nonces
+        // each time it is opened.
         let nonce = |file: &MemoryFile| u64::from_le_bytes(file.bytes().as_chunks().0[2]);
         let seed = nonce(&self.log[0]) ^ nonce(&self.log[1]).rotate_left(1);
         let loaded = IntentLog::open(place, Rng::new(seed)).expect("it can be read");

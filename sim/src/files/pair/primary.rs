@@ -207,7 +207,7 @@ impl Primary {
     }
 
     fn send_with(&mut self, message: ToTarget, payload: Vec<u8>) {
-        // Keep only shipped changes for retransmission, because resync steps are never
+        // Keep only the application's changes for retransmission, because resync steps are never
         // retransmitted.
         if let (ToTarget::Element { seq, .. }, true) = (&message, self.state.machine.ships()) {
             self.kept.push_back((*seq, (message.clone(), payload.clone())));

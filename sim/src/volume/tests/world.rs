@@ -549,8 +549,8 @@ impl VolumePair {
         self.cut_stream();
         let follower = self.primary != Some(node);
         if follower && self.contract == BarrierAcknowledgement::Received {
-            // Received writes are not durable yet, so an immediate second failure loses them, as
-            // documented.
+            // Under this contract, the target acknowledges writes before they are durable. Killing
+            // it may lose them, as documented, so its copy must not be promoted.
             self.nodes[node].consistent = false;
         }
         if !follower {
