@@ -182,9 +182,9 @@ fn effective(element: &XmlElement, spec: &AttributeSpec) -> Option<String> {
 /// Returns the settings that must be the same on both nodes. These settings cannot change while the
 /// module runs.
 ///
-/// Every other setting is replaced with a constant, so it makes no difference when two results are
-/// compared. With `quorum="lease"` the heartbeat timeouts are kept, because they determine how long
-/// a node promises not to take over.
+/// Every other setting is replaced with a constant, so that a comparison of two results ignores
+/// that setting. With `quorum="lease"` the heartbeat timeouts are kept, because they determine how
+/// long a node promises not to take over.
 pub fn fixed(config: &ModuleConfig) -> ModuleConfig {
     let mut fixed = config.clone();
     fixed.service = super::module::ServiceConfig {
@@ -201,7 +201,8 @@ pub fn fixed(config: &ModuleConfig) -> ModuleConfig {
     fixed.disk_timeout = module::DISK_TIMEOUT;
     fixed.user = None::<UserConfig>;
     fixed.checks.errd = None;
-    // Heartbeats identify shared resources by index, so both nodes need the same list of them.
+    // Keep the checkers whose resources the peer may read. Heartbeats identify those resources by
+    // index, so both nodes need the same list.
     let remote = config.checks.failover.rules.iter().any(reads_remote_resource);
     fixed.checks.checkers.retain(|checker| remote || checker.shared);
     if let QuorumPolicy::Ping(hosts) = &mut fixed.quorum {

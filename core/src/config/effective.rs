@@ -66,7 +66,8 @@ pub fn service(text: &str, environment: &BTreeMap<String, String>) -> Option<Eff
 }
 
 impl EffectiveElement {
-    /// Replaces the descriptions of the derived quorum and ports in a `<service>` by their values.
+    /// Fills in the actual quorum policy and ports of a `<service>`, where the settings so far only
+    /// describe their defaults in words.
     pub fn resolve(&mut self, config: &ModuleConfig, module: ModuleId) {
         for setting in self.settings.iter_mut().filter(|it| it.source == SettingSource::Derived) {
             setting.value = match (self.element, setting.name, &config.quorum) {
@@ -82,7 +83,8 @@ impl EffectiveElement {
         self.children.iter_mut().for_each(|child| child.resolve(config, module));
     }
 
-    /// Applies the switches that `havre failover` and `havre boot` have set to a `<service>`.
+    /// Overrides the settings of a `<service>` with the switches from `havre failover` and
+    /// `havre boot`.
     pub fn apply_switches(&mut self, switches: &SwitchPositions) {
         for setting in &mut self.settings {
             let switch = match setting.name {

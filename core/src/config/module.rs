@@ -84,8 +84,8 @@ pub struct ServiceConfig {
     /// Which node is primary after a failed node has rejoined. By default, the current primary
     /// stays primary.
     pub default_primary: DefaultPrimary,
-    /// The number of failures that are repaired in one window. One more failure stops the module.
-    /// The default is 3.
+    /// The number of failures that are repaired within one `loop_interval`. One more failure stops
+    /// the module. The default is 3.
     pub maxloop: u32,
     /// The window in which `maxloop` counts failures. Zero disables the limit. The default is 24 h.
     pub loop_interval: Duration,

@@ -39,8 +39,9 @@ pub fn revision(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
 
 fn digest_with_later_fields(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
     let mut bytes = encode(&(cluster, module));
-    // Serialisation cannot skip `disk_timeout`, because journals need it. It is the last field, so
-    // its bytes can be cut off here when it has the default value.
+    // Serialisation cannot skip `disk_timeout`, because journals need it. Instead, cut its bytes
+    // off here if it has the default value, so that the digest matches that of earlier releases.
+    // This works because it is the last field.
     if module.disk_timeout == DISK_TIMEOUT {
         bytes.truncate(bytes.len() - encode(&module.disk_timeout).len());
     }

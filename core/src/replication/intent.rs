@@ -135,8 +135,9 @@ impl Intent {
     }
 
     /// Registers the start of a change in `dirty_region`. Returns the batch that the change must
-    /// wait for, or `None` if the region is already durable in the log. See [`Intent::applied`] for
-    /// `settled`.
+    /// wait for, or `None` if the region is already durable in the log. `settled` is the stream's
+    /// current position, or `None` if changes are not being shipped. It is used only if the region
+    /// was clean.
     pub fn touch(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) -> Option<BatchId> {
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.changes += 1;
@@ -182,7 +183,8 @@ impl Intent {
         known.changes = known.changes.checked_sub(1).expect("each change ends once");
         known.settled = match (known.settled, settled) {
             (Some(_), Some(seq)) => Some(seq),
-            // A later change does not repair an earlier difference.
+            // If the copies already differed in this region, shipping a later change does not make
+            // them equal.
             _ => None,
         };
     }
@@ -252,9 +254,9 @@ impl Intent {
     /// Removes and returns the regions that are durably equal in both copies. A region qualifies if
     /// no change is in progress in it and its stream position is at most `upto`.
     ///
-    /// The regions in `kept` are not removed. Their ids are still needed by changes that were held
-    /// back and are not in this table yet. If such a region were cleared, the data path would
-    /// forget what its id stands for.
+    /// The regions in `kept` are not removed. Changes that were held back refer to these regions,
+    /// but this table does not count those changes yet. If such a region were cleared, the data
+    /// path would forget what the region's id stands for.
     pub fn clear(&mut self, upto: Seq, kept: &BTreeSet<DirtyRegionId>) -> Vec<DirtyRegionId> {
         let cleared: Vec<DirtyRegionId> = self
             .dirty_regions

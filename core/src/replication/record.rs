@@ -12,11 +12,12 @@
 //! offset, size, owner or time, and never says "append" or "now". The target follows these rules:
 //!
 //! - If `Create`, `MakeDirectory`, `MakeNode` or `Symlink` finds an entry of the same kind, the
-//!   target gives that entry the recorded owner and mode (or link target) and succeeds. If the
-//!   entry is of another kind, it stems from a later state, so the target removes it and creates
-//!   the new entry.
+//!   target gives that entry the recorded owner and mode (or link target) and succeeds. An entry of
+//!   another kind must stem from a later state of the source, so the target removes that entry and
+//!   creates the new one.
 //! - `Unlink`, `RemoveDirectory` and `RemoveXattr` succeed if there is nothing to remove.
-//! - `Rename` succeeds if `from` does not exist, because the rename has already replaced `to`.
+//! - `Rename` succeeds if `from` does not exist, because the entry must then have been renamed
+//!   already.
 //! - An exchange (a rename that swaps two names) is the only change that undoes itself when it is
 //!   repeated. Records are therefore numbered, and the target skips the numbers that it has already
 //!   applied. After a resync, the source sends an exchange as the changes to the two resulting

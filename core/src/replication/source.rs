@@ -12,8 +12,8 @@
 //!    |------ command Standalone -------- PeerLost <------- target lost ---------|--|
 //! ```
 //! (*) A resync that began in `PeerLost` returns to `PeerLost`. No barrier completes without the
-//! target until the command `Standalone` arrives. That command is sent when the new generation is
-//! durable.
+//! target until the command `Standalone` arrives. The module sends that command when it has durably
+//! recorded a new generation (a new period in the copy's history).
 //!
 //! - In `Standalone`, changes are only marked as dirty, and barriers wait only for the local disk.
 //! - `Resyncing` is like `Standalone`, except that the dirty items are copied in passes
@@ -99,8 +99,8 @@ impl SourceHealth {
     }
 }
 
-/// Whether the generation of a new source has been recorded. While the generation is unrecorded,
-/// the peer may still take over, so no write may be acknowledged.
+/// Whether the generation of a new source has been recorded. Until it has been recorded, the peer
+/// may still take over, so the source must not report any write as safe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GenerationRecord {
     Durable,
@@ -159,8 +159,8 @@ pub struct ReplicationSource {
     admission: Option<Admission>,
     /// If set, the reason why no target is admitted at present.
     barred: Option<String>,
-    /// Whether changes have been allowed to continue without the target. Barriers still wait for
-    /// the command `Standalone`.
+    /// Whether [`SourceInput::Part`] has allowed changes to continue without the lost target.
+    /// Barriers still wait for the command `Standalone`.
     parted: bool,
     connected: bool,
     /// The most recently negotiated version of the stream.
@@ -211,8 +211,7 @@ impl ReplicationSource {
         }
     }
 
-    /// If `held` is true, the new source acknowledges nothing until it receives the command
-    /// `Standalone`.
+    /// If `held` is true, makes all barriers of the new source wait for the command `Standalone`.
     pub fn hold_barriers(&mut self, held: bool) {
         let held = held && !active(Mutant::BarrierBeforeGeneration);
         self.record = if held { GenerationRecord::Deferred } else { GenerationRecord::Durable };

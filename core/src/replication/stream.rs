@@ -92,8 +92,9 @@ pub struct StreamHello {
 }
 
 /// Returns the error message for two releases that have no version of the stream in common. `local`
-/// belongs to the node that shows the message, and `remote` belongs to the other node. They are the
-/// older node's newest version and the newer node's oldest version.
+/// is a version of the node that shows the message, and `remote` is a version of the other node.
+/// For the older node, pass the newest version that it supports. For the newer node, pass the
+/// oldest.
 pub(super) fn mismatch(local: u16, remote: u16) -> String {
     let older = if local < remote { "this" } else { "the other" };
     format!(
@@ -175,8 +176,8 @@ pub enum ToTarget {
     /// The size of each replicated directory of the source, in the order of the configuration.
     Sizes(Vec<CopySize>),
     /// The source has marked these items as dirty, or has cleared them. The target does the same in
-    /// its own write-intent log. The target's record is needed because a source that is restored
-    /// from a snapshot loses its own record.
+    /// its own write-intent log. This duplicate is needed because the source's log loses its recent
+    /// entries if the source is restored from a snapshot.
     Marked { items: Vec<ItemKey>, cleared: bool },
 }
 

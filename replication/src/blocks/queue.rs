@@ -29,9 +29,9 @@ pub struct JobQueue {
     edition_at: Instant,
     /// Whether any blocks have changed since the last edition.
     is_changed: bool,
-    /// Whether the last period ended without a new edition. While editions are paused, even an old
-    /// backup could have the current edition. The labels are therefore renewed before the next
-    /// write.
+    /// Whether the last period ended without a new edition. While the edition stands still, even an
+    /// old backup could have the current edition. The labels are therefore renewed before the next
+    /// write, so that such a backup can be recognised as outdated.
     is_paused: bool,
 }
 

@@ -111,14 +111,15 @@ impl<H: BlockSourceHost> BlockSource<H> {
             }
             JobPurpose::Sync => self.input(SourceInput::Synced { ok }),
             JobPurpose::Copy { round } => self.copy_was_read(round, job, result),
-            // No write to the held block can begin until the host asks for the next job.
+            // The hold has ended, but the block cannot change while it is described here, because
+            // no write begins until the host asks for the next job.
             JobPurpose::Verify { number } => {
                 if let Some(body) = self.host.describe_held(number) {
                     self.input(SourceInput::Verify(body));
                 }
             }
-            // The node continues to serve. If the image was deleted while it is open, the open file
-            // may be the only copy of the data.
+            // If the job failed, only warn and continue to serve. The image may have been deleted,
+            // and the file that is still open may then be the only copy of the data.
             JobPurpose::Upkeep | JobPurpose::Element(_) => {
                 if let Err(DiskFailure { text, .. }) = result {
                     self.warn(format!(

@@ -364,8 +364,9 @@ impl ChangeApplier {
         let Some(file) = self.file(id)? else { return Ok(()) };
         let own = file.status(ITSELF)?.identity;
         if self.places.status(location)?.is_some_and(|there| there.identity == own) {
-            // The link already exists. Linking again would first remove the name. If that is the
-            // file's last name, the file could not get a new one.
+            // The link already exists. Linking again would first remove the name. If that were the
+            // file's last name, the link would then fail, because a file that has lost all its
+            // names cannot be linked again.
             return Ok(());
         }
         self.give_name((&*file, ITSELF), location)?;

@@ -2,8 +2,8 @@
 //! target (the secondary) has opened the file, so that later changes can refer to the file by its
 //! id.
 //!
-//! Each mount numbers its files from 1. To make the ids unique in the stream, the top byte holds
-//! the number of the replicated directory.
+//! Each replicated directory is a separate mount, which numbers its files from 1. To make the ids
+//! unique in the stream, the top byte of an id holds the number of the replicated directory.
 
 use std::collections::HashMap;
 
@@ -20,8 +20,8 @@ pub const fn global(root: u8, id: FileId) -> FileId {
     FileId(id.0 | (root as u64) << ROOT_SHIFT)
 }
 
-/// Converts every file id in a change to its id in the stream. A change may instead name a path
-/// whose attributes it sets. If `place` is given, it replaces that path.
+/// Converts every file id in a change to its id in the stream. If the change sets attributes by
+/// path and `place` is given, the path is replaced with `place`.
 pub(super) fn for_stream(change: &mut ReplicatedChange, root: u8, place: Option<&Location>) {
     let map = |id| global(root, id);
     match change {

@@ -9,8 +9,8 @@
 //!
 //! The log also stores *hints*. A hint is a rename or link that the peer has not applied yet. Hints
 //! save copying, but correctness does not depend on them. Finally, the log stores the *scope*,
-//! which is a digest of the configured directories. It is needed because dirty items refer to a
-//! directory by its position in the configuration.
+//! which is a digest of the configured directories. Dirty items refer to a directory by its
+//! position in the configuration, so they are valid only while the scope stays the same.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -84,8 +84,9 @@ pub struct DirtySet {
     /// The scope to which the dirty regions refer, or `None` if the log does not record it.
     scope: Option<ReplicationScope>,
     is_rescoped: bool,
-    /// What the previous data path knew about the directories when it shut down. The scan for
-    /// offline changes needs this value, so it is stored until that scan has finished.
+    /// The time at which the previous data path stopped, and the directories' inode numbers, as
+    /// opaque bytes. A scan uses them to find *offline changes*, which were made while no data path
+    /// was running. The value is stored until that scan has finished.
     known: Option<Vec<u8>>,
     stale: usize,
     /// Whether a write to the log has failed, so that the log may lack some dirty regions.
@@ -404,8 +405,8 @@ impl DirtySet {
         records.extend(self.hints.iter().map(|hint| tagged(TAG_HINT, &hint.encode())));
         match self.log.replace(&records) {
             Err(AppendError::Full) => {
-                // Only the log marks everything as dirty. The set in memory still has the
-                // individual regions and clears them one by one.
+                // The snapshot does not fit, so mark everything as dirty, but only in the log. The
+                // set in memory keeps the individual regions and clears them one by one.
                 self.hints.clear();
                 records.truncate(scopes);
                 records.push(vec![TAG_EVERYTHING]);

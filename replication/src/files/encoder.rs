@@ -34,7 +34,8 @@ pub struct ChangeEncoder {
 #[derive(Debug, Default)]
 struct ShippedContext {
     opens: Vec<ReplicatedChange>,
-    /// The value of the [`CrossingCount`] when the change was submitted.
+    /// The number of moves between replicated and excluded paths ([`CrossingCount`]) at the time
+    /// when the change was submitted.
     names: CrossingCount,
     /// A replicated name of the file. It is set only if the application has reached the file
     /// through an excluded name, or through no known name.
@@ -132,9 +133,9 @@ impl ChangeEncoder {
         }
     }
 
-    /// Records the modification time that an applied operation gave to the file. The kernel does
-    /// not report this time as a change, because it reports only the modification times that it
-    /// maintains itself.
+    /// Records the modification time that an applied operation gave to the file. The time must be
+    /// sent with the operation, because the kernel will not report it in a later change. The kernel
+    /// reports times later only for writes through its write-back cache.
     pub fn after(&mut self, ticket: RequestTicket, root: u8, id: FileId, modified: FileTime) {
         let target = AttributeTarget::Id(global(root, id));
         let times = ReplicatedChange::SetTimes { target, accessed: None, modified: Some(modified) };

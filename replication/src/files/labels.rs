@@ -1,6 +1,6 @@
 //! Stores and advances the labels of a module's directories, and this node's notes about them.
 //!
-//! A *label* is a file in a replicated directory. It holds a random name for this copy of the data
+//! A *label* is a file in a replicated directory. It holds a random id for this copy of the data
 //! and a counter, the *edition*. A *note* is this node's record of the label that it wrote last.
 //! Comparing the two reveals a directory that was replaced or restored. See
 //! [`havre_core::replication::label`] for details.
@@ -92,8 +92,8 @@ impl LabelNotes {
         self.notes.iter().filter(|note| !note.at_rest).map(|note| note.until).max()
     }
 
-    /// Starts using a directory. The copy keeps its random name only if the label in `file` has the
-    /// same name as this node's note. To give the copy a new name, pass a `file` with empty
+    /// Starts using a directory. The copy keeps its random id only if the label in `file` and this
+    /// node's note contain the same id. To give the copy a new id, pass a `file` with empty
     /// content.
     pub fn begin(&mut self, directory: &Path, file: LabelFile<'_>, mounted: bool, rng: &mut Rng) {
         let at = self.position(directory).unwrap_or_else(|| {

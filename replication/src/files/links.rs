@@ -118,8 +118,8 @@ impl LinkIndex {
         self.names.get(&(root, inode)).into_iter().flatten().rev().filter_map(check)
     }
 
-    /// Returns a replicated name of the file that an operation changes. This applies only if the
-    /// application has not reached the file through a replicated name.
+    /// Returns a replicated name of the file that an operation changes. Returns `None` if the file
+    /// has no such name, or if the application already uses one.
     pub(super) fn hidden_name(
         &mut self,
         places: &ReplicatedDirectories,
@@ -196,9 +196,9 @@ fn attribute_path(operation: FileOperation<'_>) -> Option<&Location> {
     })
 }
 
-/// Returns further dirty items that describe the same changes under the files' other hard links. A
-/// secondary must add these before it sends its dirty items, because the primary may have removed
-/// the name that an item uses.
+/// For each item whose file has several hard links, returns the same item under the file's other
+/// names. A secondary must add the result to its dirty items before it sends them, because the
+/// primary may have removed the name that an item uses.
 pub fn under_other_names(
     places: &ReplicatedDirectories,
     items: &[DirtyItem],

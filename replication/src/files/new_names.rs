@@ -39,8 +39,8 @@ pub(super) struct NewNames {
 }
 
 impl NewNames {
-    /// Syncs a file that has several links before the file is written. This is needed only for the
-    /// file's first write after any hard link was created.
+    /// Before a write to a file that has several links, syncs the file so that its names are
+    /// durable. The sync is repeated only if a hard link to any file has been created since.
     pub(super) fn before(
         &mut self,
         places: &ReplicatedDirectories,
@@ -103,9 +103,9 @@ impl NewNames {
     }
 }
 
-/// Syncs the new name of a file that has several links and that arrives from an excluded path. The
-/// file may have been moved or linked, either by itself or as part of a directory. The sync cannot
-/// wait for the next write, because a resync may copy a change under that name first.
+/// Syncs the new name when a file with several links arrives from an excluded path. It can arrive
+/// through a link, through a rename, or inside a renamed directory. The sync cannot wait for the
+/// next write, because a resync may copy a change under that name first.
 fn sync_arrival(places: &ReplicatedDirectories, change: &ReplicatedChange) -> io::Result<()> {
     let (from, to) = match change {
         ReplicatedChange::Rename { from, to, .. } if crosses(places, change) => (from, to),

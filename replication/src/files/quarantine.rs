@@ -130,8 +130,9 @@ impl FileQuarantine {
         if stat.links > 1 {
             self.copy(places, file)?;
         } else {
-            // Make the copy durable first. The resync has already found parts of the file to be
-            // equal, and will not compare those parts again.
+            // The original goes into the quarantine, and a duplicate takes its place. Make the
+            // duplicate durable first, because the resync has already found parts of the file to be
+            // equal and would not notice if a power cut lost them.
             let draft = self.draft(places, file)?;
             if self.rename(places, file)? {
                 let (dir, name) = places.parent(file)?;

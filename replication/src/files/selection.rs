@@ -211,7 +211,8 @@ impl SelectionContext<'_> {
         items: &mut Vec<DirtyItem>,
     ) -> Option<FileReference> {
         let sets_attribute = operation.changes.iter().any(|it| it.attribute_target().is_some());
-        // The kernel sets the times of every file that loses a name. That change is not worth a
+        // Ignore changes to the attributes of a file without a known name. The kernel sets the
+        // times of every file that loses a name, and finding another name each time could need a
         // directory walk.
         let is_nameless = operation.file.is_some_and(|file| file.location.is_none());
         if operation.range.is_none() && (is_nameless || !sets_attribute) {
@@ -291,7 +292,8 @@ impl SelectionContext<'_> {
 
     fn add_linked(&mut self, from: &Location, to: &Location, items: &mut Vec<DirtyItem>) {
         // Both names are compared, so that they remain links to one file. The old name's item gets
-        // its id first, because otherwise the resync would copy the content instead of linking it.
+        // its id first, so that the resync reaches the old name first. Otherwise the resync would
+        // copy the content instead of linking it.
         if let Some(entries) = entries_of(from).filter(|_| !self.places.excludes(from)) {
             self.table.id(entries.clone());
             items.push(entries);
@@ -318,7 +320,9 @@ impl SelectionContext<'_> {
         if file.stays && self.table.knows(&self.everything()) {
             return items.push(self.everything());
         }
-        // On the peer, the file with this name may grow through writes to its other names.
+        // The directory's item covers only a file's first region. Even a small file needs its own
+        // item if it has other names, because on the peer it may grow through writes to those
+        // names.
         if file.size > self.places.geometry().region_bytes || file.stays {
             items.push(DirtyItem::File { file: name.clone() });
         }
@@ -383,8 +387,8 @@ fn entries_of(place: &Location) -> Option<DirtyItem> {
 
 /// Returns the constructor of the dirty item for the entry `at`. Returns `None` if the `Entries`
 /// item of its directory covers the whole entry. An entry needs its own item if it is a directory,
-/// a file with more than one region, or a file with more than `names` links. For the last case, see
-/// [`SelectionContext::attributes`].
+/// a file with more than one region, or a file with more than `names` links. A comment in
+/// [`SelectionContext::attributes`] explains why the links matter.
 fn whole(places: &ReplicatedDirectories, at: &Location, names: u32) -> Option<ItemConstructor> {
     let status = places.status(at).ok()??;
     match status.kind {

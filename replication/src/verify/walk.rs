@@ -113,7 +113,8 @@ impl CopyVerifier {
     }
 
     /// Records that the application has renamed or linked an entry. This run may therefore miss a
-    /// file. The run then drops an earlier difference only if it has compared that path.
+    /// file, so it keeps each difference from an earlier run unless it has compared that path
+    /// itself.
     pub const fn names_moved(&mut self) {
         self.has_moved_names = true;
     }
@@ -356,8 +357,8 @@ impl CopyVerifier {
         }
     }
 
-    /// Removes queued requests for a file. It drops the blocks that lie within `span`. It also
-    /// drops an exact request if a known difference already covers it.
+    /// Removes queued requests for a file. Ordinary requests lose the blocks that lie within
+    /// `span`. An exact request is dropped if a known difference already covers its first block.
     fn skip(&mut self, skipped: &Location, span: Range<u64>) {
         let end = span.end - span.end % self.geometry.block_bytes;
         let mut due = std::mem::take(&mut self.progress.due);

@@ -224,8 +224,8 @@ pub struct CheckerConfig {
     pub when: CheckerClass,
     /// The action to trigger when the resource is down.
     pub action: CheckAction,
-    /// If this is set and the action is `Wait`, the module waits only while the resource is up on
-    /// the peer. The default is off.
+    /// If this is set and the action is `Wait`, the module waits only while the resource is down on
+    /// this node but up on the peer. The default is off.
     pub shared: bool,
     /// The interval between checks. The default is 10 s.
     pub interval: Duration,

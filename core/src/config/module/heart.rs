@@ -61,8 +61,8 @@ pub(super) fn none() -> HeartConfig {
     HeartConfig { timing, heartbeats: Vec::new() }
 }
 
-/// Returns the module's nodes. They are the nodes on its first heartbeat network, skipping networks
-/// that the cluster does not have.
+/// Returns the module's nodes. They are the nodes on the first of its heartbeat networks that
+/// exists in the cluster.
 ///
 /// In a two-node cluster, always returns both nodes. A heartbeat network that lacks one of them is
 /// then reported as an error.

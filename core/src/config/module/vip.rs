@@ -177,8 +177,8 @@ fn kind(
             .map_or(VirtualMac([0x5a, 0xfe, 0, 0, 0, 0]), |first| VirtualMac::of(first.addr)),
     };
     match (mode, invisible) {
-        // Accept this case, because existing SafeKit files use it to move an address without
-        // gratuitous ARP.
+        // Accept `vmac_invisible` in a mirror, because existing SafeKit files use it to move an
+        // address without gratuitous ARP.
         (ServiceMode::Mirror, true) => {
             let message = "vmac_invisible in a mirror is treated as <real_interface>: the address \
                 is moved with gratuitous ARP";

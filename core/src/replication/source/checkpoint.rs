@@ -5,8 +5,8 @@
 //! that its data are durable.
 //!
 //! A region stays dirty for at least one checkpoint period after its last change. By then, the
-//! counters that reveal a restored backup (in labels and editions) have advanced. If a copy is
-//! restored to a state before that change, Havre therefore detects the restore.
+//! copy's *edition*, a counter that is stored with the data, has advanced. A backup from before
+//! that change therefore has an older edition, so Havre notices if that backup is restored.
 
 use super::{ReplicationSource, SourceAction, SourceState};
 use crate::{

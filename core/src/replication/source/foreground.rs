@@ -75,8 +75,9 @@ impl ReplicationSource {
             && self.window.has_room(bytes)
     }
 
-    /// Admits the small changes that could not overtake when they arrived, the smallest first.
-    /// Otherwise a commit that met a full window would wait for every large write before it.
+    /// Lets small held changes overtake, the smallest first, if there is now room for them. Without
+    /// this second chance, a commit that arrived while the window was full would wait for every
+    /// large write ahead of it.
     fn admit_overtakers(&mut self, now: Instant, out: &mut Out<SourceAction>) {
         loop {
             let changes = self.held.iter().filter_map(|ticket| self.tickets[ticket.0 as usize]);

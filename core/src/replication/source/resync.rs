@@ -195,8 +195,8 @@ impl Resync {
     }
 
     /// Increases the throttling unless the passes are shrinking. A pass shrinks if it has fewer
-    /// items or takes less time. The time matters for scattered writes, which make every item dirty
-    /// again but leave less to copy in each item.
+    /// items or takes less time. The time is considered because scattered writes make every item
+    /// dirty again. The number of items then stays the same, although each item has less to copy.
     fn slow_down_unless_shrinking(&mut self, now: Instant) {
         let fewer = (self.dirty.len() as u64).saturating_mul(2) <= self.pass_items;
         let shorter = now.since(self.pass_began) < self.pass_before * 3 / 4;

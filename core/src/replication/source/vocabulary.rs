@@ -46,8 +46,9 @@ pub struct SourceRequest {
     pub bytes: u32,
     /// The regions that the request changes. The set is empty for a barrier.
     pub dirty_regions: DirtyRegionSet,
-    /// Whether the request changes only file content or times. While requests of this kind are
-    /// waiting for space in the window, another request of this kind may overtake them.
+    /// Whether the request changes only file content or times. Such a request may overtake the
+    /// requests that are waiting for space in the window, if this field is true for all of them
+    /// too.
     pub commutes: bool,
 }
 
@@ -85,7 +86,7 @@ pub enum SourceCommand {
     /// Accept changes under this generation. This command also lifts a fence.
     Serve {
         generation: Generation,
-        /// Whether to acknowledge nothing until the command `Standalone`.
+        /// Whether all barriers must wait for the command `Standalone`.
         held: bool,
     },
     /// Allow the target to connect.

@@ -251,8 +251,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
         regions.extend(self.copies.surveyed.take()?);
         regions.sort_unstable();
         regions.dedup();
-        // Each node lists at most this many regions, so the merged list may be incomplete beyond
-        // that length.
+        // Each node lists at most `ENUMERATE_MAX` regions, so only that many entries of the merged
+        // list are certain to have no gaps.
         regions.truncate(ENUMERATE_MAX);
         let (disk, first) = self.copies.listed;
         let asked = first..self.host.disks().regions(disk);

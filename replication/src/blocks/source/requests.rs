@@ -56,8 +56,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
             BlockOperation::Read => return self.apply(ticket),
             // Skip a request that frees blocks which are already a hole. Formatting frees the whole
             // disk, and would otherwise mark every region as dirty, with one sync each. Skipping is
-            // safe in all three cases: the target already has these zeros, the region is dirty, or
-            // the zeros are being sent.
+            // safe because the target either has these zeros already or will get them: they are
+            // being sent, or their region is dirty.
             BlockOperation::Zero
                 if !self.jobs.changes(extent) && self.host.disks().is_hole(extent) =>
             {
@@ -104,8 +104,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
         let applied = match failure {
             None => ApplyOutcome::Changed,
             Some(Full) if extent.len as usize == geometry.block_bytes => ApplyOutcome::Refused,
-            // The buffer now holds what is really on the disk. Sending that keeps the secondary in
-            // sync.
+            // After the failed write, the job has read the blocks back into the buffer. Sending the
+            // buffer therefore keeps the secondary in sync.
             Some(Full) if operation != BlockOperation::Zero => ApplyOutcome::Changed,
             Some(Broken) => ApplyOutcome::DiskFailed,
             Some(_) => ApplyOutcome::Unsure,

@@ -18,8 +18,8 @@ use crate::{
     fs::{ACCESS_ACL, FileHandle, Handle, ITSELF, InodeStatus},
 };
 
-/// A file of at least this many regions is checked for consisting almost entirely of holes. For
-/// smaller files, the check does not pay.
+/// If a file has at least this many regions, the source checks whether it consists almost entirely
+/// of holes. For smaller files, the check does not pay.
 const SPARSE_REGIONS_MIN: u32 = 64;
 /// The maximum number of comparison requests for one file that may await a reply. Each request
 /// covers one region.
@@ -276,9 +276,9 @@ impl CopiedFile {
         let (file, mut attributes) = (self.place.clone(), self.status.attributes);
         let xattrs = self.open.xattrs(ITSELF)?;
         if xattrs.iter().any(|(name, _)| name == ACCESS_ACL) {
-            // Leave the permission bits of the group and of others to the ACL. With an ACL, the
-            // group bits hold the ACL's mask. If they were set before the ACL arrives, the owning
-            // group would get the mask's permissions.
+            // Clear the permission bits of the group and of others, because the ACL sets them in
+            // the next step. With an ACL, the group bits hold the ACL's mask. If those bits were
+            // set before the ACL arrives, the owning group would get the mask's permissions.
             attributes.mode &= 0o7700;
         }
         talk.send_step(&ResyncStep::Finish { file, size: self.size(), attributes }, Vec::new())?;

@@ -98,8 +98,8 @@ impl ResyncSource {
     /// is sent was read after the copy was requested.
     ///
     /// If an item no longer exists here, it is removed on the target immediately. The removal
-    /// cannot wait, because the item counts as clean afterwards. A new entry may take the name
-    /// without making the same item dirty again.
+    /// cannot wait, because the item counts as clean after this call. Even a new entry with the
+    /// same name might not make that item dirty again, so the target's old data could survive.
     pub fn copy(
         &mut self,
         requests: &[CopyRequest],
@@ -175,8 +175,8 @@ impl ResyncSource {
         self.is_exact && status.is_linked()
     }
 
-    /// Copies regions of files. All comparison requests are sent first. No name changes on the
-    /// target until all the compared regions have been repaired.
+    /// Copies regions of files. All comparison requests are sent first. Steps that change names on
+    /// the target are sent only after all the compared regions have been repaired.
     fn regions(
         &mut self,
         requests: &[&CopyRequest],
@@ -246,8 +246,8 @@ impl ResyncSource {
     }
 
     /// Handles a path where one of the two nodes had no entry of the `expected` kind. If this node
-    /// has such an entry by now, it may be a completely different one, so it is copied from
-    /// scratch.
+    /// has an entry of that kind now, the entry may be unrelated to the earlier one, so it is
+    /// copied from scratch.
     fn replace(
         &mut self,
         place: &Location,

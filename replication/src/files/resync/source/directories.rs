@@ -231,8 +231,8 @@ impl ResyncSource {
                 match described {
                     Some((mut entry, status)) => {
                         if self.is_linked(&status) {
-                            // Give the entry an identity. The target then skips it in this listing,
-                            // and `linked.rs` copies it later.
+                            // Set `identity`, which marks the entry as hard-linked. The target then
+                            // skips the entry in this listing, and `linked.rs` copies it later.
                             let identity = Some(status.identity.inode);
                             entry.kind = EntryKind::File { size: 0, identity, digest: None };
                             linked.push(place);
