@@ -112,8 +112,8 @@ fn init(dir: &Path, config: &Path, node: &str, out: &Path, replace: bool) -> Res
     let text = text::decode(config, bytes)?;
     let made = cluster::create(config, &text, node, unix_ms(SystemTime::now()))?;
     made.own.check_installable(dir, replace)?;
-    // Write the bundles before installing this node's part. If the order were reversed and writing
-    // failed, the cluster would have to be created again.
+    // Write the bundles before installing this node's part. Otherwise a failed write would leave
+    // this node in a cluster that no other member can join.
     let lines = write_bundles(&made.others, out)?;
     made.own.install(dir, replace)?;
     let id = made.own.cluster();

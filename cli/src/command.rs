@@ -25,7 +25,7 @@ use super::{
     with_client,
 };
 
-/// After a command has been given to the other node, this node may need this long to learn of it.
+/// The time that this node may need to learn of a command that was given to the other node.
 const EVENT_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]

@@ -16,8 +16,8 @@ use super::{
 };
 
 impl CommandArguments {
-    /// Returns `None` if the command supports `-H`, which requires that a daemon can execute it.
-    /// Otherwise returns advice on what to do instead.
+    /// If the command does not support `-H`, returns advice on what to do instead. Only commands
+    /// that a daemon can execute support `-H`.
     pub(super) fn not_remote(&self) -> Option<&'static str> {
         const BY_HAND: &str = "run it on the node itself";
         Some(match self {

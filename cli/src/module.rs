@@ -261,7 +261,7 @@ fn uninstall(target: &DaemonTarget, modules: &ModuleFolders, module: &str) -> Re
 fn deconfig(target: &DaemonTarget, modules: &ModuleFolders, name: &str) -> Result<()> {
     check_name(name)?;
     let node = target.node.as_deref().unwrap_or("this node");
-    // An unknown name is no error, because scripts may repeat this command.
+    // It is not an error if the module is not configured, because scripts may repeat this command.
     let now = if is_configured(target, modules, name)? { "is no longer" } else { "was not" };
     let done = with_client(target, async |client| match client.deconfigure(name).await {
         Err(ClientError::NotRunning(_)) if target.node.is_none() => Ok(None),

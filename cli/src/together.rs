@@ -32,7 +32,8 @@ pub(super) struct ModuleOnNode {
     pub(super) module: ModuleStatus,
 }
 
-/// Returns whether the module is stopping. A start that is requested now runs after the stop.
+/// Returns whether the module is stopping. `start --all` includes such a module, and starts it
+/// after it has stopped.
 fn is_stopping(module: &ModuleStatus) -> bool {
     (module.state, module.phase) == (State::Wait, Phase::Transient)
         && module.reason_code() == ReasonCode::Stop

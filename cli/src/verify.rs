@@ -101,8 +101,9 @@ async fn carry_out(
             print(&listed(&before))?;
         }
         report = follow(client, name, VerifyCommand::Repair, before.completed_ms).await?;
-        // A comparison stops early when it has found the maximum number of differences. Repeat only
-        // in that case, because otherwise the repair has already covered every difference.
+        // A comparison stops early when it has found the maximum number of differences. Repair
+        // again only if the comparison was cut short, because otherwise this repair has covered
+        // every difference.
         if !before.is_cut_short || report.differences == before.differences {
             break;
         }

@@ -118,7 +118,7 @@ fn wait_for(
 pub(super) fn has_reached(module: &ModuleStatus, states: &[State]) -> bool {
     states.contains(&module.state)
         && match module.state {
-            // A stopped or waiting module never becomes Ready.
+            // In STOP and WAIT, the final phase is NotReady instead of Ready.
             State::Stop | State::Wait => module.phase == Phase::NotReady,
             _ => module.phase == Phase::Ready,
         }

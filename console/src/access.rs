@@ -56,7 +56,8 @@ pub(crate) struct AccessState {
     passwords: passwords::PasswordChecks,
     refusals: Mutex<refusals::RefusalBudget>,
     certificate: certificate::CertificateState,
-    /// Locked during a change, so that two admins cannot remove each other at the same time.
+    /// Locked while an account or an access setting is changed, so that two admins cannot remove
+    /// each other at the same time.
     changing: tokio::sync::Mutex<()>,
 }
 

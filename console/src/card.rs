@@ -210,8 +210,8 @@ fn progress(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview
     let known = statuses(cluster_status, module).filter_map(|status| status.resync);
     let known = known.max_by_key(|copy| copy.bytes_total).filter(|copy| copy.bytes_total > 0);
     let Some(copy) = known else { return Markup::default() };
-    // Show a percentage, not bytes. The total counts both the bytes to compare and the bytes to
-    // copy, so it would exceed the size of the data.
+    // Show a percentage, not bytes. The total is the sum of the bytes to compare and the bytes to
+    // copy, so users could see a figure that exceeds the size of their data.
     let percent = (copy.bytes_done.saturating_mul(100) / copy.bytes_total).min(100);
     html! {
         label.help {

@@ -66,8 +66,8 @@ impl<'a> OpenChoice<'a> {
         };
         let confirmed = |node: &str| Some(cluster_status.node(node)?.current()?.confirmed);
         let copies = [(one, other), (other, one)].map(|(node, peer)| {
-            // The cluster status keeps a dead node's last report for a few seconds. Ignore that
-            // report.
+            // The cluster status keeps a dead node's last report for a few seconds. Ignore a node's
+            // report if its peer has reported since then that the heartbeats have stopped.
             let died = (has_heartbeat(node), has_heartbeat(peer)) == (Some(true), Some(false))
                 && confirmed(node) < confirmed(peer);
             (node.as_str(), cluster_status.status(node, name).filter(|_| !died))

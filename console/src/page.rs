@@ -70,8 +70,8 @@ pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup)
     document(l, title, body)
 }
 
-/// Renders a page for a visitor who is not signed in. Only its `data-refresh` regions are kept up
-/// to date.
+/// Renders a page for a visitor who is not signed in. The page updates itself only while it
+/// contains an element that is marked `data-refresh`.
 pub(crate) fn bare(language: Language, title: &str, content: Markup) -> Markup {
     let body = html! {
         header.top { span.brand { "Havre" } }

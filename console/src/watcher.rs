@@ -90,7 +90,8 @@ async fn follow_agent(
             Ok(Err(gone)) => return report(Err(gone.into())).await.ok(),
             Err(_) => {
                 report(Err(peer::Unanswered::Hanging)).await.ok()?;
-                // Wait for the reply, because further requests would pile up in the agent's inbox.
+                // Wait for the late reply before asking again, so that requests do not pile up in
+                // the agent's inbox.
                 drop(request.await);
                 continue;
             }

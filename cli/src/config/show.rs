@@ -30,7 +30,8 @@ pub(super) fn run(dir: &Path, name: Option<&str>, json: bool) -> Result<ExitCode
         }
         None => {}
     }
-    // The switches are in the daemon's memory. A stopped daemon has no settings in effect.
+    // Ask the daemon for the maintenance switches, because they are only in its memory. If the
+    // daemon is not running, show the configuration without them.
     let status = with_client(&DaemonTarget::here(dir), async |client| Ok(client.status().await?));
     let running = status.map(|status| status.node.modules).unwrap_or_default();
     let mut all = BTreeMap::new();

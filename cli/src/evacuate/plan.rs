@@ -90,9 +90,9 @@ impl EvacuationSurvey {
 
     fn decide(&self, module: &ModuleStatus) -> Result<Option<Departure>, Obstacle> {
         let primary = self.elsewhere(&module.name, &[State::Prim, State::Alone]).pop();
-        // The primary needs two of three votes: its own, and one from this node or the witness.
-        // This node's daemon may be casting that vote even if its module is stopped, so always
-        // check that the primary can do without it.
+        // A primary on another node needs a second vote, from this node or from the witness. This
+        // node's daemon may be casting that vote even if the module is stopped here. So in every
+        // state, check that the primary can do without this node's vote.
         if let Some((node, there)) = primary {
             can_run_alone(node, there)?;
         }

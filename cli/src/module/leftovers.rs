@@ -1,4 +1,5 @@
-//! Checks that a module was stopped, before it is removed while the daemon is not running.
+//! Makes it safe to remove a module while the daemon is not running, by checking that the last
+//! daemon stopped the module.
 //!
 //! After a crash of the daemon, the application may still run and its directories may still be
 //! mounted. Only a daemon that knows the module can clean that up.
@@ -17,7 +18,8 @@ pub(super) fn ensure_stopped(state_dir: &Path, module: &InstalledModule) -> Resu
     let (saved, _) = ModuleRecords::open(state_dir)?.load()?;
     let record = saved.modules.get(&module.id).filter(|record| record.started);
     let was_running = record.is_some_and(|it| it.application != ApplicationCondition::Changing);
-    // Windows has no such file, and no mounts over replicated directories.
+    // This read fails on Windows. That is harmless, because Windows has no mounts over replicated
+    // directories.
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let mut directories = module.config.rfs.iter().flat_map(|rfs| &rfs.directories);
     let is_mounted = directories.any(|directory| is_covered(&mounts, &directory.dir));

@@ -27,8 +27,8 @@ use super::{EN, SetupCommand};
 use crate::dialogue::Dialogue;
 
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
-/// The setup fails if the module stays unprotected for this long and only a person can fix the
-/// cause.
+/// How long the setup waits on a problem that only a person can fix. If the module is still
+/// unprotected then, the setup fails.
 const STUCK_LIMIT: Duration = Duration::from_secs(45);
 
 pub(super) async fn protect(

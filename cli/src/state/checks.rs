@@ -56,7 +56,8 @@ fn fired(status: &RuleStatus, now: Instant) -> String {
         }
         None => format!("{rule} has triggered the action \"{action}\""),
     };
-    // For a wakeup, `resources` still describes why the module began to wait.
+    // Give no reason for a wakeup, which ends a wait. Its `resources` say why the wait began, and
+    // not why it ends.
     if !resources.is_empty() && action != RuleAction::Wakeup.word() {
         text += &format!(", because {}", resources.join(" and "));
     }

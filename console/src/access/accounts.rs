@@ -40,10 +40,10 @@ pub(super) struct KnownPerson {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum PersonProof {
-    /// A local account. The proof is valid as long as the account has this salt. A password change
-    /// also changes the salt.
+    /// A local account. The sign-in stays valid as long as the account's password has this salt. A
+    /// new password gets a new salt, and so ends the sign-in.
     Local { salt: String },
-    /// An LDAP account. The proof is valid as long as the LDAP settings have this version.
+    /// An LDAP account. The sign-in stays valid as long as the LDAP settings have this version.
     Directory { role: AccountRole, version: u64 },
 }
 

@@ -108,8 +108,8 @@ impl ShownCertificate {
 /// Returns the TLS configuration of a machine that is not in a cluster yet. The certificate stays
 /// the same across restarts.
 ///
-/// `addresses` are all addresses of the machine. The set-up keeps the certificate, provided that it
-/// later writes only addresses from this list into `cluster.xml` for this machine.
+/// `addresses` are all addresses of the machine. The certificate also survives the set-up of a
+/// cluster, unless `cluster.xml` gives this machine an address that is not in this list.
 pub(crate) async fn unjoined(
     state_dir: &Path,
     addresses: &[String],

@@ -176,7 +176,8 @@ fn check_command(
     head: &Parts,
 ) -> Result<(), AccessError> {
     let [token, once] = ["havre-token", "havre-once"].map(|name| header(&head.headers, name));
-    // Compare the hashes of the tokens, because comparing hashes takes constant time.
+    // Compare hashes instead of the tokens themselves. `blake3::Hash` compares in constant time, so
+    // the timing reveals nothing about the token.
     let hash = |token: &str| blake3::hash(token.as_bytes());
     if !is_own_origin(&head.headers) {
         Err(AccessError::OtherOrigin)

@@ -61,7 +61,8 @@ const HEADERS: [(&str, &str); 7] = [
     ("cache-control", "no-store"),
     ("cross-origin-opener-policy", "same-origin"),
     ("cross-origin-resource-policy", "same-origin"),
-    // With a stricter policy, browsers send `Origin: null` when they post to another node.
+    // With a stricter referrer policy, browsers would send `Origin: null` when they post to another
+    // node, and that node would refuse the request.
     ("referrer-policy", "strict-origin"),
     ("x-content-type-options", "nosniff"),
     ("x-frame-options", "DENY"),

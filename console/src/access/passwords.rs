@@ -142,8 +142,9 @@ async fn identify(console: &Console, name: &str, text: &str) -> Result<KnownPers
 }
 
 /// Like [`check`], but caches the result, because programs send their password with every request.
-/// A request with a cached password still waits for its turn. Otherwise a quick reply would confirm
-/// a guess, and an attacker could skip the pauses.
+/// A request waits out the pause of its address even if its password is cached. Otherwise a correct
+/// guess would get an immediate reply, and an attacker could abandon every slower request instead
+/// of waiting.
 pub(super) async fn check_program(
     console: &Arc<Console>,
     place: &ConnectionPlace,

@@ -96,8 +96,8 @@ pub(super) struct OpenSessions {
 
 impl SessionTimes {
     pub(super) fn of(shared: &SharedSettings) -> Self {
-        // With the default lifetime, the session of a wall display survives being switched off for
-        // a long weekend.
+        // The default lifetime lets a wall display stay signed in even if the display is switched
+        // off for a long weekend.
         shared.get(TIMES_KEY).unwrap_or(Self { lock_seconds: 900, end_seconds: 7 * 86_400 })
     }
 

@@ -38,9 +38,9 @@ impl AlarmLevel {
         Self { protection: verdict.protection, responsible: verdict.responsible }
     }
 
-    /// Returns whether this level deserves an alarm, given that `reported` was sent last. If the
-    /// protection is unchanged, the start of an automatic repair raises no alarm, but the need for
-    /// an operator does.
+    /// Returns whether this level deserves an alarm, given that `reported` was sent last. A change
+    /// of protection always does. So does a change of who must act, unless Havre itself has begun a
+    /// repair.
     pub(super) fn is_new_after(self, reported: Self) -> bool {
         self.protection != reported.protection
             || (self.responsible != reported.responsible && self.responsible != Responsible::Havre)
@@ -63,8 +63,8 @@ pub(super) struct ChangeFilter {
     /// of the last change to either.
     seen: Option<(AlarmLevel, u64)>,
     seen_since: Duration,
-    /// The time of the oldest open change. A change stays open until it is reported or turns out to
-    /// have been temporary.
+    /// When the oldest unreported change happened. This is cleared when the change is reported or
+    /// turns out to have been temporary.
     changing_since: Option<Duration>,
     has_checked_history: bool,
     messages: VecDeque<Duration>,

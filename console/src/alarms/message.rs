@@ -44,7 +44,8 @@ impl AlarmMessage {
         let texts = sentences::of(l, cluster_status, module);
         let protection = module.verdict.protection;
         let title = match &failure {
-            // The headline "protected" alone would not explain why an alarm is sent.
+            // Say that the module has recovered from a failure, because the headline "protected"
+            // alone would not explain the alarm.
             Some(_) if protection == Protection::Protected => words::healed(l, &module.name),
             _ => format!("{}: {}", module.name, texts.headline),
         };

@@ -93,8 +93,8 @@ fn card(visit: &Visit, ShownReceiver { name, language, target }: &ShownReceiver)
 
 pub fn outcome(l: Language, delivery: &AlarmDelivery) -> (Tone, String) {
     let AlarmDelivery { node, receiver, .. } = delivery;
-    // Use the tone of the alarm's content, so that a delivered alarm about a failure is not shown
-    // in green.
+    // Take the tone (the status colour) from the alarm's content, so that a delivered alarm about a
+    // failure is not shown in green.
     let alarm_tone =
         delivery.about.as_ref().map_or(Tone::Ok, |about| Tone::of(about.level.protection));
     match (delivery.stage, delivery.failure.as_ref().map(|failure| failure.describe(l))) {

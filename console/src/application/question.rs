@@ -151,7 +151,8 @@ async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<Stri
 }
 
 /// Waits until the primary has noticed that `nodes` have stopped. If they were started again before
-/// that, the start would only cancel the stop. Returns `false` on timeout.
+/// that, the start would only cancel the stop, and no full resync would follow. Returns `false` on
+/// timeout.
 async fn have_stopped(visit: &Visit, name: &str, nodes: &[String]) -> bool {
     let mut status_updates = visit.console.status_updates.subscribe();
     let noticed = status_updates.wait_for(|cluster_status| {

@@ -33,8 +33,8 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>, headers: Header
     let Some(module) = cluster_status.module(&name) else { return not_found(&visit, &name) };
     let open = OpenChoice::of(&cluster_status, &name);
     let title = if open.is_some() { words::title(l, &name) } else { words::no_choice(l, &name) };
-    // Do not count the files for an automatic refresh. A refresh replaces only the page's live
-    // regions, which do not show the counts.
+    // Do not count the files for an automatic refresh. A refresh replaces only the elements that
+    // are marked `data-region`, and those do not show the counts.
     let form = match open.as_ref().filter(|_| !headers.contains_key("havre-refresh")) {
         Some(open) => form(&visit, open, &cards(&visit, &cluster_status, open).await),
         None => html! { p { a.btn href="/" { (page::words::overview(l)) } } },

@@ -26,8 +26,8 @@ use crate::{context::Console, settings::claim::HeldClaims, words::Language};
 
 /// The timeout of one step. With the default timeouts, this covers a script and its forced retry.
 const STEP_LIMIT: Duration = Duration::from_mins(11);
-/// How long a node may stay blocked. If it is blocked for longer than a lease lasts, it will not
-/// continue without help.
+/// How long a node may stay in the phase NotReady. A node that stays there for longer than a lease
+/// lasts will not continue without help.
 const BLOCKED_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -199,8 +199,8 @@ impl<'a> Steps<'a> {
                 Some(WitnessChange::Drop) => self.set_quorum(Some("none"), &[keep]).await?,
                 None => {}
             }
-            // The node decides from its peer's heartbeats whether to accept `prim`. These
-            // heartbeats may lag behind the peer's API replies, so wait for them.
+            // The node refuses `prim` while its peer's heartbeats show a primary. They may still do
+            // so after the peer's API has reported the stop, so wait until they change.
             self.until(keep, |own| !sees_primary(own)).await?;
             self.give(keep, ModuleCommand::Prim { full_resync: false, force: chosen.force })
                 .await?;

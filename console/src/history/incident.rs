@@ -168,8 +168,9 @@ impl Cutter<'_> {
                 IncidentCause::Unheard { .. } | IncidentCause::SplitBrain => false,
                 _ => runs && !cause.is_symptom(),
             };
-            // Stay in the open incident, unless it is old and all nodes are in service. An incident
-            // remains open like that if its command had no effect.
+            // Anything but a new failure belongs to the open incident. The exception is an old
+            // incident with all nodes in service, which is open only because its command had no
+            // effect.
             if !is_new_failure && (is_recent || !all_in_service) {
                 return;
             }
@@ -243,8 +244,8 @@ impl Cutter<'_> {
             {
                 open.precision = WaitPrecision::AtLeast;
             }
-            // A primary that is stopping may still acknowledge changes, so the peer may have missed
-            // some.
+            // The peer no longer counts as in sync, because even a primary that is stopping may
+            // acknowledge further changes after replication is lost.
             (Some(EventKind::ReplicationLost { .. }), _) => self.stopped_in_sync = false,
             (Some(EventKind::LeaseObtained { epoch: Some(_) }), _) => {
                 let is_forced = self.claim == Claim::Forced;

@@ -89,7 +89,8 @@ pub(super) async fn show(visit: Visit, Query(query): Query<LogPageQuery>) -> Res
 
 fn older_path(query: &LogPageQuery, lines: &[StoryEntry]) -> String {
     // Several entries can have the same millisecond, and the page may end in the middle of them.
-    // The next page therefore repeats that millisecond, unless its entries fill a whole page.
+    // The next page therefore repeats that millisecond. If one millisecond fills the whole page,
+    // move past it, or the same page would come again.
     let before = (lines[0].at_ms + 1).min(lines[lines.len() - 1].at_ms);
     let (log, search) = (log_path(&query.module), escaped(&query.search));
     let after = query.after.map(|after| format!("&after={after}")).unwrap_or_default();

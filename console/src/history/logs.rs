@@ -126,8 +126,8 @@ impl LogCache {
         let is_own = node == console.own_name();
         let wait_limit = if is_own { WAIT_LIMIT_OWN } else { WAIT_LIMIT_OTHER };
         let begun = Instant::now();
-        // Try twice. The first round may only complete a request that was sent before the last
-        // change.
+        // Try twice. The first round may merely wait for an older request, whose reply lacks the
+        // latest change of the cluster status.
         for _ in 0..2 {
             let is_due = slot.send_if_modified(|copy| {
                 let fresh =

@@ -29,8 +29,8 @@ const COMMANDS_MAX: usize = 1_000;
 #[derive(Default)]
 pub(crate) struct HistoryState {
     sources: LogCache,
-    /// A separate cache for searches. In `sources`, searches could evict the cached log of a dead
-    /// node.
+    /// A separate cache for searches. If searches used `sources`, they could evict the log of a
+    /// dead node, which cannot be fetched again.
     pub(super) searches: LogCache,
     stories: Mutex<BTreeMap<String, Arc<ModuleStory>>>,
 }

@@ -129,7 +129,8 @@ impl<'a> Reader<'a> {
                 match to {
                     None => self.lost(place, other),
                     Some(_) if is_known && !self.silent.contains(&other) => {}
-                    // The heartbeats of a new daemon arrive before it logs its start.
+                    // The heartbeats of a new daemon arrive before it logs its start. Ignore them,
+                    // and take its state from its own log.
                     Some(_) if self.restarts_next(other, place) => {}
                     Some(shown) => self.becomes(at_ms, other, NodeActivity::of(*shown)),
                 }
@@ -185,8 +186,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Handles the restart of a daemon. Also infers what happened to the other nodes. That is
-    /// needed if all nodes lost power, because none of them then logs the loss of heartbeats.
+    /// Handles the restart of a daemon. Also infers what happened to the other nodes. If all nodes
+    /// lost power together, the restart is the only evidence, because no node logged a loss of
+    /// heartbeats.
     fn restarted(&mut self, place: usize) {
         let StoryEntry { at_ms, node, .. } = self.evidence.events[place];
         self.mark(at_ms, node, TimelineMarkKind::Restarts);

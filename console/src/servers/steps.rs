@@ -33,12 +33,13 @@ pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFindin
     let cluster = console.membership.config();
     let admin_port = console.ports.admin.unwrap_or(ADMIN_PORT_DEFAULT);
     let service = |on: &str, unit: &str| {
-        // The pattern `havre*` covers both systemd units. If a witness joined with a setup code, it
-        // has also run under the unit `havre`.
+        // The pattern `havre*` covers the systemd units of both the daemon and the witness. If a
+        // witness joined with a setup code, it has also run under the unit `havre`.
         let mut lines =
             vec![format!("systemctl start {unit}"), "journalctl -u 'havre*' -n 50".to_owned()];
         if cfg!(windows) {
-            // The witness does not report its operating system, so show the commands for both.
+            // The witness does not report its operating system, so show its commands for both
+            // Windows and Linux.
             lines.retain(|_| unit == WITNESS_UNIT);
             lines.iter_mut().for_each(|line| *line += " # Linux");
             lines.splice(0..0, [START_DAEMON, SHOW_TRACE].map(String::from));

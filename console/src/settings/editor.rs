@@ -67,7 +67,8 @@ pub(super) async fn show(
     } else if access::is_locked(&visit) {
         html! { div #withheld { (note(Tone::Off, words::unlock_first(l))) } }
     } else if headers.contains_key("havre-refresh") {
-        // An automatic refresh replaces only the live regions, which need nothing from disk.
+        // An automatic refresh replaces only the live regions (the elements marked `data-region`),
+        // which need nothing from disk.
         html! {}
     } else {
         match StoredSettings::of(&visit.console, &name).await {
@@ -76,8 +77,9 @@ pub(super) async fn show(
             Err(refusal) => note(Tone::Bad, refusal.describe(l)),
         }
     };
-    // The module's states determine on which nodes a change must stop the module. They are written
-    // into a live region, so that the page reviews the draft again whenever a state changes.
+    // Whether a change must stop the module on a node depends on the module's state there. Write
+    // the states into a live region, so that the page reviews the draft again whenever one of them
+    // changes.
     let statuses = module.members.iter().filter_map(|node| cluster_status.status(node, &name));
     let states: String = statuses.map(|one| format!("{} {} ", one.state, one.phase)).collect();
     let title = words::title(l, &name);
@@ -167,8 +169,8 @@ fn editor(l: Language, module: &str, stored: &StoredSettings, query: &EditorQuer
         @if query.view == EditorView::Scripts { (scripts(l, &names, script)) }
         form #settings .stacked method="post" action=(path) data-check={ (path) "/review" }
             data-into="review" data-part=(part) autocomplete="off" spellcheck="false" {
-            // Pressing Enter in a field activates the first button, so that button must not stop
-            // the application.
+            // Pressing Enter in a field activates the form's first button. This disabled button
+            // comes first, so that Enter cannot stop the application.
             button hidden disabled {}
             input type="hidden" name="base" value=(stored.version.0);
             fieldset { (fields) }

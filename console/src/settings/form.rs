@@ -89,7 +89,7 @@ pub(super) fn fields(text: &str) -> Vec<FormField> {
                 let count = counts.entry((kind, name, attribute)).or_insert(0);
                 *count += 1;
                 // Skip a value that contains line breaks, because a single-line field would lose
-                // them. Also skip a value that already has a field.
+                // them. Also skip a macro's value if an earlier setting already has a field for it.
                 if home.0.value(home.1).is_some_and(|value| value.contains(char::is_control))
                     || home.0.position(home.1).is_some_and(|at| !homes.insert(at))
                 {

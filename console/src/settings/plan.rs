@@ -100,8 +100,8 @@ impl ChangePlan {
         let mut started = self.nodes(console, consent);
         started.retain(|node| {
             cluster_status.status(node, &self.module).is_some_and(|status| {
-                // A module in state WAIT must be stopped, because it accepts no new settings. That
-                // holds even if its settings are the reason why it waits.
+                // A module in state WAIT must be stopped, because it accepts no new settings, not
+                // even settings that would end its wait.
                 let waits = (status.state, status.phase) == (State::Wait, Phase::NotReady);
                 let missed_a_change = own != Some(status.signature);
                 status.state != State::Stop && (self.needs_stop || waits || missed_a_change)

@@ -59,8 +59,8 @@ pub(super) struct ApplicationNeeds {
 pub(super) enum ServicePart {
     /// The module starts and stops the service.
     Used,
-    /// The module bypasses the service and runs the program directly. It stops any part of the
-    /// service that would conflict with that program.
+    /// The module bypasses the service and runs the program directly. The module also stops any
+    /// part of the service that would conflict with that program.
     Replaced,
     /// The service uses the module's port, so the set-up stops it.
     InTheWay,

@@ -165,7 +165,8 @@ impl Peer<'_> {
         let asked = Instant::now();
         let reply: WatchReply = self.get(&path).await?;
         self.contact = Contact::Watched(reply.edition);
-        // Count from the time of the request, so that a delayed reply never looks fresh.
+        // Estimate when the reply was sent, from the time of the request plus the time that the
+        // node held it. A reply that was delayed on its way then never looks fresh.
         let sent = asked + Duration::from_millis(reply.held_ms).min(asked.elapsed());
         Ok(NodeAnswer {
             snapshot: Arc::new(reply.snapshot),
@@ -183,7 +184,8 @@ impl Peer<'_> {
         let confirmed = Instant::now();
         let mut snapshot: NodeSnapshot = self.get("/api/v1/status").await?;
         if snapshot.node.modules.iter().any(|module| !module.commands.is_empty()) {
-            // Only newer releases report `commands`, so the node has been updated.
+            // Only newer releases report `commands`, so the node has been updated. Check again
+            // whether it supports long polling.
             self.contact = Contact::Unknown;
         }
         let states = snapshot.node.modules.iter().map(|module| module.state);

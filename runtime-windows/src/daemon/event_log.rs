@@ -36,7 +36,8 @@ const WAITING_MAX: usize = 1024;
 /// The maximum length of an event. `ReportEvent` accepts at most 31,839 characters.
 const TEXT_BYTES_MAX: usize = 30_000;
 const FLUSH_LIMIT: Duration = Duration::from_secs(2);
-/// A line that is not logged. It tells the logging thread to confirm a flush.
+/// The line that [`flush`] writes. The logging thread does not log it, but confirms that all
+/// earlier lines have been logged.
 const FLUSH_MARK: &str = "\u{4}";
 
 static FLUSHED: OnceLock<Mutex<Receiver<()>>> = OnceLock::new();

@@ -52,8 +52,8 @@ impl Job {
     /// Opens or creates the job of a module. The job's random name is stored in a file in the
     /// module's `SAFEUSERVAR` directory.
     ///
-    /// While that name is not in use, any user could create a job under it. So if the job has an
-    /// untrusted owner, a new job with a new name is created.
+    /// While no job has that name, any user could create a job with it. If the opened job has an
+    /// untrusted owner, this function therefore creates another job with a new name.
     pub(crate) fn of_module(user_var: &Path) -> io::Result<Self> {
         let note = user_var.join("havre.job");
         let noted = match fs::read(&note) {
@@ -97,8 +97,8 @@ impl Job {
         Ok(child)
     }
 
-    /// Gives a handle to this job to each process that is still running in `inner`, the job of a
-    /// finished script. These handles keep this job's name valid.
+    /// Keeps this job's name valid while processes of a finished script are still running. `inner`
+    /// is the script's job. Each process in `inner` gets a handle to `self`.
     pub(crate) fn adopt(&self, inner: &Self) {
         let left = inner.processes().unwrap_or_default().into_iter();
         let left = left.flat_map(|pid| ProcessHandle::open_for(pid, PROCESS_DUP_HANDLE));

@@ -69,8 +69,9 @@ impl WatchdogModule for WindowsFence {
     }
 
     fn end(&self) {
-        // No step waits for another. If the daemon hangs, a process may be blocked on one of its
-        // disks, and dies only after that disk is detached. The service manager may be slow too.
+        // No step waits for another, because a step may be slow. A process that is blocked on a
+        // disk of the hanging daemon dies only after that disk is detached. The service manager may
+        // also be slow to respond.
         if let Some(Err(error)) = self.job.as_ref().map(Job::terminate) {
             warn!(%error, "the application could not be killed");
         }

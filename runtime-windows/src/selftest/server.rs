@@ -46,7 +46,8 @@ pub(super) fn settings(place: &DiskPlace) -> BlockSettings {
 /// exits when its parent does.
 pub(super) fn serve(dir: &Path) -> Result<()> {
     let mut settings = settings(&DiskPlace::of(dir, &[]));
-    // Only the self-test creates this folder, so a module's image can never be served by mistake.
+    // Require a folder that only the self-test creates, so that a real module's image is never
+    // served by mistake.
     ensure!(settings.notes.is_dir(), "{} is not a directory of a self-test", dir.display());
     settings.iscsi_port = DiskAccess::read(&settings.notes)?.map_or(0, |it| it.portal.port());
     // Wait for the port, which may stay bound for a while after the previous process was killed.

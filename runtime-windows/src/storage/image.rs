@@ -1,8 +1,9 @@
 //! The image of a virtual disk: a sparse file that is read and written without Windows' cache.
 //!
 //! When the cache holds too many dirty pages, Windows throttles every process that writes into it.
-//! If the daemon were throttled, the NTFS on the virtual disk could never write out its own dirty
-//! pages, and the machine would deadlock.
+//! The NTFS on the virtual disk writes its dirty pages out through the daemon. If the daemon used
+//! the cache and were throttled, those pages could never leave the cache, and the machine would
+//! deadlock.
 
 pub(crate) mod control;
 pub(crate) mod resident;

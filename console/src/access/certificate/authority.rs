@@ -22,8 +22,8 @@ use crate::{
 
 const PREFIX: &str = "authority/";
 /// The CA is sealed (encrypted and authenticated) with a key that is derived from the cluster key
-/// and this string. Sealing is needed because a lost machine can read and write the shared settings
-/// until a key change is complete.
+/// and this string. The CA is stored in the shared settings. It needs sealing because a lost
+/// machine can still read and write those settings until a change of the cluster key is complete.
 const PURPOSE: &str = "havre console authority 1";
 const AUTHORITY_YEARS: i32 = 20;
 /// Apple's systems refuse certificates that are valid for more than 825 days
@@ -122,8 +122,9 @@ fn constraints(hosts: &BTreeSet<String>) -> NameConstraints {
         }
         Err(_) => GeneralSubtree::DnsName(host.clone()),
     };
-    // A permitted name also permits its subdomains. If a server's name could be a top-level domain,
-    // such as `app`, exclude those subdomains.
+    // A permitted name also permits its subdomains. Exclude the subdomains of a name that could be
+    // a top-level domain. Otherwise a server named `app` would let the CA certify every site under
+    // `.app`.
     let is_word = |host: &&String| host.chars().all(|c| c.is_ascii_alphabetic());
     let below = hosts.iter().filter(is_word).map(|host| format!(".{host}"));
     let unused = below.filter(|end| !hosts.iter().any(|host| host.ends_with(end)));

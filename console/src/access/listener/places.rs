@@ -40,8 +40,8 @@ pub(crate) enum ConnectionStanding {
 
 struct ConnectionUsage {
     standing: ConnectionStanding,
-    /// Each request adds one pause to the connection's debt. At this time, the debt will be paid
-    /// off.
+    /// Each request moves this instant `pause_ms` further into the future. A request waits while
+    /// the instant is more than [`BURST`] ahead.
     caught_up_at: Instant,
 }
 

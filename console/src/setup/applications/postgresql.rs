@@ -65,7 +65,8 @@ fn databases(data: &Path) -> Option<usize> {
 pub(super) fn check(checks: &mut SetupChecks<'_>) {
     let (l, path) = (checks.language, file(&checks.module.values["VERSION"], "pg_hba.conf"));
     let texts = checks.texts_of(&path);
-    // If only some servers admit remote clients, their files differ. Another check reports that.
+    // Warn only if no server admits remote clients. If just some do, the servers' `pg_hba.conf`
+    // files differ, and another check reports the difference.
     if texts.is_empty() || texts.iter().any(|(_, text)| admits_others(text)) {
         return;
     }

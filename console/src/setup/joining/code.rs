@@ -14,9 +14,9 @@ const CODE_CHARS: usize = 16;
 #[derive(Clone, PartialEq, Eq)]
 pub(in crate::setup) struct SetupCode(String);
 
-/// The party that makes a proof. The proof covers the party, so it cannot be reflected back to its
-/// sender. Between machines, the proof also covers the key that TLS exports, so it is valid on only
-/// one connection.
+/// The party that makes a proof. A proof is an HMAC of the party's role, so one party's proof
+/// cannot be sent back as the proof of the other party. Between machines, the HMAC also covers the
+/// key that TLS exports, so the proof is valid on only one connection.
 #[derive(Clone, Copy)]
 pub(super) enum CodeProver {
     Founder([u8; 32]),

@@ -110,8 +110,8 @@ impl ClusterFounding<'_> {
         let mut all = Vec::new();
         for machine in self.invited() {
             let proven = self.visit(machine, None).await?;
-            // Detect a machine that was named twice by its setup code. Addresses would not do,
-            // because one machine may have several.
+            // Compare the setup codes to detect a machine that was named twice. Comparing addresses
+            // would not be enough, because one machine may have several.
             let is_twice = self.invited().take(all.len()).any(|other| other.code == machine.code);
             if is_twice || proven.address == proven.own_address || proven.address.is_loopback() {
                 return Err(words::named_twice(self.language, &machine.address).into());

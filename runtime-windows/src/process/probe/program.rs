@@ -143,7 +143,8 @@ fn first_line(output: ChildStdout) -> io::Result<oneshot::Receiver<String>> {
     std::thread::Builder::new().spawn(move || {
         let (mut output, mut line) = (BufReader::new(output), Vec::new());
         output.by_ref().take(KEPT_BYTES).read_until(b'\n', &mut line)?;
-        // If the program has succeeded, the receiver is already gone.
+        // Ignore a failed send. The receiver is gone if the program has succeeded, because the
+        // output is then not needed.
         let _ = sender.send(codepage::decode(&line).trim().to_owned());
         io::copy(&mut output, &mut io::sink())
     })?;

@@ -215,8 +215,8 @@ impl DiskAttachment {
     }
 }
 
-/// Logs the failure of a step and otherwise ignores it. The logout that follows makes up for the
-/// failed step.
+/// Logs the failure of a step of detaching, and otherwise ignores it. The iSCSI logout that follows
+/// removes the disks anyway.
 fn ignore_failure(result: Result<()>) {
     if let Err(error) = result {
         tracing::debug!(error = format!("{error:#}"), "a step before the logout failed");

@@ -80,8 +80,8 @@ impl DiskHost for NativeDisks {
 
     fn partition(&self, disk: &SessionDisk) -> Result<Option<DiskPartition>> {
         let number = number_of(disk)?;
-        // If the query fails for a volume, skip that volume. It is an empty drive or spans several
-        // disks, so it cannot be Havre's.
+        // If the query fails for a volume, skip that volume. The query fails for a drive without a
+        // medium and for a volume that spans several disks, and neither can be Havre's.
         Ok(volumes()?.into_iter().find_map(|volume| {
             let device = device(&volume, NO_ACCESS).ok()?;
             let VOLUME_DISK_EXTENTS { NumberOfDiskExtents: count, Extents: [extent] } =

@@ -158,8 +158,8 @@ impl DiskPlace {
     }
 }
 
-/// Resolves short (8.3) names and drive letters from `subst`. Other accounts do not see such drive
-/// letters.
+/// Returns the real path of `dir`. It expands short (8.3) names, and also drive letters that
+/// `subst` has created, because other accounts do not see those letters.
 fn resolved(dir: &Path) -> Option<PathBuf> {
     let parent = fs::canonicalize(dir.parent()?).ok()?;
     let plain = Path::new(parent.to_str()?.strip_prefix(r"\\?\")?);

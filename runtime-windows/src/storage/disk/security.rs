@@ -79,7 +79,8 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<u32>> {
 pub(super) fn copy(from: &Path, to: &Path, origin: RightsOrigin) -> io::Result<()> {
     let (mut words, to) = (read(from)?, open_itself(to, WRITE_DAC | WRITE_OWNER)?);
     let rights = words.as_mut_ptr().cast();
-    // Without this flag, Windows forgets that the access control list takes part in inheritance.
+    // Without `SE_DACL_AUTO_INHERIT_REQ`, Windows would clear the mark which says that the access
+    // control list inherits entries automatically.
     let mut flags = SE_DACL_AUTO_INHERIT_REQ;
     // SAFETY: Windows created the descriptor, and this function owns it. The list and its entries
     // lie inside the descriptor.

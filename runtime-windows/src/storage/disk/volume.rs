@@ -42,7 +42,8 @@ use crate::storage::image::resident::ResidentMemory;
 /// The timeout for one job of the mount worker. When a target is gone, the initiator keeps requests
 /// pending for a minute, so the timeout is much longer than that.
 const JOB_LIMIT: Duration = Duration::from_secs(300);
-/// A flush that keeps making progress may take at most this many grace periods.
+/// The time limit for a flush that keeps making progress, as a multiple of
+/// `DiskHost::grace_period`.
 const FLUSH_PERIODS_MAX: u32 = 15;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
