@@ -459,9 +459,9 @@ impl ServedFiles {
             operation.changes.clear();
         }
         match operation.action {
-            // In two cases the backing file's mtime changes without a report from the kernel. After
-            // a cached write, the kernel reports a time only if it is new. And a write that fails
-            // for lack of space still updates the mtime.
+            // In two cases the backing file's mtime changes without a report from the kernel. The
+            // first is a cached write that leaves the kernel's own mtime unchanged. The second is a
+            // write that fails for lack of space.
             FileAction::Write { node, .. }
             | FileAction::Allocate { stretch: FileRange { node, .. }, .. }
                 if outcome.is_err() || self.options.write == WriteMode::Back =>

@@ -1,10 +1,10 @@
 //! Preserves the change times (`ctime`) that applications have seen, across remounts.
 //!
 //! With the write-back cache, the kernel sets a file's change time itself. The backing file gets a
-//! later change time, which no system call can correct. When the kernel forgets its own value,
-//! backup programs would see the later time and treat the file as modified. A table therefore
-//! stores the kernel's time. The stored time stays valid as long as the backing file keeps its
-//! change time.
+//! later change time, which no system call can correct. Once the kernel has dropped its own value
+//! from its cache, backup programs would see the later time and treat the file as modified. A table
+//! therefore stores the kernel's time. The stored time stays valid as long as the backing file
+//! keeps its change time.
 //!
 //! The table is a sparse file of slots, indexed by inode number. A slot has two little-endian
 //! words. The first is the backing file's change time XOR the inode number. The second is the

@@ -161,7 +161,8 @@ impl FuseDevice {
     /// has to wait for its reply anyway. `unique` is the ID of any request that still awaits its
     /// reply.
     pub(super) fn refuse_interrupts(&self, unique: u64) {
-        // This fails if that request is no longer waiting. A later request is then used instead.
+        // This fails if that request is no longer waiting. The refusal is then repeated with the ID
+        // of a later request.
         let _ = self.reply(unique | UNIQUE_INTERRUPT, Some(Errno::NOSYS), &[]);
     }
 

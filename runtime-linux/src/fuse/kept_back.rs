@@ -10,8 +10,8 @@
 //!
 //! A process that keeps writing must get an error, because its data would no longer be stored. If
 //! the kernel has no cached attributes for a file, it requests them before a write. The collector
-//! therefore invalidates the attributes of each file. From then on, requests for attributes fail,
-//! and so do the writes.
+//! therefore invalidates the attributes of each file, and the session refuses all further requests
+//! for attributes. That refusal makes the write fail.
 //!
 //! Sources: Linux `fs/fuse/file.c` (`fuse_flush`, `fuse_cache_write_iter`), `fs/fuse/inode.c`
 //! (`fuse_fh_to_dentry`), `fs/fs-writeback.c` (`sync_inodes_sb`); docs/internals/kernels.md.

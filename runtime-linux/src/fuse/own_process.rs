@@ -86,7 +86,7 @@ fn close_all_but(kept: &[c_uint]) {
         unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
     };
     // Close the highest range first. The first call copies the descriptor table, and the kernel
-    // leaves that range out of the copy.
+    // skips the closed range if that range is at the end of the table.
     let mut last = c_uint::MAX;
     for fd in kept.iter().rev().filter(|fd| **fd >= FIRST_OWN) {
         close(fd + 1, last);

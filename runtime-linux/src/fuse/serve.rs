@@ -376,7 +376,8 @@ impl ServedFiles {
                     .to_owned(),
             );
         }
-        // Older kernels cannot safely map a file that is open for parallel direct writes.
+        // Kernels before Linux 6.9 cannot safely map a file that is open for parallel direct
+        // writes. They are recognised by the missing flag `HAS_RESEND`.
         if offered & init::HAS_RESEND == 0 && std::mem::take(&mut self.serves_opens) {
             let text = "directwrites=\"parallel\" needs Linux 6.9 or newer: remove the attribute, \
                 or update this node's kernel";

@@ -162,7 +162,8 @@ mod tests {
         let (mut reset, _server) = pair("127.7.7.1");
         let (mut kept, _other) = pair("127.7.7.2");
         match reset_connections("127.7.7.1".parse().expect("an address")) {
-            // The client's own local address is 127.0.0.1 or the same address.
+            // The count may include the client's socket, whose local address is either 127.0.0.1 or
+            // 127.7.7.1.
             Ok(count) => assert!(count >= 1, "{count} connections reset"),
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
                 need::missing("a kernel with CONFIG_INET_DIAG_DESTROY")

@@ -76,10 +76,11 @@ fn set_ordinary_oom_score() -> rustix::io::Result<()> {
 /// Resets the calling process to normal scheduling and normal treatment when memory is short. Safe
 /// to call between fork and exec.
 pub fn reset_after_fork() -> io::Result<()> {
-    // This fails on an old kernel or without the privilege. In both cases the flag was never set.
+    // Undo `serve_file_systems`. This fails on an old kernel or without the privilege, but in both
+    // cases there is nothing to undo.
     let _ = configure_io_flusher_behavior(false);
-    // This fails if the process is not allowed to lower its score. In that case the score was
-    // raised on purpose.
+    // This fails if the process may not lower its out-of-memory score. In that case someone has
+    // raised the score on purpose, so it should stay.
     let _ = set_ordinary_oom_score();
     let parameter = libc::sched_param { sched_priority: 0 };
     // SAFETY: `parameter` is a complete sched_param that lives across the call; 0 names the

@@ -62,8 +62,8 @@ impl InodeTree {
             }
         }
         // Read the hidden names from disk, because the table does not record them. A hidden name
-        // keeps an open, deleted file on disk. A nameless node in the table may have one, or may be
-        // a new file that is about to get its first name.
+        // keeps an open, deleted file on disk. A nameless node in the table does not always have a
+        // hidden name, because the node may be a new file that is about to get its first name.
         for number in unnamed::numbers(self.top()) {
             self.nodes.entry(number).and_modify(|node| node.stowed = true);
         }

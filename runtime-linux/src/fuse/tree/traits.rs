@@ -12,8 +12,9 @@ use super::InodeTree;
 const CAPABILITY: &str = "security.capability";
 /// An upper bound on the length of that attribute's value (`XATTR_CAPS_SZ_3` is 24).
 const CAPABILITY_BYTES_MAX: usize = 64;
-/// If a read is more than this many lulls old (see `InodeTree::lull`), it has certainly finished.
-/// The kernel itself then drops the pages of that read when a new write begins.
+/// A lull is a period of about a second in which the kernel's request queue was empty at some
+/// point. If a read is more than this many lulls old, it has certainly finished. The kernel itself
+/// then drops the pages of that read when a new write begins.
 const LULLS_BETWEEN: u32 = 30;
 
 /// Name and value of an extended attribute.

@@ -131,9 +131,8 @@ impl MachineNetwork {
         Ok(AddressPlace { interface: interface.clone(), address, beside: network.copied() })
     }
 
-    /// Returns a new place for a virtual IP, if it needs one. It does if its interface has been
-    /// recreated. It also does if the node's own address has moved to another interface, such as a
-    /// new bridge.
+    /// Returns a new place for a virtual IP in two cases: its interface has been recreated, or the
+    /// node's own address has moved to another interface, such as a new bridge.
     ///
     /// Returns `None` while the node's own address is only temporarily missing. Another interface
     /// may have a wider subnet that happens to contain the virtual IP, but such an interface is not

@@ -2,9 +2,9 @@
 //!
 //! Several modules may have virtual IP addresses on one interface, so their nodes, groups and rules
 //! get a common numbering. Nodes are numbered in the order of their cluster-wide IDs. The numbers
-//! matter after a bucket has moved, because its former owners (the *holders*) may still have
-//! connections. A packet visits the holders one by one, and the numbering makes all nodes agree on
-//! the order.
+//! matter after a bucket (a group of clients) has moved to another node, because the bucket's
+//! former owners (the *holders*) may still have connections. A packet visits the holders one by
+//! one, and the numbering makes all nodes agree on the order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

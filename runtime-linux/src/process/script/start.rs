@@ -28,7 +28,8 @@ impl ModuleScripts {
     /// Returns the running script, or the reason why it was not started.
     pub(super) fn start(&self, call: &ScriptCall, path: &Path) -> Result<Child, ScriptEnd> {
         let (begun, kills) = (Instant::now(), self.kills.load(Ordering::Relaxed));
-        // The channel has no buffer, so exactly one side is responsible for the child.
+        // The channel has no buffer, so the child cannot get lost in it. Either this function
+        // receives the child, or the send fails and the starting thread kills the child.
         let (sender, started) = sync_channel(0);
         let waiting = Arc::new(());
         let waiter = Arc::downgrade(&waiting);

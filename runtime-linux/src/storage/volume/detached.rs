@@ -47,7 +47,8 @@ pub(super) fn scan(
     others.filter_map(|it| user(it, places, located, &devices, outside.as_deref_mut())).collect()
 }
 
-/// `without_handles` locates the directories if a file system has no handles.
+/// Returns the hidden write access that `process` has, if any. If a file system has no handles,
+/// `without_handles` holds the locations of the replicated directories. Otherwise it is `None`.
 fn user(
     process: PathBuf,
     places: &ReplicatedDirectories,
@@ -117,8 +118,8 @@ fn writable(link: &Path) -> Option<KernelHandle> {
     open(link, OFlags::PATH).and_then(|file| KernelHandle::of(&file)).ok()
 }
 
-/// Follows a `/proc` link to a directory, and finds the replicated directories that can be written
-/// to from there. Returns their indices.
+/// Returns the indices of the replicated directories that a process can write to by starting from
+/// the directory behind the `/proc` link `link`.
 fn reached_from(link: &Path, places: &ReplicatedDirectories) -> io::Result<Vec<usize>> {
     let dir = open(link, OFlags::DIRECTORY)?;
     if rustix::fs::fstatvfs(&dir)?.f_flag.contains(StatVfsMountFlags::RDONLY) {

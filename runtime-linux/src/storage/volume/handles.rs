@@ -28,8 +28,8 @@ impl KernelHandle {
         Self::with_flags(file, libc::AT_EMPTY_PATH)
     }
 
-    /// Returns the handle by which fanotify names a file. It cannot always be opened, but since
-    /// Linux 6.7 it exists on every file system.
+    /// Returns the handle by which fanotify names a file. Since Linux 6.7, every file system
+    /// provides this kind of handle, but the handle cannot always be used to open the file.
     pub(super) fn in_events(file: &OwnedFd) -> io::Result<Self> {
         Self::with_flags(file, libc::AT_EMPTY_PATH | libc::AT_HANDLE_FID)
     }

@@ -1,9 +1,10 @@
 //! Finds loop devices and overlays that write to a backing directory, and mounts that divert writes
 //! from a replicated directory.
 //!
-//! No process holds the files that these write to, and fanotify misses some of their writes. The
-//! secondary is therefore out of sync for as long as one of them exists. A loop device or overlay
-//! that was set up through Havre's mount is replicated like any application.
+//! These writers are part of the kernel, so no process holds their files open, and fanotify misses
+//! some of their writes. The secondary is therefore out of sync for as long as such a writer
+//! exists. A loop device or overlay that was set up through Havre's mount is replicated like any
+//! application.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -78,8 +79,9 @@ fn describe(point: &Path, process: &Path) -> String {
 /// Remembers the results that needed a walk of the replicated directories.
 #[derive(Debug, Default)]
 pub(super) struct KernelWriterSearch {
-    /// Whether each loop device leads to a replicated file. The key is the device's name and a text
-    /// that changes when the device is attached again.
+    /// Whether each loop device leads to a replicated file. The key is the device's name, plus its
+    /// `backing_file` and `diskseq` from sysfs. The key thus changes when the device is attached
+    /// again.
     loops: BTreeMap<(PathBuf, Vec<u8>), bool>,
     /// The upper layers that were given as relative paths. The key is the overlay's device number
     /// and that path.
@@ -107,7 +109,8 @@ impl KernelWriterSearch {
         let mut earlier = std::mem::take(&mut self.layers);
         for MountNamespace { mounts, process, .. } in namespaces {
             for (position, overlay) in mounts.iter().enumerate() {
-                // Only the first namespace counts, because a cloned namespace reorders the mounts.
+                // Judge each overlay only in the first namespace that shows it. The test below
+                // relies on the order of the mounts, and a cloned namespace reorders them.
                 let upper = overlay.upper_layer.as_ref().filter(|_| overlay.is_writable_inside);
                 let Some(upper) = upper.filter(|_| seen.insert(&overlay.device)) else { continue };
                 let top =
@@ -133,7 +136,8 @@ impl KernelWriterSearch {
                         && mounts[..position].iter().all(|mount| !mount.hides(way))
                 };
                 let mut all = located.iter().zip(0..=u8::MAX);
-                // A container can keep an overlay whose upper layer was on an earlier FUSE mount.
+                // A container can keep an overlay whose upper layer was on a FUSE mount that has
+                // since ended. Such an overlay cannot write, so it is not reported.
                 let is_dead =
                     || matches!(rustix::fs::statfs(&top), Err(Errno::NOTCONN | Errno::STALE));
                 if all.any(|(place, root)| place.ways(mounts).iter().any(|way| bypasses(way, root)))
@@ -189,7 +193,8 @@ pub(super) fn nested_mounts(
                 && directories.contains(&top.point)
                 && shown.is_ok_and(|shown| shown == top.point || is_replicated(&shown))
         }),
-        // Container engines mount the next three kinds below their storage.
+        // The next three arms accept the mounts that container engines create inside their storage
+        // directory.
         "overlay" => mount
             .upper_layer
             .as_ref()
@@ -230,8 +235,9 @@ fn is_replicated(device: &Path, places: &ReplicatedDirectories) -> Option<bool> 
     Some(false)
 }
 
-/// Searches the replicated directories for the upper layer of the overlay at `top`. The layer's
-/// path ends like `upper`, and the overlay shows the layer's birth time.
+/// Searches the replicated directories for the upper layer of the overlay at `top`. A directory
+/// matches if it has the same name as `upper` and the same birth time as `top`, because an
+/// overlay's root reports the birth time of its upper layer.
 fn find_layer(upper: &Path, top: &Path, places: &ReplicatedDirectories) -> Option<Location> {
     let born = |path: &Path| fs::metadata(path).and_then(|it| it.created().or(it.modified())).ok();
     let wanted = born(top)?;

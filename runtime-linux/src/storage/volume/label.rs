@@ -46,8 +46,8 @@ mod tests;
 const THREAD: &str = "havre-label";
 /// The interval between two editions while data is being written.
 const EDITION_PERIOD: Duration = Duration::from_secs(5);
-/// If a file changed within this many seconds after the last edition, this node may have made the
-/// change itself.
+/// A data path that was killed may have kept writing for this many seconds after its last edition.
+/// A file that changed in that time may therefore have been changed by the data path itself.
 const OWN_CHANGES: i64 = 10;
 
 /// The result of comparing a directory's label with its note.
@@ -128,7 +128,8 @@ impl CopyLabels {
     /// directory, and after [`settle`](Self::settle).
     pub(super) fn inspect(&self, dir: &Path) -> DirectoryFinding {
         if let Some(error) = &self.read_error {
-            // Without the note, any copy would be accepted as the correct one.
+            // Refuse the directory, because without its note any copy would be accepted as the
+            // correct one.
             let path = self.path.display();
             return DirectoryFinding::Unavailable(format!("{path} cannot be read: {error}"));
         }

@@ -159,7 +159,7 @@ struct OfflineChangeScan {
 impl OfflineChangeScan {
     fn new(places: ReplicatedDirectories, known: KnownCopyState) -> Self {
         let same = root_inodes(&places) == known.roots;
-        // If the clock was set back, file times prove nothing.
+        // If the clock was set back, file times prove nothing, so everything counts as changed.
         let everything = !same || time(ClockId::Realtime) < known.until;
         let due =
             places.tops().map(|place| DuePart::Directory { place, above_changed: false }).collect();
@@ -230,7 +230,7 @@ pub(super) fn changed_since(
 /// Returns a time that is earlier than the `ctime` of any future change.
 pub(super) fn before_now() -> FileTime {
     let mut now = time(ClockId::RealtimeCoarse);
-    // A future change may still get the time of the current clock tick.
+    // Go back a second, because a future change may still get the time of the current clock tick.
     now.seconds -= 1;
     now
 }

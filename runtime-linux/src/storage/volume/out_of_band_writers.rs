@@ -6,8 +6,8 @@
 //! 2. Find the processes that already had something open in the backing directory ([`users`],
 //!    [`detached`]), and likewise the loop devices and overlays ([`KernelWriter`]).
 //! 3. Watch the changes that any other process makes ([`watch`]). Also poll the timestamps of the
-//!    files of step 2. If the file system cannot be watched, everything
-//!    counts as changed for as long as another process has a way to write.
+//!    files that the processes from step 2 have open. If the file system cannot be watched,
+//!    everything counts as changed for as long as another process has a way to write.
 //! 4. When such a process writes, report the changed path. The two nodes' copies then no longer
 //!    count as in sync. When the out-of-band writes have stopped for a while, the changed paths are
 //!    compared with the other node.
@@ -55,7 +55,7 @@ const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000
 /// How often out-of-band writes are collected.
 const PERIOD: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
 /// How often the other mount namespaces are scanned. The processes are scanned just as often, but
-/// only while another way into a directory is known.
+/// only while a process, mount or outside hard link is known that can bypass replication.
 const SCAN_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// The maximum number of files that are reported individually. If more were written, everything is
 /// reported as changed.
@@ -194,7 +194,8 @@ impl Drop for ForeignWriters {
     }
 }
 
-/// The detection thread fills these in, because resolving a path may block.
+/// Where the path of each replicated directory led at the start. The detection thread fills the
+/// anchors in, because resolving a path may block.
 type SharedAnchors = Arc<OnceLock<Vec<DirectoryAnchor>>>;
 
 /// A file, given by the index of its replicated directory and its path within that directory.
@@ -218,9 +219,9 @@ struct ForeignWriterSearch {
     /// The writable paths in other mount namespaces, at the last scan.
     open_elsewhere: Vec<UncoveredPath>,
     /// Whether a mount that appeared after start-up has exposed a backing directory. Such a mount
-    /// is not covered, because a cover would prevent its owner from unmounting it. The flag
-    /// outlasts the mount, because a process can keep writing after `umount -l`. It is cleared when
-    /// a scan finds no such process.
+    /// is not covered, because a cover would prevent its owner from unmounting it. This field stays
+    /// set after the mount has gone, because a process can keep writing after `umount -l`. The
+    /// field is cleared when a scan finds no such process.
     is_exposed: bool,
     kernel: KernelScan,
     links: OutsideLinks,
@@ -310,7 +311,8 @@ impl ForeignWriterSearch {
         });
         self.begin_link_walk();
         if self.names.is_none() {
-            // Without a watch, the walk's result decides whether the copies may be compared.
+            // The file system is not watched, so any outside hard link that the walk finds forbids
+            // comparing the copies. Wait for the walk's result before the first report.
             self.wait_for_link_walk();
         }
         self.scan_processes();
@@ -455,8 +457,8 @@ impl ForeignWriterSearch {
         for user in &mut self.users {
             user.files.retain(|(number, path)| !self.places.excludes(&location(*number, path)));
         }
-        // Treat a file as written if it is newly found open, or if its process can now write
-        // without causing an event.
+        // Treat an open file as written in two cases: the previous scan did not find it open, or
+        // its process has since become able to write without causing a fanotify event.
         let is_known = |user: &ForeignProcess, file| {
             earlier.iter().any(|known| {
                 known.files.contains(file)
@@ -529,9 +531,9 @@ impl ForeignWriterSearch {
     }
 }
 
-/// Returns the paths that were mounted while a data path was running as source or target. Havre
-/// does not mount over them, even after the node has changed its role. A cover would prevent the
-/// mount's owner from unmounting it.
+/// Returns the paths to a backing directory that other programs mounted while a data path was
+/// running as source or target. Havre does not mount over them, even after the node has changed its
+/// role. A cover would prevent the mount's owner from unmounting it.
 fn later_paths() -> MutexGuard<'static, Vec<AccessPath>> {
     static PATHS: Mutex<Vec<AccessPath>> = Mutex::new(Vec::new());
     PATHS.lock().unwrap_or_else(PoisonError::into_inner)

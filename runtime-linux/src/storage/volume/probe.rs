@@ -109,8 +109,9 @@ impl ProbedDirectories {
     }
 }
 
-/// Opens the probe file. If the directory has never been used, the folder for this file is missing.
-/// That is harmless, because such a directory has no data to lose.
+/// Opens the probe file in the `.havre` folder. Fails if the replicated directory has never been
+/// used, because that folder is then missing. The failure is harmless, because such a directory has
+/// no data to lose.
 fn open_probe(root: &OwnedFd) -> io::Result<File> {
     let folder = rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
     let flags =

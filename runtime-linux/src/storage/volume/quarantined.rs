@@ -39,8 +39,8 @@ pub(super) fn quarantined_folders(settings: &VolumeSettings) -> Vec<QuarantinedF
     for config in &settings.rfs.directories {
         let [housekeeping, diverged] = [HOUSEKEEPING, DIVERGED].map(OsStr::from_bytes);
         let generations = config.dir.join(housekeeping).join(diverged);
-        // If the folder is missing, nothing was quarantined. If it is unreadable, Havre did not
-        // create it.
+        // Ignore errors. A missing folder means that nothing was quarantined, and an unreadable
+        // folder was not created by Havre.
         for entry in fs::read_dir(generations).into_iter().flatten().flatten() {
             let entries = count(&entry.path());
             kept.push(QuarantinedFiles { place: entry.path().display().to_string(), entries });

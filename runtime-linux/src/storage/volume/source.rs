@@ -322,8 +322,8 @@ impl SourceDataPath {
 
     fn submit(&mut self, root: u8, operation: Operation) {
         let Some(ticket) = self.free.pop().or_else(|| self.new_ticket()) else {
-            // The tickets have run out. This should not happen, because the kernel never has this
-            // many requests outstanding.
+            // The tickets, which identify pending requests, have run out. This should not happen,
+            // because the kernel never has this many requests outstanding.
             let files = self.sessions[usize::from(root)].files();
             let applied = files.applied(operation, Err(Errno::AGAIN));
             files.reply(applied);

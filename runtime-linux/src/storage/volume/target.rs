@@ -277,8 +277,9 @@ impl TargetDataPath {
                 }
             }
         }
-        // Save the dirty regions before acknowledging. A change can then be applied, and become
-        // visible here, right after its barrier returns on the source.
+        // Save the dirty regions before acknowledging, so that no disk write separates the
+        // acknowledgement from applying the changes. A change thus becomes visible on this node
+        // right after its barrier returns on the source.
         let saved = self.files.save_dirty_regions();
         self.input(TargetInput::BatchEnd);
         if let Err(error) = self.peer.flush() {

@@ -89,8 +89,10 @@ impl FanotifyGroup {
                 marked => marked.and_then(|()| root.try_clone())?,
             };
             group.file_systems.push(FileSystemId(rustix::fs::fstatvfs(&top)?.f_fsid));
-            // Only the data path uses its mount, unless the mount is a visible one. A visible mount
-            // is inherited from the daemon of an earlier release.
+            // The data path normally writes through a detached mount that no other process uses, so
+            // writes through that mount can be ignored. The exception is a mount inherited from the
+            // daemon of an earlier release. That mount is in the mount table, so other processes
+            // can use it too.
             let own = mount_of(root)?;
             let ignore = libc::FAN_MARK_IGNORED_MASK | libc::FAN_MARK_IGNORED_SURV_MODIFY;
             let writes = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
@@ -145,8 +147,8 @@ impl FanotifyGroup {
                 taken(bytes);
                 (rest, count) = (after, count + 1);
             }
-            // A busy file system produces events without end, so stop here and leave the rest for
-            // the next call.
+            // A short read means that the queue is nearly empty. Leave any later events for the
+            // next call, because a busy file system produces events without end.
             if len < BUFFER_BYTES / 2 {
                 return complete;
             }

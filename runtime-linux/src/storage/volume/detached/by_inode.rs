@@ -28,7 +28,8 @@ pub(super) fn reached_from(
     let device = |file| rustix::fs::fstat(file).ok().map(|it| it.st_dev);
     let reaches = |root, place: &FileSystemPlace| {
         let Some((_, wanted)) = identify(root, Path::new("")) else { return false };
-        // If the mount begins above the directory, the end of the directory's path leads there.
+        // If the mount's root is an ancestor of the replicated directory, some suffix of the
+        // directory's path leads from that root to the directory. So try every suffix.
         let mut ends = place.path.ancestors().filter_map(|it| place.path.strip_prefix(it).ok());
         device(root) == device(&top)
             && (inode == wanted

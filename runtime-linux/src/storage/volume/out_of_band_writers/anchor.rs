@@ -24,7 +24,8 @@ pub(super) struct DirectoryAnchor {
     path: PathBuf,
     found: Statx,
     mount: Option<MountEntry>,
-    /// The inode number of a FUSE mount's root changes when the root is first read.
+    /// Whether the inode number must stay the same too. This is `false` for a FUSE mount, because
+    /// the inode number of its root changes when the root is first read.
     compares_inode: bool,
 }
 
@@ -36,8 +37,8 @@ impl DirectoryAnchor {
         Some(Self { number, path: path.to_owned(), found, mount, compares_inode: !serves })
     }
 
-    /// Returns whether the path leads elsewhere or nowhere. A clone of Havre's mount, as a
-    /// recursive bind mount creates it, counts as the same place.
+    /// Returns whether the path leads elsewhere or nowhere. A recursive bind mount creates a clone
+    /// of Havre's mount, and that clone counts as the same place.
     pub(super) fn is_lost(&self) -> bool {
         let place = |it: &Statx| {
             (it.stx_dev_major, it.stx_dev_minor, self.compares_inode.then_some(it.stx_ino))
@@ -48,7 +49,7 @@ impl DirectoryAnchor {
         }
     }
 
-    /// Returns the place of Havre's mount, if that is no longer the configured path.
+    /// If Havre's mount is no longer at the configured path, returns its current mount point.
     pub(super) fn stray_mount(&self) -> Option<PathBuf> {
         let (before, now) = (self.mount.as_ref()?, mount_with_id(self.found.stx_mnt_id)?);
         // The kernel reuses the ID of a removed mount, so the other properties must match too.

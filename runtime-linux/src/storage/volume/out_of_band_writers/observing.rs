@@ -25,8 +25,9 @@ use crate::storage::volume::{
     watch::{DirectoryWatch, LinkWatch, LinkWatchError, NameWatch, Vigilance, WatchedChange},
 };
 
-/// After a walk, the next walk waits this many times as long as that walk took. Any hard link on
-/// the file system can request a walk, so the walks would otherwise never stop on a busy server.
+/// The pause after a search for outside hard links (a walk), as a multiple of the walk's duration.
+/// A new hard link anywhere on the file system can trigger a walk, so without a pause the walks
+/// would never stop on a busy server.
 const REST_PER_WALK: u32 = 20;
 
 type WalkResult = Result<Option<LinkWatch>, LinkWatchError>;
@@ -163,7 +164,7 @@ impl ForeignWriterSearch {
                 writes.is_by_link |= change.is_by_link;
             }
         }
-        // A write by an unknown process proves that a way into the directory exists.
+        // If no way to bypass replication was known, an out-of-band write proves that one exists.
         self.is_exposed |= vigilance == Vigilance::Routine && !writes.files.is_empty();
         // A process that cannot be watched may create or remove links at any time.
         self.links.is_outdated |= self.is_blind();
@@ -200,8 +201,9 @@ impl ForeignWriterSearch {
     pub(super) fn modified(&mut self, writes: &mut ObservedWrites) {
         let mut stamps = BTreeMap::new();
         for user in &self.users {
-            // On a secondary, replication changes every file that the application writes. So there
-            // a new timestamp is blamed only on a process that can write without an event.
+            // On a secondary, replication itself changes the timestamps of files. A secondary
+            // therefore blames a process for a new timestamp only if that process can write without
+            // causing a fanotify event.
             let is_suspect = self.serves || user.can_write_unreported;
             for file in &user.files {
                 let Ok(stamp) = self.stamp(file) else { continue };

@@ -217,8 +217,8 @@ impl SourceDataPath {
     /// Handles at most one report from the helper thread, so that the application is served between
     /// reports.
     pub(super) fn take_copied(&mut self, now: Instant) -> bool {
-        // The thread never returns a result through this call. The call is made only to propagate a
-        // panic from the thread.
+        // This call only propagates a panic of the helper thread. The thread's reports arrive
+        // through the round's channel instead.
         self.copying.reader.result();
         let sizes = self.copying.round.sizes.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(sizes) = sizes {

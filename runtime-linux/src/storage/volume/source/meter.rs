@@ -38,8 +38,7 @@ impl CopyMeter {
 mod tests {
     use super::*;
 
-    /// Checks promise 10 of the console: the progress of a resync advances and never goes
-    /// backwards.
+    /// Checks that the resync progress shown in the console advances and never goes backwards.
     #[test]
     fn initial_sync_progress_advances_within_one_item_and_never_goes_back() {
         let percent = |passed: u64, done: u64| {

@@ -7,7 +7,8 @@ use havre_replication::driver::SourceDriver as _;
 use super::SourceDataPath;
 use crate::storage::volume::out_of_band_writers::{self, ForeignWriterReport};
 
-/// Adds the node to `reason`, because a refused secondary displays this text.
+/// Adds to `reason` that it concerns the primary, because a refused secondary displays this text
+/// too.
 fn on_the_primary(reason: &str) -> String {
     format!("on the primary, {reason}")
 }

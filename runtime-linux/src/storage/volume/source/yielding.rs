@@ -42,8 +42,8 @@ impl CopyYield {
         }
     }
 
-    /// Returns `None` if the resync may run. Otherwise returns when to call this function again. If
-    /// a request arrives before that time, call the function then.
+    /// Returns `None` if the resync may run. Otherwise returns when to call this function again.
+    /// Also call it as soon as a request arrives before that time.
     pub(super) fn pause(&mut self, now: Instant) -> Option<Instant> {
         let passed = now.since(self.began);
         let paused = passed.checked_sub(STRETCH)?;

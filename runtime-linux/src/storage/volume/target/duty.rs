@@ -57,7 +57,8 @@ impl DirectoryScope {
 
     /// Returns `true` if it is certain that the scope `now` replicates no more than this scope did.
     fn covers(&self, now: &Self) -> bool {
-        // A pattern that starts with `!` includes names, so adding one replicates more.
+        // A pattern that starts with `!` selects names for replication instead of excluding them.
+        // Adding another such pattern therefore replicates more.
         let selections = |scope: &Self| -> Vec<String> {
             scope.excluded_names.iter().filter(|name| name.starts_with('!')).cloned().collect()
         };
@@ -184,7 +185,8 @@ pub(in crate::storage::volume) fn at_module_start(
     is_held: bool,
 ) -> Vec<QuarantinedFiles> {
     let records = QuarantineRecords::at(&settings.state_dir);
-    // Either copy may have changed while the module was stopped, so the sizes are compared again.
+    // Drop any unanswered question to the administrator, because either copy may have changed while
+    // the module was stopped. The next resync compares the sizes of the copies again.
     if let Ok(Some(duty)) = records.duty()
         && !duty.is_cleared
         && duty.question.is_some()

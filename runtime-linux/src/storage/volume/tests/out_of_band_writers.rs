@@ -674,7 +674,7 @@ fn a_write_through_a_temporary_hard_link_is_compared() {
     let mut shell = Shell::start("sh", &[]);
     shell.keep(&format!("cd {}", parent.path().display()));
     let link = "unshare --mount sh -c 'umount -l data && ln data/f out'";
-    // The second write comes long after its link has gone.
+    // The last command removes the outside link, and writes only after a long pause.
     let writes = ["echo 0 >out && rm out", "exec 5<>out && rm out && sleep 1 && echo 1 >&5"];
     for (number, write) in writes.iter().enumerate() {
         shell.keep(&format!("{link} && {write}"));
@@ -710,7 +710,8 @@ fn a_hung_mount_elsewhere_does_not_stop_the_detection() {
     let (mut pair, top) = (detecting_pair(), tempdir().expect("tempdir"));
     write_synced(&pair.source.path("f"), b"old\n");
     begin(&mut pair);
-    // The overlay's upper layer is named by a link, which then leads into a mount without a server.
+    // The overlay's upper layer is given as a symbolic link. The test later points that link into a
+    // FUSE mount that no process serves, so resolving the link hangs.
     let mut container = Shell::apart();
     container.keep(&format!("t={}; cd $t && mkdir l u w o hung", top.path().display()));
     container.keep("ln -s u up && mount -t overlay o -o lowerdir=l,upperdir=$t/up,workdir=w o");

@@ -33,7 +33,8 @@ impl VolumeThread {
         }
         if let Some(until) = until
             && let Some(table) = &mut self.table
-            // Keep an existing timestamp: its offline scan was interrupted and must be repeated.
+            // If the log still has an earlier shutdown time, keep that time. The scan for offline
+            // changes since then was interrupted and must be repeated.
             && table.known().is_none()
             && let known = KnownCopyState::of(&self.settings, until).encode()
             && let Err(error) = table.set_known(Some(known))
@@ -129,8 +130,8 @@ impl VolumeThread {
     }
 
     /// Closes the mounts that an earlier daemon left, when this daemon is not going to resume them.
-    /// The descriptor store may still hold these mounts. Alternatively, [`prepare`](Self::prepare)
-    /// left them in place and the watchdog has aborted them since.
+    /// Such a mount is either still held by the descriptor store, or was aborted by the watchdog
+    /// after [`prepare`](Self::prepare) had left it in place.
     pub(super) fn end_left_mounts(&self) {
         for config in &self.settings.rfs.directories {
             if mounting::is_ours(&self.settings, &config.dir) {

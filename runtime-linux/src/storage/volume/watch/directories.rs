@@ -2,7 +2,8 @@
 //! overlayfs.
 //!
 //! This watch sees less than [`super::NameWatch`]. It misses writes through a mapping or an outside
-//! hard link, and it covers a new directory only after it has read the event for that directory.
+//! hard link. It also misses changes in a new directory until the event for that directory's
+//! creation has been read.
 
 use std::{
     collections::HashMap,
@@ -31,7 +32,8 @@ const EVENTS: u64 = libc::FAN_CREATE
 
 #[derive(Debug)]
 pub(in crate::storage::volume) struct DirectoryWatch {
-    /// One group for each replicated directory, because handles of two file systems can be equal.
+    /// One fanotify group for each replicated directory, because handles of two file systems can be
+    /// equal.
     trees: Vec<WatchedTree>,
 }
 
@@ -58,7 +60,8 @@ impl DirectoryWatch {
     }
 
     /// Returns the changes since the last call, except those of the processes that `is_own`
-    /// accepts. Each change names a whole replicated directory, because a known path may be stale.
+    /// accepts. Each change names a whole replicated directory, because the recorded path of a
+    /// subdirectory may be out of date.
     pub(in crate::storage::volume) fn take(
         &mut self,
         places: &ReplicatedDirectories,

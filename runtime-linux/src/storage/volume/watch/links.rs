@@ -58,7 +58,8 @@ pub(in crate::storage::volume) struct LinkWatch {
 
 impl LinkWatch {
     /// Walks the directories and starts the watch. The walk stops early if `go_on` returns `false`.
-    /// Returns `None` if no file has an outside link. The `suspects` count as having one.
+    /// Returns `None` if no file has an outside link. The `suspects` are files that were written
+    /// under an outside name, and they count as having such a link.
     pub(in crate::storage::volume) fn begin(
         places: &ReplicatedDirectories,
         own: OwnProcesses,
@@ -73,7 +74,8 @@ impl LinkWatch {
         let mut on_entry = || {
             entries += 1;
             if entries % ENTRIES_PER_TAKE == 0 {
-                // The queue is unlimited, so nothing is dropped.
+                // Errors can be ignored, because the kernel's queue is unlimited and drops no
+                // events.
                 let _ = watch.as_mut().map(|watch| watch.collect(places));
             }
             go_on()
@@ -84,7 +86,8 @@ impl LinkWatch {
             ReplicatedDirectories::new(places.tops().map(root).collect::<io::Result<Vec<_>>>()?);
         let mut unmet = with_missing_names(&all, suspects, &mut on_entry)?;
         if !unmet.is_empty() {
-            // A walk also misses names that the application moves meanwhile, so confirm the result.
+            // If the application moves a name during the walk, the walk may miss that name and
+            // mistake it for an outside link. So confirm the result with a second walk.
             let again = with_missing_names(&all, suspects, &mut on_entry)?;
             let earlier = std::mem::replace(&mut unmet, again);
             unmet.retain(|file, _| earlier.contains_key(file));
@@ -173,9 +176,9 @@ impl LinkWatch {
     }
 }
 
-/// Returns the files that have more hard links than the walk finds names, and the `suspects` that
-/// it finds. Each file comes with one of its names and the number of missing names. Returns no
-/// files if `go_on` stops the walk.
+/// Walks the directories, and returns the files whose link count exceeds the number of names found.
+/// Also returns any of the `suspects` that the walk finds. Each file comes with one of its names
+/// and the number of missing names. Returns no files if `go_on` stops the walk.
 fn with_missing_names(
     places: &ReplicatedDirectories,
     suspects: &HashSet<FileIdentity>,

@@ -49,8 +49,8 @@ pub(in crate::storage::volume) enum Vigilance {
 
 impl Vigilance {
     fn counts(self, event: &FanotifyEvent, group: &FanotifyGroup) -> bool {
-        // A child of the daemon briefly holds the data path's descriptors when it starts a script,
-        // so it may be the one that closes a file.
+        // When the daemon starts a script, the forked child briefly shares the data path's
+        // descriptors. A close event may therefore come from that child.
         let may_be_child = !group.ignores_own_mounts && event.mask == libc::FAN_CLOSE_WRITE;
         self == Self::Raised || !may_be_child
     }

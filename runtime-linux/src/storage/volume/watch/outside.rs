@@ -1,9 +1,11 @@
 //! Finds replicated files that another process has written to under a name outside the replicated
 //! directories. That name is a hard link, which may have been deleted by the time that the event is
-//! read. A walk that counts the names of files would then miss it.
+//! read. A search that compares each file's link count with its replicated names would then miss
+//! the file.
 //!
-//! A written file is cleared if it is deleted, or if an outside name is its only hard link. Every
-//! other file is a *suspect*, which the next walk of the replicated directories looks for.
+//! A written file is *cleared*, which means known not to be replicated, if it has been deleted or
+//! if an outside name is its only hard link. Every other file is a *suspect*, which the next walk
+//! of the replicated directories looks for.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -23,18 +25,20 @@ type WatchedFile = (FileSystemId, KernelHandle);
 
 #[derive(Debug, Default)]
 pub(super) struct OutsideChanges {
-    /// The entries that events have named, by directory. The flag is set if the entry is new.
+    /// The entries that events have named, by directory. Each name maps to `true` if the entry is
+    /// new.
     names: HashMap<WatchedFile, HashMap<OsString, bool>>,
     /// The files that were written, each with the writer's PID.
     written: HashMap<WatchedFile, u32>,
-    /// The files that the last round could not clear. They get one more round, because a file may
-    /// have been renamed just after the events were read.
+    /// The files that the last call of `end_round` could not clear. The next call checks them once
+    /// more, because a file may have been renamed just after the events were read.
     doubtful: HashSet<FileIdentity>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct OutsideFindings {
-    /// The changes of files whose replicated name the kernel has cached.
+    /// The writes to files that need no walk, because the kernel has cached the file's name in a
+    /// replicated directory.
     pub(super) changes: Vec<WatchedChange>,
     pub(super) suspects: HashSet<FileIdentity>,
     /// Whether a new outside name belongs to a file that has several hard links.
