@@ -129,7 +129,7 @@ pub struct Checks {
     /// The indices in `resources` of the resources whose states are sent in heartbeats.
     exported: Vec<usize>,
     checkers: Vec<Checker>,
-    /// Whether `record` was loaded with classes that had been switched on or off manually before
+    /// Whether `record` contains classes of checkers that were switched on or off manually before
     /// the daemon restarted. These manual settings are dropped if the module starts from scratch.
     /// They are kept if the application is still running.
     inherited: bool,

@@ -126,8 +126,8 @@ pub struct ModuleRecord {
     pub started: bool,
     /// The highest epoch in which this node held the lease.
     pub epoch: Epoch,
-    /// Whether the copy became `Outdated` while it was `NotFlushed`. If so, the copy may lack the
-    /// most recently received writes.
+    /// Whether the copy became `Outdated` while some received writes may have been only in memory
+    /// (`NotFlushed`). If so, the copy may lack those writes.
     #[serde(default)]
     pub unflushed: bool,
     /// The editions of both nodes, which are counters that reveal a restored snapshot. They are
@@ -207,8 +207,8 @@ pub struct WitnessRecord {
     pub generation: Option<Generation>,
     /// The nodes that hold every acknowledged write of `generation`.
     pub in_sync: Vec<NodeId>,
-    /// Whether the holder obtained the lease by force, regardless of `in_sync`, and has not yet
-    /// recorded its own generation.
+    /// Whether an administrator forced the holder's promotion, so that the lease was granted
+    /// regardless of `in_sync`. The field is cleared when the holder records its own generation.
     pub forced: bool,
 }
 
@@ -398,7 +398,8 @@ pub enum Route {
 ///
 /// A data path is idle, a *source* (the application writes on this node) or a *target* (it
 /// replicates a source). The two data paths resynchronise and ship changes directly, without
-/// involving the node's state machine.
+/// involving the node's state machine. A *barrier* is a request such as `fsync`, with which the
+/// application waits until its writes are safe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeRequest {
     /// Check the directories and load the dirty regions. The result is [`Outcome::Foreign`] if the
@@ -412,8 +413,9 @@ pub enum VolumeRequest {
     Serve {
         /// The generation under which changes are made.
         generation: Generation,
-        /// Whether the generation has yet to be recorded. If so, nothing is acknowledged until
-        /// `Standalone`, and [`VolumeEvent::BarrierHeld`] reports when a request is waiting.
+        /// Whether the generation has yet to be recorded. If so, nothing is acknowledged to the
+        /// application until the data path receives `Standalone`. [`VolumeEvent::BarrierHeld`]
+        /// reports when the application starts to wait.
         held: bool,
     },
     /// On a source: let the peer's data path connect, resynchronise the peer, and then ship changes
@@ -434,8 +436,9 @@ pub enum VolumeRequest {
         source: NodeId,
         /// The source's generation.
         generation: Generation,
-        /// If set, differing files are quarantined under this generation's name. The value differs
-        /// from `generation` only after a split brain.
+        /// If set, local files that differ from the source's files are quarantined, and the
+        /// quarantine is named after this value. The value differs from `generation` only if the
+        /// local copy has writes that the source lacks, as after a split brain.
         #[serde(rename = "keep_aside")]
         quarantine_as: Option<Generation>,
         /// Whether to compare everything, because the dirty regions do not cover all differences.
@@ -487,7 +490,7 @@ pub enum VolumeEvent {
     Progress(ResyncProgress),
     /// The resync has finished. On a source, this means that all data are durable on the peer, and
     /// that barriers wait for the peer from now on. On a target, it means that the copy is durable
-    /// and matches a state that the source's copy had after `Follow`.
+    /// and equals the source's copy as it was at some time after the `Follow` request.
     CaughtUp {
         /// The source's generation.
         generation: Generation,

@@ -99,7 +99,7 @@ impl Membership {
     }
 
     /// Monitors the peer on these networks from now on. The longer of the old and new timeouts
-    /// applies for a while, because the peer may receive the new settings later.
+    /// applies for a while, because the peer may receive the new settings later than this node.
     pub fn configure(
         &mut self,
         now: Instant,

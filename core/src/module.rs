@@ -41,8 +41,8 @@ use self::{
 /// The promises that this node made to its peer about a module, and when they expire.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub struct Promises {
-    /// This node consented to the peer's claim to run alone. It must therefore not become primary
-    /// automatically before this time.
+    /// This node must not become primary automatically before this time, because it consented to
+    /// the peer's request to run the application alone.
     pub peer_until: Instant,
     /// With its heartbeats, this node promised not to take over from the peer. It must therefore
     /// not ask the witness for the lease before this time.

@@ -60,7 +60,8 @@ mutants! {
     IntentNotAwaited,
     /// Dirty regions are cleared although the change may not be durable on the target.
     ClearDirtyRegionsEarly,
-    /// A barrier completes although the target has not received the preceding changes.
+    /// A barrier (such as `fsync`) completes although the target has not received the preceding
+    /// changes.
     AckBeforeReceipt,
     /// The source reports the target as in sync although items have changed since they were copied.
     InSyncBeforeFinalPass,
@@ -138,11 +139,11 @@ mutants! {
     FileAbsentIsDone,
     /// A secondary sends a file's dirty regions under only one of the file's names.
     FileOtherNamesNotSent,
-    /// A file has a new name that could not be synced to disk. A change to the file is still marked
-    /// as dirty under that name.
+    /// A change to a file is marked as dirty under the file's new name, although that name could
+    /// not be synced to disk.
     FileFailedSyncIgnored,
-    /// A secondary keeps a directory because it contains excluded files. On the primary, the same
-    /// path is a file.
+    /// A secondary keeps a directory that contains excluded files, although the primary has a file
+    /// at the same path.
     FileLeftoverBlocks,
     /// A node that was restored from a snapshot is treated as if it had only been switched off.
     SnapshotNotNoticed,

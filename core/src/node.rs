@@ -386,8 +386,9 @@ impl Node {
         for (&id, peer) in peers {
             if let Some(due) = peer.due(now, self.summaries.iter(), &self.pulses) {
                 let DueHeartbeat { number, heard, links, summaries: mut modules } = due;
-                // Promise nothing to a peer whose daemon has not yet proved that it is live. The
-                // local modules still ignore that peer's heartbeats, and may therefore take over.
+                // Promise nothing to a peer whose daemon has not yet proved that it is live. Until
+                // that proof, the local modules ignore the peer's heartbeats, so they could break a
+                // promise not to take over.
                 let proven = peer.session.proven();
                 modules.iter_mut().for_each(|summary| summary.backing &= proven);
                 let heartbeat = Heartbeat { incarnation, number, heard, modules };

@@ -155,8 +155,8 @@ pub enum WaitReason {
         /// The digest of the peer's configuration.
         remote: u64,
     },
-    /// The farm is split because some members use another cluster key. The group of `name` serves,
-    /// so this node waits.
+    /// The farm is split because some members use another cluster key. The members that have the
+    /// same key as the node `name` have priority, so this node waits.
     OtherKey { name: String },
     /// This node lost its lease while it was running the application.
     Fenced,

@@ -28,8 +28,8 @@ use crate::{
 
 /// The minimum and the maximum interval between probes.
 const PERIOD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
-/// A probe counts as stalled when it reaches a certain age. These are the minimum and the maximum
-/// of that age.
+/// The range of [`StorageLimits::stall`], the time after which an unanswered probe counts as
+/// stalled. A shorter `disktimeout` overrides the minimum.
 const STALL: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(10));
 /// A failed disk is used again after this many consecutive probes have succeeded.
 const RECOVERY_PROBES: u32 = 2;
@@ -53,7 +53,8 @@ pub struct StorageLimits {
 
 impl StorageLimits {
     /// Derives the limits from the heartbeat timeout, so that an unhealthy secondary is dropped no
-    /// later than a dead secondary would be.
+    /// later than a dead secondary would be. The exception is a very short heartbeat timeout,
+    /// because `hold` is at least 3 s.
     pub fn new(heartbeat_timeout: Duration, disk_timeout: Duration) -> Self {
         let period = (heartbeat_timeout / 5).clamp(PERIOD.0, PERIOD.1);
         let hold = heartbeat_timeout.saturating_sub(period).max(STALL.0);

@@ -182,9 +182,9 @@ impl Checker {
         running.pending_probe = Some(op);
         running.next = now + self.settings.interval;
         running.resource_set = false;
-        // A checker program may run for ever if it sets its resource itself. Only the checker knows
-        // whether the program has done so. The checker therefore enforces the timeout and passes no
-        // limit to the runtime.
+        // A checker program that has set its resource with `havre set` may run for ever. The
+        // runtime does not know whether the program has done so. This state machine therefore
+        // enforces the timeout itself, and passes no limit to the runtime.
         let is_program = matches!(self.settings.probe, Probe::Program { .. });
         let limit = self.settings.limit.filter(|_| !is_program);
         running.hangs_at = self.settings.limit.filter(|_| is_program).map(|limit| now + limit);
@@ -248,7 +248,8 @@ impl Checker {
         if running.pending_probe.take_if(|pending_probe| *pending_probe == op).is_none() {
             return false;
         }
-        // The pause before the next run starts when the program exits, however long it ran.
+        // Measure the pause before the next run from the program's exit, however long the program
+        // ran.
         if matches!(self.settings.probe, Probe::Program { .. }) {
             running.next = now + self.settings.interval;
             if running.resource_set {

@@ -171,7 +171,7 @@ impl FailoverMachine {
         if !self.is_due(now, verdict.clone()) {
             return Vec::new();
         }
-        // If the module cannot carry out the action now, request it again after `handle_time`.
+        // The module may refuse the action, so request it again after `handle_time`.
         let at = now + self.handle_time.max(REPEAT_MIN);
         self.candidate = Some(PendingAction { verdict: verdict.clone(), at });
         if verdict.action == RuleAction::Wait {

@@ -72,8 +72,8 @@ impl Checks {
     /// Counts a detected failure and then asks the module for the repair action. If the count
     /// exceeds `maxloop`, asks for a stop instead.
     ///
-    /// The failure is ignored while the request for an earlier failure is still waiting for its
-    /// count to be saved.
+    /// The failure is ignored if the count of an earlier failure is still being saved, because a
+    /// repair is then about to be requested anyway.
     pub(super) fn detected(&mut self, now: Instant, found: Detection, out: &mut Out<ChecksOutput>) {
         let under_way = self.writes.iter().any(|(_, call)| call.is_some());
         if under_way || self.refused.has(found.action) {
@@ -233,8 +233,8 @@ impl Checks {
         out.push(ChecksOutput::Effect(Effect::Probe { op, module, checker, what, limit }));
     }
 
-    /// Given the resources that made a rule fire, returns who set them: the names of checkers or of
-    /// callers of `havre set`.
+    /// Returns who set `resources`, which are the resources that made a rule fire. Each name is
+    /// that of a checker or of a caller of `havre set`.
     pub(super) fn finders(&self, resources: &[String]) -> String {
         let mut found: Vec<&str> = Vec::new();
         for text in resources {

@@ -175,8 +175,8 @@ fn rules(failover: &FailoverConfig, checkers: &[CheckerConfig]) -> Vec<FailoverR
     let mut rules = Vec::new();
     if failover.extends {
         // Go through the checker kinds in reverse order, because the first wait rule that fires is
-        // shown as the reason for waiting. It is more useful to learn that another module is down
-        // than that a network interface is down.
+        // shown as the reason for waiting. In this order, "another module is down" is shown in
+        // preference to the less useful "a network interface is down".
         for spec in CHECKERS.iter().rev() {
             let CheckerRule::Together(label) = spec.rule else { continue };
             let Some(action) = spec.action.in_rule() else { continue };

@@ -66,7 +66,7 @@ impl ScriptName {
 /// The third argument that scripts receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-// The names of the variants are the arguments that scripts receive.
+// Each variant is named after the word that is passed.
 pub enum ScriptAction {
     Start,
     Stop,

@@ -17,8 +17,8 @@
 //! Suppose that a set of nodes `L` is lost. If a bucket's list so far consists of exactly the nodes
 //! of `L`, the bucket needs a new owner. Every other bucket already has a surviving owner in its
 //! list. Each bucket that needs an owner goes to the node that is furthest below its share, and
-//! that node is appended to the bucket's list. Each position of a list is filled once, for the set
-//! `L` of nodes before it, and is never changed for another set.
+//! that node is appended to the bucket's list. A position is filled only once, so balancing the
+//! load for one set `L` never changes the choices made for another set.
 //!
 //! # Quality of the balance
 //! In a large farm, the load cannot be balanced for *every* set of lost nodes. With only 256
@@ -41,8 +41,8 @@ use std::collections::BTreeMap;
 use crate::members::BUCKETS;
 use crate::members::{BucketSet, MemberSet, MemberSlot, buckets};
 
-/// If another node has at least this many times a node's power, the weaker node is a standby and
-/// gets no buckets.
+/// A node is a standby, and gets no buckets, if the strongest sharing node has at least this many
+/// times its power.
 const STANDBY_RATIO: u64 = 64;
 /// The number of positions in each preference list that are balanced exactly. Later positions are
 /// filled round-robin, because they matter only after this many nodes have been lost.
@@ -144,11 +144,13 @@ impl BucketPlan {
         let need = |slot: MemberSlot| {
             let count = counts[usize::from(slot.0)];
             let exact = power(slot) * BUCKETS as u64;
-            // `full` is 0 if `count` < floor(share), 2 if `count` ≥ ceil(share), and otherwise 1.
+            // `full` ranks the node: 0 if it has fewer buckets than its share rounded down, 2 if it
+            // has reached its share rounded up, and otherwise 1. The lowest rank wins.
             let full = u8::from(count >= exact / total) + u8::from(count >= exact.div_ceil(total));
             (full, 2 * count + 1, power(slot))
         };
-        // Compare the fractions (2 * count + 1) / power by cross-multiplying, to avoid rounding.
+        // Within a rank, the lowest fraction (2 * count + 1) / power wins (Sainte-Laguë). Compare
+        // the fractions by cross-multiplying, to avoid rounding.
         let less = |(full, one, of): (u8, u64, u64), (other_full, other, than): (u8, u64, u64)| {
             full < other_full || (full == other_full && one * than < other * of)
         };

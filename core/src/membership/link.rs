@@ -66,8 +66,8 @@ pub struct HeartbeatSession {
     known: bool,
     peer_number: u64,
     per_link: BTreeMap<LinkId, u64>,
-    /// The peer's runs that count as ended. Each entry also holds the number that this node's
-    /// heartbeats had reached when the run was replaced.
+    /// The peer's runs that count as ended. Each entry also holds the number of the last heartbeat
+    /// that this node sent before the run was replaced.
     retired: VecDeque<(Incarnation, u64)>,
 }
 
@@ -125,10 +125,10 @@ impl HeartbeatSession {
     ) -> HeartbeatOutcome {
         if self.peer != Some(incarnation) {
             if let Some(place) = self.retired.iter().position(|(run, _)| *run == incarnation) {
-                // A live run is retired by mistake if a delayed datagram from an earlier run
-                // arrives after the live run's first datagram. Restore a retired run if it
-                // acknowledges a heartbeat from after its retirement, because only a live run can
-                // do that.
+                // A delayed datagram from an earlier run can replace the live run, which then
+                // wrongly counts as ended (retired). Restore a retired run if it acknowledges a
+                // heartbeat that was sent after it was retired, because only a live run can do
+                // that.
                 let since = self.retired[place].1;
                 if heard.is_none_or(|(run, n)| run != self.incarnation || n <= since) {
                     return HeartbeatOutcome::Stale;

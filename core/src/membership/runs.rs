@@ -2,9 +2,10 @@
 //! is the life of a daemon from its start to its exit.
 //!
 //! A restarted daemon, a clone of the member's machine and a restored snapshot all have the
-//! member's keys, and the run number cannot tell them apart. This file therefore relies on the
-//! sender's address, and on the fact that an ended run sends nothing new. The code calls the
-//! accepted run the *believed* run. Another run replaces the believed run as follows:
+//! member's keys, and the number that identifies each run cannot tell them apart. This file
+//! therefore relies on the sender's address, and on the fact that an ended run sends nothing new.
+//! The code calls the accepted run the *believed* run. Another run replaces the believed run as
+//! follows:
 //!
 //! | if the other run | it replaces the believed run |
 //! |---|---|
@@ -94,8 +95,8 @@ struct KnownRun {
     /// name later resolves to a clone.
     is_configured: bool,
     was_believed: bool,
-    /// Whether this run was replaced and then came back. That proves that the run which replaced it
-    /// is a duplicate.
+    /// Whether this run was replaced by another run and later became the believed run again. This
+    /// run had therefore not ended, so the other run is a duplicate and not a restart.
     has_returned: bool,
     /// Whether the run has sent datagrams at the same time as the believed run.
     is_duplicate: bool,
@@ -285,7 +286,8 @@ impl KnownRun {
             return true;
         }
         if self.is_duplicate {
-            // The request to renumber may have been lost.
+            // If this run was told to take a higher number, that request may have been lost. Let it
+            // win again, so that the request is repeated.
             return self.was_told_to_renumber && !believed.has_returned;
         }
         if self.was_believed {

@@ -132,8 +132,8 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
 }
 
 /// Returns whether the peer is still secondary from the last time that this node was primary. Such
-/// a peer has priority, because it has every acknowledged write. This node may not, if it was
-/// restored from a snapshot.
+/// a peer has priority, because it certainly has every acknowledged write, whereas this node may
+/// have been restored from a snapshot.
 fn is_about_to_take_over(view: &RoleFacts<'_>, summary: &MirrorSummary) -> bool {
     view.replicated
         && summary.state == State::Second
@@ -164,12 +164,14 @@ fn choose_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoic
             (true, true) => by_rank(view, summary),
             (true, false) => PrimaryChoice::Mine,
             (false, true) => PrimaryChoice::Theirs,
-            // Each node consented to the other node's claim to run alone. However, the lineages
-            // show that neither node then began a new generation. Both copies therefore hold every
-            // acknowledged write, and either copy may be promoted.
+            // A copy is recorded as outdated when its node consents to the peer running alone. If
+            // both copies are outdated but have the same generation, neither node went on to run
+            // alone. Both copies therefore hold every acknowledged write, and either copy may be
+            // promoted.
             (false, false) => match (view.lineage.copy, summary.lineage.copy) {
                 (CopyState::Outdated, CopyState::Outdated) => by_rank(view, summary),
-                // As above, except that one of the copies later became unusable.
+                // If only one copy is merely outdated and the other is unusable, the outdated copy
+                // wins.
                 (CopyState::Outdated, CopyState::Inconsistent) => PrimaryChoice::Mine,
                 (CopyState::Inconsistent | CopyState::NotFlushed, CopyState::Outdated) => {
                     PrimaryChoice::Theirs
@@ -178,8 +180,9 @@ fn choose_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoic
             },
         },
         Relation::LocalNewer if mine => PrimaryChoice::Mine,
-        // This node consented to the peer's claim to run alone, but the peer never began a new
-        // generation. Otherwise the peer's copy would be newer than the local copy.
+        // The local copy is recorded as outdated because this node consented to the peer running
+        // alone. The peer's copy is older, so the peer never did run alone, and the local copy
+        // still holds every acknowledged write.
         Relation::LocalNewer
             if view.lineage.copy == CopyState::Outdated && summary.lineage.current.is_some() =>
         {

@@ -82,7 +82,7 @@ pub struct FarmModule {
     connections: u32,
     /// The end of the listening period, or `None` if that period is over. In that period, this node
     /// waits for the first heartbeats of the other members and does not become leader. It also
-    /// takes no bucket that may belong to a member without a heartbeat so far.
+    /// takes no bucket that may belong to a member from which no heartbeat has arrived yet.
     listening: Option<Instant>,
     /// If the leader stops responding, the current view (the leader and the members that share the
     /// clients) stays in force until this time.
@@ -272,7 +272,9 @@ impl FarmModule {
         }
         let leads = view.leader == Some(slot) && self.view.leader != Some(slot);
         if view.sharing != self.view.sharing {
-            // A heartbeat with the old set of members may have been sent at this very instant.
+            // Only acknowledgements of heartbeats with the new set of members may count. A
+            // heartbeat with the old set may have been sent at this very instant, so start after
+            // it.
             let next = self.last_heartbeat_at + std::time::Duration::from_nanos(1);
             self.roster.asks_since(now.max(next));
         }
@@ -320,8 +322,9 @@ impl FarmModule {
     /// if neither does, the side with the lowest node id has priority.
     fn conflict(&self) -> Option<WaitReason> {
         let own = self.settings.own?;
-        // A datagram with a different key cannot be authenticated. It may therefore keep a node
-        // from starting to serve, but must not stop a node that is already serving.
+        // A datagram with a different key cannot be authenticated, so it could be forged. It is
+        // allowed to keep this node from starting to serve, but not to stop this node once it is
+        // serving.
         let serves = self.mode == FarmMode::Up && (self.takes() || self.listening.is_none());
         if let Some(foreign) = self.roster.yields_to_foreign(own).filter(|_| !serves) {
             let name = self.settings.members[usize::from(foreign.0)].name.clone();

@@ -162,8 +162,8 @@ struct MirrorPeer {
     alive: bool,
     summary: Option<MirrorSummary>,
     shown: Option<(State, Phase)>,
-    /// A claim of the peer that arrived too early. It is kept until the next heartbeat, which may
-    /// confirm it.
+    /// A claim (the peer's request to run alone) that the peer's heartbeats have not confirmed yet.
+    /// It is kept until the next heartbeat.
     early: Option<Claim>,
     /// Whether heartbeats have stopped on the network that carries replication.
     flow_is_down: bool,
@@ -233,7 +233,8 @@ pub struct Mirror {
     promotion: PromotionStage,
     deferred: Option<DeferredGeneration>,
     failback: Option<Failback>,
-    /// Whether the current start replaced a pending failback. If the start is abandoned, the
+    /// Whether the current start cancelled a pending failback, which would have returned the
+    /// primary role to the peer after a failed start. If the current start is abandoned, the
     /// failback becomes pending again.
     is_second_attempt: bool,
     /// Whether the current stop is the last step of a failback. If so, the peer should take over.

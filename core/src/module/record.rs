@@ -52,8 +52,8 @@ pub enum RecordChange {
     /// The recorded history is discarded, because the directories do not hold the copy that the
     /// record describes.
     Renounced,
-    /// From now on, the primary's barriers return as soon as this node has received the data, so
-    /// acknowledged writes may not be on the local disk yet.
+    /// From now on, the primary's barriers (such as `fsync`) return as soon as this node has
+    /// received the data, so acknowledged writes may not be on the local disk yet.
     NotFlushed,
     /// All received data are durable.
     Settled,
@@ -67,7 +67,7 @@ pub enum RecordChange {
     WasPrimary(bool),
     /// This node held the lease in this epoch.
     Epoch(Epoch),
-    /// This node had the witness record this generation, but never began the generation.
+    /// The witness recorded this generation at this node's request, but this node never began it.
     Recorded(Generation),
     /// The earlier lineage is restored, because nothing was written in the generation that this
     /// node began.

@@ -117,8 +117,7 @@ impl<P: Clone> ProcedureRunner<P> {
     }
 
     /// Returns whether this daemon may adopt the application that an earlier daemon left running.
-    /// If the record shows a failed start, the script in the argument `start` is reported as
-    /// failed.
+    /// If the record shows a failed start, the status names `start` as the script that failed.
     pub fn may_resume(&mut self, start: ScriptName) -> bool {
         if self.noted == ApplicationCondition::StartFailed {
             self.start_failed = Some(start.file_name());

@@ -140,8 +140,8 @@ pub fn failed(known: Option<StaticText>, name: ScriptName, ok: bool) -> Option<S
         ScriptName::StopSecond => is(StartSecond),
         ScriptName::StopPrim => is(StartPrim),
         ScriptName::StopBoth => is(StartBoth) || is(ScriptName::Prestart),
-        // `stop_sec` runs before the other stop scripts, so a failure of `start_sec` is cleared
-        // first. It must therefore not replace the failure of another script.
+        // A failure of `start_sec` must not replace the failure of another script. Otherwise
+        // `stop_sec`, which runs before the other stop scripts, would clear the report too early.
         StartSec if !ok => return known.or(Some(name.file_name())),
         _ if !ok && is_start(name) => return Some(name.file_name()),
         _ => is(name),

@@ -22,9 +22,9 @@ use crate::{
 /// later than this node.
 pub(super) const PULSE_GRACE: Duration = Duration::from_secs(30);
 /// When a module is installed on a running node, its first command number is the time since boot,
-/// in units of 2^14 ns. Its numbers therefore do not collide with the numbers of an earlier module
-/// with the same id, unless that module issued 60 000 commands a second. The numbers fit into 46
-/// bits for 36 years.
+/// in units of 2^14 ns. That value grows by about 60 000 a second. The new numbers are therefore
+/// above those of an earlier module with the same id, unless that module issued commands even
+/// faster. The numbers fit into 46 bits for 36 years.
 const NUMBER_SHIFT: u32 = 14;
 
 pub(super) fn unknown_module(id: ModuleId) -> Answer {

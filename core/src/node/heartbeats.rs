@@ -63,8 +63,8 @@ impl<B: Clone + PartialEq> PeerHeartbeats<B> {
     }
 
     /// Processes a heartbeat from the peer. If the peer's daemon has restarted, its first heartbeat
-    /// is acknowledged immediately. The new daemon ignores this node's heartbeats until it has
-    /// received such an acknowledgement.
+    /// is acknowledged immediately. Until the new daemon has received an acknowledgement, it
+    /// ignores this node's heartbeats.
     pub(super) fn hears(
         &mut self,
         link: LinkId,

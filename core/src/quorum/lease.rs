@@ -164,9 +164,9 @@ impl Lease {
         let shared = in_sync.len() > 1;
         self.recorded = generation.map(|generation| RecordedGeneration { generation, shared });
         let found = generation.map(|g| (g, in_sync.iter().copied().collect()));
-        // A *commit* is a request to update the witness's record. It completes only when the reply
-        // to that same request arrives. If the reply was lost, leave `written` unchanged so that
-        // the commit is sent again.
+        // A grant may already show the wanted record, because a *commit* (a request to update the
+        // record) succeeded but its reply was lost. Only that reply completes the commit, so leave
+        // `written` unchanged in this case, and the commit is sent again.
         if found != self.wanted {
             self.written = found;
         }

@@ -381,8 +381,8 @@ impl WitnessEntry {
     }
 
     /// Grants a new epoch in reply to a request whose epoch dates from before this witness started.
-    /// The old epoch is accepted for only one lease length. A live holder sends several requests in
-    /// that time, and so learns the new epoch.
+    /// The old epoch is accepted for only one lease length after the witness started. A live holder
+    /// sends several requests in that time, and so learns the new epoch.
     fn judge_earlier(&self, now: Instant, started: Instant, lease_ms: u32) -> Judgement {
         let record = &self.record;
         if now >= started + Duration::from_millis(record.lease_ms_max.into()) {

@@ -16,8 +16,9 @@ macro_rules! reasons {
     ($($name:ident = $text:literal,)*) => {
         /// The reason for a module's current state.
         ///
-        /// JSON contains only the text of a reason. A fixed text is read back as its variant, also
-        /// in the wording of an older release, and any other text as [`Told`](Self::Told).
+        /// JSON contains only the text of a reason. When JSON is read, the fixed text of a variant
+        /// becomes that variant, even in the wording of an older release. Any other text becomes
+        /// [`Told`](Self::Told).
         #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(remote = "Self")]
         pub enum StateReason {

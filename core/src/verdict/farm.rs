@@ -43,8 +43,8 @@ fn standing(judge: &Member<'_>, member: &Member<'_>) -> Option<MemberStanding> {
 }
 
 /// Detects a network partition, in which two members accept clients but neither receives the
-/// other's heartbeats. A dead member is not mistaken for a partition, because its last report shows
-/// that it was still receiving heartbeats.
+/// other's heartbeats. The death of a member is not mistaken for a partition, because the dead
+/// member's last report shows that it was still receiving heartbeats.
 fn split(sharing: &[&Member<'_>]) -> Option<VerdictCause> {
     let outsiders = |one: &Member<'_>| {
         let apart = |other: &&&Member<'_>| one.misses(other) && other.misses(one);

@@ -144,8 +144,8 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if !in_sync(primary, other) && !trusted {
         return Some(VerdictCause::Resynchronising { node, time_left: None });
     }
-    // A primary shows PRIM as soon as it has sent its update to the witness, but that datagram may
-    // be lost.
+    // A primary shows PRIM as soon as it has told the witness that both nodes are in sync. That
+    // datagram may be lost, and the witness would then refuse a failover.
     if primary.safeguards().is_some_and(|own| own.witness_behind) {
         return Some(VerdictCause::WitnessBehind { node });
     }

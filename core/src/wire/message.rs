@@ -116,9 +116,9 @@ pub struct MirrorSummary {
     /// Whether the sender is running, starting or stopping the application, or may still hold the
     /// virtual IP address.
     pub serving: bool,
-    /// Whether the sender promises not to take over for the duration of one lease. The promise
-    /// counts from when the sender received the primary's heartbeat that [`Heartbeat::heard`]
-    /// names.
+    /// Whether the sender promises not to take over for the duration of one lease.
+    /// [`Heartbeat::heard`] names a heartbeat of the primary, and the promise counts from the time
+    /// at which the sender received that heartbeat.
     pub backing: bool,
     /// Whether the application is running and a secondary may join.
     pub open: bool,

@@ -23,8 +23,7 @@ pub(super) struct FarmPeer {
     /// The member's latest summary. `None` until the first summary arrives. A pause of the local
     /// daemon resets this field to `None`.
     pub(super) summary: Option<FarmSummary>,
-    /// `summary` acknowledges one of this node's heartbeats. This is the time at which that
-    /// heartbeat was sent.
+    /// The send time of the local heartbeat that the member acknowledged together with `summary`.
     answered: Option<Instant>,
     /// The digest of the member's configuration, if it differs and the mismatch was already logged.
     refused: Option<u64>,

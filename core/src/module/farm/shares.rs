@@ -13,8 +13,8 @@
 //! meantime. A node therefore takes a bucket only when two conditions hold. First, every live
 //! member must have acknowledged a heartbeat that carries this node's set of sharing members.
 //! Second, every sharing member must report the same set. If two members try to take a bucket at
-//! the same time, at least one member learns the other member's set from the acknowledgement. That
-//! member then either agrees with the set or waits.
+//! the same time, each needs the other's acknowledgement, so at least one of them sees the other's
+//! set first. That member takes the bucket only if the two sets are equal, and otherwise waits.
 //!
 //! A connection stays on the node where it was established. After a node has released a bucket, the
 //! node *holds* the bucket until the operating system finds no more connections in it. Heartbeats
@@ -156,8 +156,8 @@ impl FilterState {
     ) -> Box<FilterTable> {
         self.number += 1;
         table.number = self.number;
-        // A bucket that this node takes back no longer needs to be held. A bucket that this node
-        // may not take yet stays held.
+        // Stop holding the buckets that this node owns again in the new table. A bucket that this
+        // node is still waiting to take stays held.
         for (index, held) in self.held.iter_mut().enumerate() {
             table.own(index).iter().for_each(|bucket| held.remove(bucket));
         }
@@ -305,9 +305,9 @@ impl FilterState {
     }
 }
 
-/// Returns whether the current view is safe from delayed heartbeats. Every member that receives
-/// this node's heartbeats must have acknowledged the view. If such a member is a sharing member, it
-/// must also report the same view.
+/// Returns whether the other members have confirmed the current view, so that no delayed heartbeat
+/// can hide a conflicting claim. Every member that receives this node's heartbeats must have
+/// acknowledged the view. If such a member is a sharing member, it must also report the same view.
 fn agreed(
     own: MemberSlot,
     view: FarmView,
@@ -323,9 +323,9 @@ fn agreed(
     all && !roster.outsider_in_the_way(own)
 }
 
-/// Returns the buckets that rivals would take, according to their own views. A member is a rival if
-/// it is ready, has a lower slot than this node, and is missing from this node's set of sharing
-/// members.
+/// Returns the buckets that rivals would take, according to their own views. A rival is a ready
+/// member that receives this node's heartbeats but is missing from this node's set of sharing
+/// members. Only a member with a lower slot than this node counts.
 fn rivals(
     plan: &BucketPlan,
     own: MemberSlot,

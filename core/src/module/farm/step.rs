@@ -54,7 +54,7 @@ impl ModuleKind for FarmModule {
     }
 
     fn waits_on(&self, command: ModuleCommand) -> bool {
-        // The command arrived while the module was starting, and the module is not UP yet.
+        // A `restart` or `drain` that arrived during the start must wait until the module is UP.
         self.mode == FarmMode::Waiting(WaitReason::Transition)
             && matches!(command, ModuleCommand::Restart | ModuleCommand::Drain { .. })
     }

@@ -129,8 +129,9 @@ impl Mirror {
         let unforced = (generation.origin != Origin::Forced).then(|| record.lineage.clone());
         self.promotion = PromotionStage::Opening { before: unforced };
         let mut before = Vec::new();
-        // The witness recorded a generation for this node, but this node crashed before it began
-        // that generation.
+        // If the witness's generation is missing from the local history, this node crashed after
+        // the witness had recorded it. Add it to the history, and number the new generation above
+        // it.
         if let Some(RecordedGeneration { generation: recorded, .. }) = recorded
             && record.lineage.current != Some(recorded)
             && !record.lineage.ancestors.contains(&recorded)
@@ -159,9 +160,10 @@ impl Mirror {
             return self.fence(now, out);
         }
         let MirrorMode::Acquiring { from, .. } = self.mode else { return };
-        // Cancel a pending `prim`. The other node may be serving, and the command must not take
-        // effect later, when that node fails. A new module is an exception if its witness does not
-        // reply: the witness may not be set up yet, and the module has no data to lose.
+        // Cancel a pending `prim` if the other node may be serving. Otherwise the command would
+        // take effect later, when that node fails. Keep the command if the module is new and the
+        // witness merely did not reply. The witness may not be set up yet, and a new module has no
+        // data to lose.
         let is_new = self.runner.record_writer.durable().lineage.current.is_none();
         if matches!(self.search.requested, RequestedRole::Prim { .. })
             && (matches!(refusal, QuorumRefusal::Held(_))
@@ -256,8 +258,8 @@ impl Mirror {
             self.promotion = PromotionStage::None;
         }
         let reason = self.runner.reason.clone();
-        // The application's start may have broken a local disk. In that case the secondary's copy
-        // must not be overwritten, so probe the disks again.
+        // Probe the disks again before a resync overwrites the secondary's copy, because a local
+        // disk may have failed while the application was starting.
         self.storage.demand_proof();
         let link = self.need_generation(now);
         self.transition(now, MirrorMode::Primary { link }, reason, out);

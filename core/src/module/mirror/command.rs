@@ -58,8 +58,9 @@ impl Mirror {
     }
 
     fn refusal_to_start(&self, command: ModuleCommand, stopped: bool) -> Option<CommandRefusal> {
-        // Accept the command. If a stop is in progress, the command runs afterwards. If a stop is
-        // delayed, the command cancels that stop.
+        // If a stop is in progress, accept the command and run it afterwards. If a secondary has
+        // delayed its stop (see `leaving.rs`), accept any start command but `prim`, and cancel that
+        // stop.
         let leaves = self.leaving.is_some() && !matches!(command, ModuleCommand::Prim { .. });
         if self.is_stopping() || leaves {
             return None;
@@ -98,8 +99,8 @@ impl Mirror {
         }
     }
 
-    /// Returns whether the peer is primary. The peer also counts as primary if its disk is
-    /// unhealthy and it therefore admits no secondary.
+    /// Returns whether the peer is primary. A primary with an unhealthy disk counts too, although
+    /// it admits no secondary.
     fn peer_is_primary(&self) -> bool {
         self.summary()
             .is_some_and(|summary| summary.open || summary.serving && summary.phase == Phase::Ready)

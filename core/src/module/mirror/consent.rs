@@ -71,9 +71,9 @@ impl Mirror {
             .any(|p| matches!(p, MirrorRecordPurpose::Consent { .. }));
         let is_recorded = !self.record_changes() && !consistent;
         // If this node cannot write its record and there is no witness, it consents without the
-        // write. This adds no risk: if this node were dead, the peer would continue anyway, and the
-        // record would be unchanged too. A broken state disk must not delay the peer for longer
-        // than a dead node would.
+        // write. This is no riskier than the death of this node, after which the peer would also
+        // continue while the record stayed unchanged. A broken state disk must not delay the peer
+        // for longer than a dead node would.
         let cannot_record = self.settings.policy != PolicyKind::Lease
             && self.storage.health_of(StorageTarget::StateDisk) != StorageHealth::Healthy;
         if mutant::active(Mutant::ConsentBeforeDurable) || is_recorded || cannot_record {

@@ -1,12 +1,11 @@
 //! Delays the start of a new generation when this node is promoted. A new generation makes the
-//! peer's copy outdated, so that the peer can no longer take over. The delay matters if the
-//! application's start breaks this node's disk, because a peer with the same data can then still
-//! take over.
+//! peer's copy outdated, so that the peer can no longer take over. If this node's disk fails while
+//! the application starts, the delay allows a peer with the same data to take over.
 //!
 //! The data path opens with its barriers (such as `fsync`) blocked, so the peer still holds every
 //! acknowledged write. The generation is recorded at the first barrier or when the application has
-//! started, whichever comes first. Before that, new probes of the local disks must succeed. The
-//! same probes are required after the loss of a secondary.
+//! started, whichever comes first. Before that, new probes of the local disks must succeed. A
+//! primary that loses its secondary runs the same probes before it begins a generation.
 //!
 //! Source: docs/adr/0017-storage-health.md
 

@@ -5,9 +5,9 @@
 //! *edition*, which the node increments while the data change. The peer remembers the highest
 //! edition that it has received, and echoes that edition in heartbeats.
 //!
-//! A node increments its edition only after the peer has echoed the current value, so the edition
-//! of a restored node never catches up automatically. The restored node's edition jumps ahead only
-//! after a resync has compared all data.
+//! A restored node therefore receives an echo that is higher than its own edition. A node
+//! increments its edition only while the echo equals it, so a restored node cannot catch up by
+//! counting. The restored node's edition jumps ahead only after a resync has compared all data.
 
 use std::time::Duration;
 
@@ -31,9 +31,9 @@ use crate::{
     time::Instant,
 };
 
-/// The minimum time between two editions while the data change. A dirty region is kept for longer
-/// than this time. After every change, a new edition is therefore created before the change's
-/// region is cleared.
+/// The minimum time between two editions while the data change. A changed region stays marked as
+/// dirty for longer than this time, so every change is followed by a new edition before its mark is
+/// cleared.
 const EDITION_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) const RESTORED: &str = "this node was restored from a snapshot or backup and has old \
@@ -162,7 +162,8 @@ impl Mirror {
                 self.give_up(now, from, reason, out);
             }
             // This node is running as primary although the peer has later writes of the same
-            // generation. The snapshot must have included the machine's memory.
+            // generation. This node must have been restored from a snapshot that included its
+            // memory, so that it woke up as primary.
             _ if same == Some(Relation::Same) && !forced && self.link().is_some() => {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }

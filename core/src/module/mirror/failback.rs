@@ -264,8 +264,9 @@ impl Mirror {
         }
         self.persist(vec![RecordChange::Retract(before)], MirrorRecordPurpose::Note, out);
         if self.peer.alive {
-            // Delay the next attempt, so that the peer has time to take over. The peer cannot do so
-            // immediately, because it promised to wait for this node.
+            // Delay the next attempt, so that the peer has time to take over. The peer cannot take
+            // over immediately, because its consent to this node's promotion binds it for one
+            // heartbeat timeout.
             self.prepare_at = now + self.settings.timeout.max(SWAP_LIMIT / 4) * 2;
         }
     }

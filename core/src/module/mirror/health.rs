@@ -37,8 +37,8 @@ use crate::{
 
 /// If a resync makes no progress for this long, it counts as stalled.
 pub(super) const RESYNC_STALL: Duration = Duration::from_secs(30);
-/// When a resync restarts, it repeats earlier work. For this long, it therefore counts as making
-/// progress only if it gets further than the earlier attempts.
+/// A restarted resync first repeats earlier work. Until an attempt has run for this long, its
+/// progress counts only if it gets further than all earlier attempts.
 const RESYNC_RESTART: Duration = Duration::from_secs(5);
 
 /// A request that will be sent to the quorum when new probes of the disks have succeeded.
@@ -101,9 +101,10 @@ impl Mirror {
         self.storage.health() >= StorageHealth::Hung
     }
 
-    /// Returns whether the application is probably blocked on a disk. A hung state disk does not
-    /// count. That disk may hang indefinitely while the application keeps running, and the checkers
-    /// must still watch the application during that time.
+    /// Returns whether the application is probably blocked on a disk. The application's checkers
+    /// pause while this is true. The disk of the state directory counts while it is stalled, but
+    /// not once it is hung. That disk may hang indefinitely while the application keeps running,
+    /// and the checkers must not pause for so long.
     pub(super) fn disk_stalls(&self) -> bool {
         let data = self.storage.health_of(StorageTarget::DataDisk);
         matches!(data, StorageHealth::Stalled | StorageHealth::Hung)
@@ -232,9 +233,10 @@ impl Mirror {
     /// Skips the steps that are waiting for an unresponsive disk, so that fencing or a stop can
     /// continue.
     ///
-    /// Skipping these steps is safe. The application and the virtual IP address are already gone,
-    /// and a primary that has a secondary completes no barrier without that secondary. The skipped
-    /// commands stay queued, and the commands for a new role wait behind them.
+    /// Skipping these steps is safe. The application and the virtual IP address are already gone.
+    /// No acknowledged write is lost, because a primary with a secondary completes a barrier (such
+    /// as `fsync`) only when the secondary has the data. The skipped commands stay queued, and the
+    /// commands for a new role wait behind them.
     fn skip_disk_steps(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let due: Vec<_> = self.blockable.extract_if(.., |_, from| *from <= now).collect();
         due.into_iter().for_each(|(op, _)| self.completed(now, op, Outcome::Done, out));
@@ -250,8 +252,8 @@ impl Mirror {
         while matches!(self.mode, MirrorMode::Stopping { .. })
             && let Some(step) = self.runner.sequence.as_ref().and_then(RunningProcedure::current)
             && waits(step, self)
-            // A disk that fails every request does not block the steps, so they need not be
-            // skipped.
+            // Skip only if a probe is unanswered. A disk that returns errors does not block the
+            // steps.
             && self.storage.has_stalled_probe(now, &self.settings.storage)
         {
             self.runner.sequence.as_mut().and_then(RunningProcedure::abandon);
@@ -281,8 +283,8 @@ impl Mirror {
     }
 
     /// Processes the data path's reply to a probe. If the secondary has stopped receiving the
-    /// replication stream, the primary continues without it. The timeout is the same as for a dead
-    /// secondary.
+    /// replication stream, the primary continues without it. The timeout is about the same as for a
+    /// dead secondary, but at least 3 s.
     pub(super) fn source_reported(
         &mut self,
         now: Instant,

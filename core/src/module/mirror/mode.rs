@@ -232,7 +232,8 @@ pub(super) enum SecondaryProgress {
     Absent,
     /// The secondary is being resynchronised.
     Admitted,
-    /// The secondary has all data and barriers wait for it, but this is not recorded yet.
+    /// The secondary has all data, and the application's barriers (such as `fsync`) wait for it.
+    /// The module's record does not show that yet.
     CaughtUp,
     /// The record shows that the secondary has all data.
     InSync,

@@ -174,8 +174,8 @@ impl Mirror {
         bytes_copied: u64,
         out: &mut Out<MirrorAction>,
     ) {
-        // `Absent` is possible too: after `Standalone`, the secondary may reconnect before it is
-        // admitted again.
+        // Accept the report in `Absent` too. After this node has gone standalone, the secondary may
+        // reconnect to the data path before this node has admitted it again.
         if !matches!(self.link(), Some(SecondaryProgress::Admitted | SecondaryProgress::Absent))
             || self.runner.record_writer.durable().lineage.current != Some(generation)
         {

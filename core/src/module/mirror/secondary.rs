@@ -59,8 +59,9 @@ impl Mirror {
 
     /// Returns whether the resync must compare all data. If so, the local data path marks
     /// everything as dirty before it connects. It is not enough to request a full resync in the
-    /// heartbeat. The connection may reach the primary before the heartbeat does, and the primary
-    /// may then accept it under an earlier `Admit` request.
+    /// heartbeat. The connection may reach the primary before the heartbeat does. The primary's
+    /// data path may then still follow an earlier `Admit` request, which asked only for the dirty
+    /// regions.
     fn needs_full_resync(&self) -> bool {
         let has_no_history = self.runner.record_writer.durable().lineage.current.is_none();
         self.full_resync || has_no_history || self.must_compare_all()

@@ -67,7 +67,8 @@ impl Mirror {
             | MirrorMode::Restarting { .. }
             | MirrorMode::FailingBack { .. }
             | MirrorMode::Resuming { .. } => true,
-            // A new daemon may run the stop scripts again, but the peer need not wait for them.
+            // A procedure runs in this mode only if a new daemon is repeating the stop scripts. The
+            // peer need not wait for those scripts, so this node no longer counts as serving.
             MirrorMode::Fencing { .. } => self.runner.sequence.is_none(),
             // Until the data path is closed, the application's last writes may still be in transit
             // to the peer.
