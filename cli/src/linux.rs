@@ -52,7 +52,9 @@ impl Commands for LinuxCommands {
     }
 
     fn descriptor_store(&self, args: &[OsString]) -> Result<ExitCode> {
-        let [socket] = args else { bail!("holder is an internal command: only the daemon may start it") };
+        let [socket] = args else {
+            bail!("holder is an internal command: only the daemon may start it")
+        };
         descriptor_store::run(Path::new(socket))
             .with_context(|| Path::new(socket).display().to_string())?;
         Ok(ExitCode::SUCCESS)

@@ -67,7 +67,7 @@ fn play(trial: &mut Trial<'_>, program: &Path) -> Result<Duration, TrialError> {
     }
     let witness = trial.pair.cluster.witness();
     if let Some(member) = witness {
-        trial.log_event("switches to the other release", member);
+        trial.log_event("is updated to this release", member);
         trial.pair.cluster.stop(member, LIMIT)?;
         trial.pair.cluster.set_program(member, program);
         trial.pair.cluster.start(member)?;
@@ -88,7 +88,7 @@ fn upgrade_node(
     node: usize,
     program: &Path,
 ) -> Result<Duration, TrialError> {
-    trial.log_event("switches to the other release", node);
+    trial.log_event("is updated to this release", node);
     trial.pair.cluster.stop(node, LIMIT)?;
     trial.pair.cluster.set_program(node, program);
     trial.pair.cluster.start(node)?;

@@ -8,6 +8,7 @@ use havre_core::config::{
     text::{self, TEXT_BYTES_MAX},
 };
 use havre_runtime::{
+    api::client::ClientError,
     network::cluster::ClusterMembership,
     packages::{InstalledModule, ModuleFolders, archive::CONFIGURATION, environment},
     system::plain,
@@ -33,6 +34,11 @@ pub(super) fn run(dir: &Path, name: Option<&str>, json: bool) -> Result<ExitCode
     // Ask the daemon for the maintenance switches, because they are only in its memory. If the
     // daemon is not running, show the configuration without them.
     let status = with_client(&DaemonTarget::here(dir), async |client| Ok(client.status().await?));
+    if let Err(error) = &status
+        && !matches!(error.downcast_ref(), Some(ClientError::NotRunning(_)))
+    {
+        eprintln!("warning: the failover and boot switches are not applied below: {error}");
+    }
     let running = status.map(|status| status.node.modules).unwrap_or_default();
     let mut all = BTreeMap::new();
     for name in names {

@@ -194,14 +194,16 @@ impl<P: Clone> RecordWriter<P> {
         ops: &mut CommandNumbers,
         out: &mut Out<impl From<Effect>>,
     ) {
-        // If the queue is full, merge the changes into its last entry. The queue can fill up while
-        // the disk hangs, because each `start` and `forcestop` adds changes and no step waits for
-        // them.
-        let full = self.queue.len() >= QUEUE_MAX;
-        match self.queue.back_mut().filter(|_| full) {
-            Some(last) => *last = ([std::mem::take(&mut last.0), changes].concat(), purpose),
-            None => self.queue.push_back((changes, purpose)),
+        // The queue can fill up while the disk hangs, because each `start` and `forcestop` adds
+        // changes and no step waits for them. Merging two entries drops the purpose of the first
+        // one. Merge the oldest two, because the current step may be waiting for a recent entry.
+        if self.queue.len() >= QUEUE_MAX
+            && let Some((oldest, _)) = self.queue.pop_front()
+            && let Some((next, _)) = self.queue.front_mut()
+        {
+            next.splice(..0, oldest);
         }
+        self.queue.push_back((changes, purpose));
         self.start(ops, out);
     }
 
@@ -243,6 +245,26 @@ impl<P: Clone> RecordWriter<P> {
 mod tests {
     use super::*;
     use crate::{generation::Origin, ids::NodeId};
+
+    #[test]
+    fn a_full_queue_keeps_every_change_and_the_latest_purposes() {
+        let (mut ops, mut out) = (CommandNumbers::new(ModuleId(1), 0), Out::new());
+        let mut record_writer = RecordWriter::new(ModuleId(1), ModuleRecord::blank());
+        for purpose in 0..100 {
+            let change = match purpose {
+                1 => RecordChange::WasPrimary(true),
+                _ => RecordChange::Started(purpose % 2 == 1),
+            };
+            record_writer.submit(vec![change], purpose, &mut ops, &mut out);
+        }
+        let mut completed = Vec::new();
+        loop {
+            let Some(Effect::Persist { op, .. }) = out.drain().next_back() else { break };
+            completed.extend(record_writer.completed(op, true, &mut ops, &mut out));
+        }
+        assert!(completed.ends_with(&[97, 98, 99]), "{completed:?}");
+        assert!(record_writer.durable().was_primary && record_writer.durable().started);
+    }
 
     #[test]
     fn a_change_to_another_generation_is_known_before_it_is_durable() {

@@ -91,8 +91,7 @@ impl WatchdogFile {
     /// Writes the deadlines. A module that is not listed does not run its application.
     ///
     /// # Errors
-    /// The file cannot be written. The previous deadlines then stay in force, so the watchdog errs
-    /// on the safe side.
+    /// The file cannot be written. The previous deadlines then stay in force until the next call.
     pub(super) fn publish(&mut self, deadlines: &Deadlines) -> io::Result<()> {
         if self.written.narrow(deadlines) {
             return Ok(());
