@@ -20,8 +20,8 @@ use super::{
 };
 use crate::machines::{directory::LaboratoryDirectory, disks};
 
-/// How many seeds are tried in the search for a round that matches `--only`. This many seeds are
-/// enough to produce every possible combination of words.
+/// To validate `--only`, this many seeds are searched for a matching round. These seeds produce
+/// every possible combination of the option's words.
 const SEEDS_SEARCHED: u64 = 10_000;
 
 /// Tests real daemons in network namespaces, with scenario files and power cuts.
@@ -259,8 +259,8 @@ fn run_trial(
     Ok((code, outcome))
 }
 
-/// Returns the worse of two exit codes. A violation is worse than a failure of the laboratory,
-/// which is worse than an inconclusive run.
+/// Returns the worse of two exit codes. From worst to best, the order is: a violation, a failure of
+/// the laboratory, an inconclusive run.
 pub(super) fn worse(one: u8, other: u8) -> u8 {
     let severity = |code| match code {
         VIOLATED => 3,

@@ -163,9 +163,9 @@ impl LedgerClient {
     /// # Errors
     /// Fails if the connection is refused or times out.
     pub fn connect(address: SocketAddr, limit: Duration) -> io::Result<Self> {
-        // The handshake involves only the two kernels, so a short timeout is enough. The kernel
-        // waits at least one second before it retransmits a lost SYN. After a failover, a new
-        // connection attempt reaches the new holder of the virtual IP address sooner than that.
+        // Use a short timeout, so that the caller soon makes a new attempt. After a failover, that
+        // is faster than waiting a second or more for the kernel to retransmit a lost SYN. A slow
+        // server does not delay the handshake, which involves only the two kernels.
         let stream = TcpStream::connect_timeout(&address, limit / 4)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(limit))?;

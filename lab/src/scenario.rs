@@ -1,6 +1,6 @@
 //! Runs one of the simulator's scenario files on real daemons in a [`Cluster`], in real time. The
-//! steps and the conditions are the same as in the simulator. So is the [`Oracle`], which checks
-//! the properties.
+//! steps and the conditions are the same as in the simulator. The simulator's [`Oracle`] checks the
+//! properties that must hold, such as having only one primary.
 //!
 //! The oracle receives *facts*. They come from the kernel (addresses, listening sockets), from
 //! processes, from the modules' logs and from the client. A daemon's own status report is used only

@@ -25,8 +25,8 @@ use crate::{
     machines::pair::{LaboratoryPair, MODULE, PairSetup, PairSpec},
 };
 
-/// The path that is excluded from replication. If its parent, `ledger/shuffled`, exists, the test
-/// application (the ledger) also renames and links files in that parent directory.
+/// The path that is excluded from replication. The test application renames and links files in the
+/// parent directory, `ledger/shuffled`, if that directory exists.
 const EXCLUDED: &str = "ledger/shuffled/local";
 /// The heartbeat timeout. It is long, because on a busy host a short timeout could give a pair
 /// without a witness two primaries.

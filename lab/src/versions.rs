@@ -56,8 +56,7 @@ fn built_by(other: &Path, places: (&Path, &Path), program: &Path) -> Result<Labo
 fn play(trial: &mut Trial<'_>, program: &Path) -> Result<Duration, TrialError> {
     trial.records(RECORDS)?;
     upgrade_node(trial, 1, program)?;
-    // Each of the two releases performs one takeover, and then has the other release as its
-    // secondary.
+    // Let each release take over once. After each takeover, the other release runs the secondary.
     for primary in [0, 1] {
         trial.log_event("loses power", primary);
         trial.pair.cluster.power_off(primary)?;

@@ -148,8 +148,8 @@ fn a_log_reader_that_hangs_stops_no_application() {
     let mut options = File::options();
     let opened = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&path);
     let mut pipe = opened.expect("it opens");
-    // If the test fails, its report reads the trace file, and reading a pipe would block. The
-    // pipe's name is therefore removed as soon as the daemon has opened it.
+    // Remove the pipe's name as soon as the daemon has opened the pipe. Otherwise the report of a
+    // failed test would block when it reads the trace file.
     pair.cluster.start(0).expect("it starts");
     fs::remove_file(&path).expect("it is there");
     [1, 2].into_iter().try_for_each(|machine| pair.cluster.start(machine)).expect("they start");

@@ -40,8 +40,9 @@ fn pair_with_files(directory: &Path) -> LaboratoryPair {
     pair
 }
 
-/// Hides later changes of node2's files from its daemon, so that they resemble the damage of a
-/// disk. This removes the marks of the daemon's fanotify groups, until its next resync.
+/// Hides later changes to node2's files from its daemon, so that they look like disk damage. The
+/// daemon detects changes with fanotify, so this function removes its fanotify marks. The next
+/// resync sets the marks again.
 fn hide_changes(pair: &LaboratoryPair) {
     let pid = pair.cluster.daemon_pid(1).expect("it runs");
     let process = Pid::from_raw(pid.cast_signed()).expect("not zero");

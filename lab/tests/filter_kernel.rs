@@ -1,9 +1,11 @@
-//! Compares the farm's XDP program in the kernel with a model. The model is the same verdict
-//! function, run in user space. For every frame, both must give the same action, the same output
-//! bytes, the same counters and the same remembered state. The frames are well-formed or damaged,
-//! and the tables are random. Needs root.
+//! Compares the farm's packet filter, an XDP program in the kernel, with a model. The model is the
+//! same filter code, run in user space. Needs root.
 //!
-//! By default the test runs 150 sequences of 40 frames. `PROPTEST_CASES=2000` runs 2000 sequences.
+//! Each test case sends 40 frames through a random filter table. Some of the frames are damaged.
+//! Kernel and model must give the same action and output bytes for every frame. Their counters are
+//! compared at the end of each case.
+//!
+//! By default the test runs 150 cases. `PROPTEST_CASES=2000` runs 2000 cases.
 
 use std::{
     cell::RefCell,
@@ -76,8 +78,8 @@ const CONNECTED: std::ops::Range<u8> = 1..5;
 const CLIENTS: std::ops::Range<u8> = 1..20;
 const CLIENT_PORT: u16 = 40_000;
 
-/// The filter in the kernel and its model in user space. They have the same table and the same
-/// state, and their results must never differ.
+/// The filter in the kernel and its model in user space. Both get the same tables and frames, so
+/// their results must never differ.
 struct FilterWithModel {
     filter: InterfaceFilter,
     memory: MemoryKernel,
@@ -360,9 +362,9 @@ fn the_kernel_judges_every_frame_as_the_pure_function_does() {
         let cases = std::env::var_os("PROPTEST_CASES").is_none().then_some(150);
         let mut config = ProptestConfig::default();
         config.cases = cases.unwrap_or(config.cases);
-        // Proptest's shrinking of a failed sequence is limited, because it is unreliable here. The
-        // filter and the model remember earlier frames, so a shortened sequence does not start from
-        // the same state.
+        // Spend little effort on minimising a failed case, because the result is unreliable. The
+        // filter and the model remember earlier frames, so each retry starts from a different
+        // state.
         (config.failure_persistence, config.max_shrink_iters) = (None, 200);
         let frames = prop::collection::vec(frames(), 40);
         let outcome = TestRunner::new(config).run(&(tables(), frames), |(table, frames)| {

@@ -24,9 +24,9 @@ use crate::{
     need,
 };
 
-/// A path in the test tree. The tree is small, so that operations often hit the same path. The
-/// fields are a directory number, a name number and a flag. If the flag is set, the name is inside
-/// that directory. Otherwise the name is at the top of the tree.
+/// A path in the test tree: a directory number, a name number, and whether the name is inside that
+/// directory. If not, the name is at the top of the tree. The tree is small, so that operations
+/// often hit the same path.
 type TreePlace = (u8, u8, bool);
 
 #[derive(Debug, Clone)]

@@ -251,8 +251,9 @@ fn the_daemon_may_be_killed_before_each_write_to_its_table_and_each_reply() {
             let mut open = Ok(Vec::new());
             let work = || open = lose_names(&mounted.join(format!("{call} {nth}")));
             let crashed = served.crash_before(call, *nth, work);
-            // Crash the server once more. A running server has the files open, so it would not
-            // notice that an entry is missing from the table that its successor reads.
+            // Crash the server once more, to test the table that it keeps for its successor. Only a
+            // new server would notice a missing entry, because the running server has the files
+            // open.
             served.crash();
             let used = open.and_then(|open| open.iter().try_for_each(|file| file.set_len(1)));
             errors.extend(used.err().map(|error| format!("{call} {nth}: {error}")));

@@ -276,9 +276,9 @@ fn the_nodes_own_address_can_be_added_again_and_outlives_the_virtual_one() {
         machine.enter(change).expect("root may do that");
     };
     set_own(false);
-    // The virtual IP has a short lifetime and is renewed periodically. Wait for more than two
-    // renewals. The virtual IP is now the only address in the subnet, so a renewal could make it
-    // the subnet's primary address.
+    // The virtual IP is now the only address in the subnet. The periodic renewal of its lifetime
+    // could therefore make it the subnet's primary address. Wait for more than two renewals, to
+    // give that a chance to happen.
     std::thread::sleep(Duration::from_millis(1_200));
     set_own(true);
     let end = Instant::now() + Duration::from_secs(10);

@@ -32,7 +32,7 @@ fn assert_empty(directory: &Path) {
 }
 
 /// Runs `havre bench` in a new directory, and returns the printed table. The option `--beside`
-/// compares two releases. Here, the program under test plays both of them.
+/// normally names another release. Here it names the program under test.
 #[track_caller]
 fn bench_beside(before: &[&str], after: &[&str]) -> String {
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -4,8 +4,9 @@ use havre_core::status::State;
 
 use crate::wine_support::{HEART, WineCluster};
 
-/// The start script. Its application is a copy of `sleep.exe`. The original is a hard link, and
-/// wine would list its process under the same name as the other links to that file.
+/// The start script. Its application is a copy of `sleep.exe`, so that the process has its own
+/// name. The original is one of several hard links to a file, and wine lists them all under one
+/// name.
 const START: &str = r#"@echo off
 if not exist c:\sleep.exe copy "%SAFEBIN%sleep.exe" c:\sleep.exe
 start "" /b c:\sleep.exe 4321
@@ -49,8 +50,8 @@ fn the_service_keeps_an_application_over_a_crash_and_a_restart_and_stops_it_at_i
     let first = processes(&wine, "sleep");
     assert!(first.contains("4321"), "{first}");
 
-    // Kill the daemon before it is installed as a service. A later kill would not work as a test,
-    // because wine's service manager does not notice when a process dies.
+    // Kill the daemon now, before it is installed as a service. Wine's service manager would not
+    // notice the death of a service's process.
     wine.site.cluster.kill_daemon(0).expect("it runs");
     wine.refuses(0, "service install -- --no-such", "--no-such");
     wine.says(0, "service install", "runs");

@@ -41,8 +41,8 @@ use records::Records;
 /// oldest writes become durable, as they would through the kernel's background writeback.
 const UNSYNCED_MAX: usize = 4_096;
 
-/// If a disk is slowed by at least this factor, its pending operations complete immediately when
-/// the fault ends.
+/// The factor from which a slowdown counts as extreme. When an extreme slowdown ends, the pending
+/// operations complete immediately.
 const CRAWL: u32 = 100_000;
 
 /// Identifies an operation until it is completed.
@@ -341,10 +341,10 @@ impl SimDisk {
     /// Does nothing if the node's records would not reveal that the backup was restored, because
     /// Havre gives no guarantee in that case.
     pub fn put_back(&mut self, from_backup: bool) {
-        // The label identifies a copy of the data, and is the last block of the data range. The
-        // node keeps a note of the label in the last block of the second range. While the data
-        // change, both get a new edition number at least every 5 s. A label reveals a restored
-        // backup only if the label is older than the note.
+        // Each copy of the data has a label, in the last block of the data range. The node stores
+        // the label that it expects in the last block of the second range. Both hold an edition
+        // number, which increases at least every 5 s while the data change. The node detects a
+        // restored backup only if the backup's edition is older than expected.
         let edition = |blocks: &[Block]| blocks.last().map(|block| block.0[0]);
         let has_noted_label = edition(&self.backup) >= edition(self.durable.second());
         let is_of_last_seconds = self.data_written_at <= self.backed_up_at.plus_micros(5_000_000);

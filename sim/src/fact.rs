@@ -1,6 +1,6 @@
 //! The facts of a run. A fact is something that really happened in the simulation, as opposed to a
-//! state that a node claims. The oracle checks facts against the invariants, steps can wait for
-//! facts, and the timeline prints them.
+//! state that a node claims. [`crate::oracle`] checks the facts against the invariants. Steps of a
+//! plan can wait for facts, and the timeline prints them.
 
 use std::fmt;
 

@@ -468,8 +468,8 @@ fn more_faults(
             push(now, PlanAction::Command { who: any_node(draw), command });
         }
         _ => {
-            // A step begins to wait for its event when the previous step fires, so add a timed step
-            // first.
+            // First add a timed step that only switches the load on. The fault starts to wait for
+            // its event when that step fires.
             push(now, PlanAction::Load(true));
             let (when, action) = at_event(draw);
             push(when, action);

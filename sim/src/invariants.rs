@@ -1,5 +1,5 @@
-//! The invariants that the oracle checks, one per file. Each invariant examines what really
-//! happened, in the simulation's true time, and not what the nodes believe.
+//! The invariants that [`crate::oracle`] checks during every run, one per file. Each invariant
+//! examines what really happened, in the simulation's true time, and not what the nodes believe.
 
 use crate::{expect::Property, fact::Fact, oracle::InvariantContext};
 

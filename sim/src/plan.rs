@@ -550,7 +550,7 @@ pub struct RunPlan {
     /// The latest time at which the run ends.
     pub ends: SimTime,
     /// Whether a step that waits for an event may still fire after the cluster has been healed.
-    /// Scenarios allow it, because a fault that never fires has tested nothing. Fuzzed plans do
-    /// not, because the late fault would disturb the final recovery.
+    /// Scenario files set this field, because each of their faults must fire. Random plans clear
+    /// it, because a late fault would disturb the final recovery.
     pub every_fault_must_hit: bool,
 }

@@ -524,7 +524,8 @@ pub fn pair_steps() -> Vec<PlanStep> {
         first,
         expect(Condition::State(a, State::Alone, Some(Phase::Ready)), 30),
         then(PlanAction::Command { who: b, command: ModuleCommand::Start }),
-        // Allow 120 s: under load on a lossy network, a resync may take 30 s to throttle writes.
+        // Allow 120 s. Under load on a lossy network, a resync may run for 30 s before it throttles
+        // the application's writes to catch up.
         expect(Condition::InSync, 120),
     ]
 }

@@ -91,8 +91,9 @@ fn faults(plan: &RunPlan) -> Vec<usize> {
     (formed.min(last)..last).filter(droppable).collect()
 }
 
-/// Returns the plan without the `dropped` steps. If a remaining step is timed relative to a dropped
-/// step, the dropped step is replaced by a placeholder that only switches the load on.
+/// Returns the plan without the `dropped` steps. A remaining step may be timed relative to a
+/// dropped step. A placeholder then keeps the dropped step's time, and does nothing but switch the
+/// load on.
 fn without(plan: &RunPlan, dropped: &[usize]) -> RunPlan {
     let mut steps = Vec::with_capacity(plan.steps.len());
     for (index, step) in plan.steps.iter().enumerate() {

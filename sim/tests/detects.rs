@@ -134,8 +134,8 @@ fn some_planted_bugs_are_found_by_their_scenarios() {
     }
 }
 
-/// In these runs, a new PRIM sends a report to the witness and the report is lost. The pair is then
-/// in sync but not protected.
+/// With these seeds, a new PRIM's report to the witness is lost. The pair is then in sync, but the
+/// cluster must not call it "protected".
 #[test]
 fn a_verdict_waits_for_the_record_of_the_witness() {
     for seed in [1_027, 1_029] {

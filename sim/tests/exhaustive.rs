@@ -7,8 +7,8 @@ use havre_sim::{
     run::{Engine, RunOptions},
 };
 
-/// Every `STRIDE`-th plan is run. The stride has no common factor with the number of faults or with
-/// the number of fault times, so the sample contains every fault and every time.
+/// Every `STRIDE`-th plan is run. The sample must contain every fault and every fault time, so the
+/// stride has no common factor with either count.
 const STRIDE: usize = 31;
 
 #[test]

@@ -123,7 +123,9 @@ fn a_reinstalled_secondary_keeps_its_promise_not_to_take_over() {
     );
     w.run_ms(100);
     w.replace(B, |config| set_times(config, 10));
-    // The oracle checks throughout that the nodes never both hold the virtual IP.
+    // Node `b` now has much shorter timeouts, but must still wait until its old promise has
+    // expired. Otherwise both nodes would hold the virtual IP. The simulator checks for that at all
+    // times, so no assertion is needed here.
     w.play("after = '50ms', order = 'b', do = 'prim'\n after = '5s', expect = 'b ALONE Ready'");
     assert_eq!(w.refusals(0), [""; 0]);
     assert_eq!(w.status(B).module, MODULE);

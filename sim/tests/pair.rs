@@ -354,7 +354,8 @@ fn under_a_lease_a_cut_primary_keeps_running_if_it_reaches_the_witness() {
 
 #[test]
 fn under_a_lease_an_isolated_primary_stops_before_the_secondary_takes_over() {
-    // The oracle checks throughout that the virtual IP never has two holders.
+    // No assertion on the virtual IP is needed, because the simulator checks at all times that it
+    // never has two holders.
     TestCluster::pair(mirror(Policy::Lease)).play(
         r#"
         cut = "a | others"

@@ -211,7 +211,8 @@ fn a_failed_takeover_is_remembered_by_the_next_daemon() {
     pair.play("crash = 'b', back_after = '1s'");
     pair.play("after = '30s', expect = 'a PRIM Ready, b SECOND Ready'");
     assert_eq!(verdict(&pair, &[A, B]).cause, before.cause);
-    // A restart on the secondary does not run `start_prim`.
+    // The cause must outlast a restart on the secondary, which does not retry the failed
+    // `start_prim`.
     pair.play("order = 'b', do = 'restart'\nafter = '10s', expect = 'b SECOND Ready'");
     assert_eq!(verdict(&pair, &[A, B]).cause, before.cause);
     // Stopping and starting the module counts as the operator's acknowledgement of the failure.

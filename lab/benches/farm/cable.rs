@@ -257,8 +257,8 @@ impl CableBenchmark {
         match load {
             PacketOwner::Own => own().collect(),
             PacketOwner::Foreign => foreign(1).chain(foreign(2)).collect(),
-            // One call of the generator sends many copies of a single frame. To mix the load,
-            // consecutive frames therefore belong to different nodes.
+            // One call of the generator repeats a single frame, so it cannot mix the load. Instead,
+            // consecutive calls use the frames of different nodes.
             PacketOwner::Mixed => own()
                 .zip(foreign(1))
                 .zip(foreign(2))

@@ -23,8 +23,8 @@ const RUNS: u32 = 100_000;
 /// The number of runs per call for a forwarded packet. It is below 255, because the packet's hop
 /// limit starts at 255 and each run decrements it.
 const HOPS: u32 = 250;
-/// The number of calls per packet kind and round. Each call makes the kernel patch its own code,
-/// which takes milliseconds.
+/// The number of calls per packet kind and round. It is small, because each call spends
+/// milliseconds on patching the kernel's code.
 const CALLS: u32 = 20;
 /// The XDP verdicts (`enum xdp_action`).
 const DROP: u32 = 1;

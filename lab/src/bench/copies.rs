@@ -144,8 +144,8 @@ fn measure(
     eprintln!("writing {}", case.data(trial.shrink));
     let data = trial.write(case)?;
     let mut given_up = vec![false; copiers.len()];
-    // In the case `Quiet` the initial sync takes minutes and only the resyncs matter, so one pair
-    // of daemons performs the resyncs of all rounds.
+    // In the case `Quiet`, only the resyncs matter. Its initial sync takes minutes, so all rounds
+    // share one pair of daemons.
     let (pairs, resyncs) = if case == CopyCase::Quiet { (1, rounds) } else { (rounds, 1) };
     for round in 1..=pairs {
         for (column, (name, copier)) in copiers.iter().enumerate() {

@@ -98,8 +98,8 @@ impl DaemonPair {
         let mut cluster = Cluster::prepare(lab, &own, spec, None)?;
         (0..2).for_each(|node| cluster.set_program(node, program));
         for machine in (0..2).map(|node| cluster.lab().machine(node)) {
-            // Hide the laboratory's own path to the node's copy, because that path bypasses Havre's
-            // mount. If a daemon sees such a path, it scans all files for offline changes.
+            // Hide the laboratory's own path to the node's copy. That path bypasses Havre's mount,
+            // so a daemon that saw it would scan all files for offline changes.
             let hide =
                 || rustix::mount::mount("none", machine.disk(0), "tmpfs", MountFlags::RDONLY, None);
             machine.enter(|| Ok(hide()?)).context("tmpfs")?;

@@ -38,7 +38,7 @@ pub(super) fn busy_time() -> Duration {
         rustix::time::clock_gettime(rustix::time::ClockId::Boottime).try_into().unwrap_or_default();
     let mut lines = stat.lines().filter(|line| line.starts_with("cpu"));
     let ticks = Vec::from_iter(lines.next().unwrap_or_default().split_whitespace().skip(1));
-    // The fields are idle, iowait and steal.
+    // These three fields count as idle time: idle, iowait and steal.
     let idle_ticks: u64 =
         [3, 4, 7].iter().filter_map(|at| ticks.get(*at)?.parse::<u64>().ok()).sum();
     // Add one day, so that the result is never negative.

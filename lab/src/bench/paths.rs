@@ -56,8 +56,8 @@ pub(super) const PORT: u16 = 7000;
 
 /// A source and a target that are in sync.
 pub(super) struct DataPathPair {
-    /// The source and the target. The source is dropped first, which is harmless because the target
-    /// then only tries to reconnect.
+    /// The source and the target. Dropping the source first is harmless: the target merely tries to
+    /// reconnect.
     volumes: [Arc<VolumeHandle>; 2],
     /// The reason why the source lost its target and became standalone, if that has happened.
     lost: Arc<OnceLock<String>>,

@@ -207,8 +207,8 @@ fn scripts(directory: &Path) -> Result<Vec<(String, String)>> {
 impl Drop for RemoteModule {
     fn drop(&mut self) {
         let node = &self.0;
-        // A removal command also fails on a node where the module was never installed, so print the
-        // errors only if the module is still installed afterwards.
+        // Print the errors only if the module is still installed afterwards. A failed command alone
+        // means little, because it also fails on a node that never had the module.
         let failures =
             Vec::from_iter(node.removal_commands().iter().filter_map(|w| node.havre(w).err()));
         if node.has_module().unwrap_or(true) {

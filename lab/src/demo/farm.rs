@@ -60,8 +60,8 @@ pub(super) fn run(args: &DemoArgs) -> Result<ExitCode> {
     let addresses: Vec<IpAddr> = farm.add_clients(CLIENTS)?.into_iter().map(IpAddr::from).collect();
     shares(&farm, &addresses)?;
     let spec = CrowdSpec::of(&addresses, STANDING);
-    // The demo has few clients, so those without an open connection can retry as quickly as the
-    // others. That makes the measured takeover time more precise.
+    // Let all clients retry as quickly as those with an open connection, to measure the takeover
+    // time more precisely. The extra load is small, because the demo has few clients.
     let spec = CrowdSpec { passing_retry: spec.standing_retry, ..spec };
     let crowd = farm.crowd(spec)?;
     say(&format!(

@@ -170,9 +170,8 @@ impl PostgreSql {
     }
 }
 
-/// Returns the database's directory, which is a subdirectory of the replicated directory. A
-/// subdirectory is needed because the database must belong to PostgreSQL's user, while the
-/// replicated directory must stay accessible to the daemon's user.
+/// Returns the database's directory, which must belong to PostgreSQL's user. It is a subdirectory,
+/// because the replicated directory itself must stay accessible to the daemon's user.
 pub(crate) fn data_in(replicated: &Path) -> PathBuf {
     replicated.join("database")
 }

@@ -198,9 +198,9 @@ fn has_ended(pid: i32) -> bool {
 impl Drop for RunningMachine {
     fn drop(&mut self) {
         let _ = self.first.kill();
-        // Never wait without a limit here. The init process of a PID namespace exits only after all
-        // other processes in the namespace have been reaped. The caller may be the parent of some
-        // of those processes, and cannot reap them while it waits here.
+        // Never wait without a limit here, because that could deadlock. The init process exits only
+        // after all other processes in its PID namespace have been reaped. Some of them may be
+        // children of the caller, which cannot reap them while it waits.
         for _ in 0..100 {
             if !matches!(self.first.try_wait(), Ok(None)) {
                 return;

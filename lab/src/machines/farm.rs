@@ -170,7 +170,8 @@ impl WebServer {
                  nginx -p \"$SAFEUSERVAR\" -c nginx.conf\n"
             ),
             Self::Own(program) => format!(
-                // The node gets clients when this script exits, so wait until the server listens.
+                // Wait until the server listens, because the node gets clients as soon as this
+                // script exits.
                 "{head}{} {} \"$node\" 0.0.0.0:{PORT} {log} &\necho $! >pid\n\
                  until grep -q ':{PORT:04X} 00000000:0000 0A' /proc/net/tcp; do\n\
                  kill -0 \"$!\" || exit 1; sleep 0.02\ndone\n",
@@ -257,8 +258,8 @@ impl LaboratoryFarm {
 
     /// Waits until exactly these nodes share the clients, according to the status of each node.
     ///
-    /// Also waits until no node is withholding a bucket (a part of the clients). A node withholds a
-    /// new bucket until the bucket's previous owner has released it.
+    /// Also waits until every handover of a bucket (a group of clients) is complete. The new owner
+    /// serves a bucket only after the previous owner has released it.
     ///
     /// # Errors
     /// Fails if that takes longer than `limit`. The error shows the nodes' actual status.

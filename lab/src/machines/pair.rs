@@ -99,9 +99,9 @@ impl PairSpec {
     }
 }
 
-/// Returns the directories that have separate contents on each node. If these directories are on
-/// disks, also returns which of them holds the daemon's state directory. The data disk is mounted
-/// at the parent of the replicated directory.
+/// Returns the directories that have separate contents on each node. If they are on disks, the
+/// second result names the one that holds the daemon's state. The data disk is mounted at the
+/// parent of the replicated directory.
 fn disks_of(
     disks: Disks,
     replicated: Option<&Path>,
@@ -207,8 +207,8 @@ impl LaboratoryPair {
         }
         self.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })?;
         self.bring_to(1, State::Second, ModuleCommand::Second { full_resync: false })?;
-        // If the host is so busy that the second node receives no heartbeat within the timeout,
-        // that node takes over. Switch back in that case.
+        // On a busy host, the second node may miss the heartbeats and take over. Switch back in
+        // that case.
         if self.wait_until_whole(START_LIMIT)? != 0 {
             self.command(1, ModuleCommand::Swap)?;
         }

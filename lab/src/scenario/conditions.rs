@@ -112,8 +112,8 @@ impl ScenarioRun<'_> {
             }),
             Condition::Refused(who) => every(who, &|h| self.refused.get(&h) == Some(&true)),
             Condition::WriteRefused(who) => every(who, &|h| self.wrote.get(&h) == Some(&false)),
-            // Assume that some node is allowed to serve. To know for certain, the laboratory would
-            // have to read the node's durable module record, which it does not do.
+            // Assume that some node is allowed to serve. Only a node's durable module record could
+            // confirm that, and the laboratory does not read those records.
             Condition::ServesIfItMay(_) => self.holds(Condition::PrimaryServes),
             Condition::SharesWhole => self.shares_whole(),
             Condition::SharesEven => self.shares_even(),

@@ -221,9 +221,9 @@ impl FarmObserver {
                 Some(Fact::Taken(client, vec![host]))
             }
             ClientEvent::Refused(client, from) => {
-                // A node refused the connection because its filter accepts this bucket but its
-                // application is not running. If no filter accepts the bucket any more, that node
-                // is unknown, and `HostId::C` is reported in its place.
+                // A refusal means that a node's filter accepted the client while the application
+                // was not running. Look for that node. If its filter has closed since, report the
+                // client's machine (`HostId::C`) as a placeholder.
                 let by = self.taker(stage, bucket_of(from), None).unwrap_or(HostId::C);
                 Some(Fact::TurnedAway(client, by))
             }

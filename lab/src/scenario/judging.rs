@@ -1,6 +1,6 @@
-//! Decides which properties of a scenario can be checked on real machines, and checks them. The
-//! simulator's oracle checks some properties from the observed facts. This file checks the others
-//! from the data.
+//! Decides which properties of a scenario can be checked on real machines, and checks them. Some
+//! properties follow from the observed events (*facts*), and are left to the simulator's `Oracle`.
+//! This file checks the others from the data.
 
 use std::time::Duration;
 
@@ -71,8 +71,8 @@ pub(super) fn trigger(fact: &Fact) -> Option<Trigger> {
     })
 }
 
-/// Returns the occurrence that a fact proves. Covers only the occurrences that the oracle does not
-/// record itself.
+/// Returns the `Occurrence` (an event that a scenario can require) that a fact proves. Leaves out
+/// the occurrences that the oracle records itself.
 pub(super) fn seen(fact: &Fact) -> Option<Occurrence> {
     let Fact::Event(_, Event { kind, .. }) = fact else { return None };
     match kind {

@@ -59,10 +59,9 @@ impl MachineObserver {
             events.extend(node.new_events()?);
         }
         if !begun.is_empty() {
-            // On a busy host, this thread may be delayed between polling two nodes. An address or
-            // an application may move from the first node to the last during that delay, and would
-            // then be seen on both. Poll the other nodes again, so that no false overlap is
-            // reported.
+            // Poll the other nodes again, so that no false overlap is reported. On a busy host, an
+            // address or an application can move between the polls of two nodes. It would then seem
+            // to be on both.
             let began =
                 |node: &NodeObserver| begun.iter().any(|fact| fact.host() == Some(node.host));
             for node in self.nodes.iter_mut().filter(|node| !began(node)) {

@@ -36,9 +36,9 @@ const PORT: u16 = 7000;
 const ROUTER: &str = "r";
 const CLIENT: &str = "c";
 
-/// A shell function for the module's scripts. `take KIND` removes one line from the file
-/// `fault-KIND` and records that line in `faults-hit`. The function then hangs or fails, as the
-/// line says.
+/// A shell function that makes a module's script hang or fail on request. Each line of the file
+/// `fault-KIND` requests one fault, `hang` or `fail`. `take KIND` removes the first line, logs it
+/// in `faults-hit` and causes the fault.
 pub(super) const SCRIPTS: &str = r#"
 take() {
     file=$SAFEUSERVAR/fault-$1

@@ -200,9 +200,9 @@ fn freeze(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
     let taken = is_taken_over(site, node);
     site.servers.freeze(node, false)?;
     taken?;
-    // The application cannot be stopped until the server has resumed, so wait a little before
-    // watching this node again. During that time the application has no access to the data or to
-    // the virtual IP address.
+    // Give Havre time to stop the old application, which was impossible while the server was
+    // frozen. Only then watch this node again. Meanwhile the old application can use neither the
+    // data nor the virtual IP address.
     let woke = Instant::now();
     site.until(NOT_BACK, |site| {
         Ok(site.processes(node).is_empty() || woke.elapsed() > site.module.timeout * 2)

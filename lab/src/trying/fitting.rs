@@ -32,8 +32,8 @@ use crate::machines::{
 };
 
 pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of heartbeats per timeout. By default, a farm elects a new leader after this many
-/// heartbeats of the old leader are missed.
+/// The number of heartbeats per timeout. It matches a farm's default, which replaces the leader
+/// after this many missed heartbeats.
 const PULSES_PER_TIMEOUT: u32 = 20;
 const WAIT_LIMIT_S: u16 = 120;
 const FIRST_VIRTUAL_HOST: u8 = 100;

@@ -416,8 +416,8 @@ pub(crate) fn datagrams(lab: &Lab, vip: IpAddr, count: usize) -> Vec<(SocketAddr
         let mut answers: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
         let mut quiet_until = Instant::now() + Duration::from_millis(400);
         loop {
-            // Check the deadline before reading the sockets. If this thread is stalled until after
-            // the deadline, it then still reads the sockets once more.
+            // Check the deadline before reading the sockets. This order guarantees one last read
+            // after the deadline, even if the thread stalls.
             let over = Instant::now() >= quiet_until;
             let mut received = false;
             for (place, socket) in sockets.iter().enumerate() {

@@ -276,8 +276,8 @@ pub(super) fn saved_state(machine: &SimulatedMachine) -> SavedState {
     {
         saved.checks.insert(MODULE, record);
     }
-    // A real daemon sees only the mounts and the watchdog deadline. It cannot see whether the
-    // application is running, so report the deadline even if only the virtual IP is left.
+    // Report the deadline even if only the virtual IP is left. A real daemon cannot tell whether
+    // the application still runs, because it sees only the mounts and the watchdog deadline.
     if (machine.os.app != ApplicationState::Stopped || machine.os.address)
         && let Some(until) = machine.os.watchdog
     {

@@ -48,11 +48,11 @@ pub(super) struct PlanProgress {
     pub(super) wrote: Vec<Option<bool>>,
     /// For each host, the number of times that the application was started.
     pub(super) app_starts: Vec<u32>,
-    /// Set by the last step of a plan that has healed all faults. If set, the oracle also checks
-    /// the final state.
+    /// Whether the cluster has had time to recover from all faults. The last step of a plan sets
+    /// this field, which enables the checks of the final state.
     pub(super) settled: bool,
-    /// Whether the `calm` step has ended all faults. If a fault of a fuzzed plan is still waiting
-    /// for its event at that point, the fault never fires.
+    /// Whether the `calm` step has ended all faults. Afterwards, a randomly generated plan skips
+    /// any fault that is still waiting for its event.
     calmed: bool,
     /// How many times in a row the simulated administrator has found that no node can serve.
     pub(super) stuck: u32,

@@ -3,8 +3,8 @@
 //! All nodes of a farm share one virtual IP address, so a client's packets reach every node
 //! (`vmac_invisible`). Each client is hashed to a *bucket*, and each bucket is owned by a node.
 //! Each node's kernel filters packets with its own table of bucket owners. The owner of a bucket
-//! accepts new connections. If a packet belongs to a connection that the owner does not know, the
-//! owner replies with a reset, unless another node may still hold that connection.
+//! accepts new connections. It also resets connections that it does not know, unless another node
+//! may still hold them.
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
@@ -69,8 +69,8 @@ struct SimulatedConnection {
     client: u32,
     host: HostId,
     /// The node's counters `app_lives` and `address_sets`, as they were when the client connected.
-    /// If either has changed, the application was restarted or the virtual IP was set again, so the
-    /// connection is lost.
+    /// They change when the application stops or the virtual IP is set again. Either change ends
+    /// the connection.
     life: (u32, u32),
     ends: SimTime,
 }
@@ -296,8 +296,8 @@ impl DirectEngine<'_> {
         nets.next().is_some() && prompt(one) && prompt(other) && heard
     }
 
-    /// Returns whether `to` may consider `from` down although `from` is running. That is the case
-    /// if every network has lost all messages from `from` for almost the whole heartbeat timeout.
+    /// Returns whether the node `to` may wrongly consider the node `from` down. That happens if no
+    /// message of `from` has got through on any network for almost a whole heartbeat timeout.
     fn is_muted(&self, from: HostId, to: HostId) -> bool {
         let long = self.plan.setup.timeout * 15 / 16;
         let muted = |net| {

@@ -1,6 +1,6 @@
 //! Checks the property `verdict-timely`. The verdict is the cluster's own statement of whether a
-//! module would survive a failure. It must not stay "protected" for long while a disk is broken or
-//! full, or while commits are not being acknowledged.
+//! module would survive a failure. A broken disk, a full disk or stalled commits must soon end the
+//! verdict "protected".
 
 use std::time::Duration;
 

@@ -34,11 +34,11 @@ use crate::{
     time::SimTime,
 };
 
-/// A run makes at most this many trials after a change of the verdict, and at most this many more
-/// during faults.
+/// The maximum number of trials of each kind in one run. Trials after a change of the verdict and
+/// trials during faults are counted separately.
 const TRIALS_MAX: u32 = 3;
-/// With at most this many daemons, a trial kills each machine in a separate copy of the simulation.
-/// In a larger farm, a trial kills only one machine, chosen at random.
+/// In a cluster of up to this many daemons, a trial kills every machine, each in a separate copy of
+/// the simulation. In a larger farm, a trial kills only one machine, chosen at random.
 const VICTIMS_MAX: usize = 3;
 /// After this long, a node has certainly detected the loss of its witness. Detection takes 13 s.
 /// Source: core/src/quorum/monitor.rs.
@@ -172,9 +172,9 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Postpones trials, as a fault does, if the event is a switchover caused by `defaultprim`. A
-    /// switchover that an administrator requests is a step of the plan, so it already postpones
-    /// them.
+    /// Postpones trials if the event is an automatic switchover to the preferred primary
+    /// (`defaultprim`). Other switchovers are steps of the plan, and such steps postpone trials
+    /// anyway.
     pub(super) fn note_switchover(&mut self, event: &Event) {
         if let EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary } =
             event.kind

@@ -185,10 +185,9 @@ impl DiskFaults {
             }
             DiskOp::Probe(area) => {
                 let rate = self.write_error_ppm.max(self.flush_error_ppm);
-                // A probe of the state directory reports ENOSPC only under the fault `state full`.
-                // That fault means that no record can be written, for whatever reason. An ordinary
-                // full disk is different: a real server survives it by using the free space that it
-                // has reserved.
+                // A full disk does not fail a probe of the state directory, because a real server
+                // has reserved space there. The exception is the fault `state full`, which means
+                // that no record can be written at all.
                 (rate, (*area == DiskArea::Data || self.area == DiskArea::State) && rate == 0)
             }
             DiskOp::Rename(..) | DiskOp::RemoveFile(_) => (0, false),

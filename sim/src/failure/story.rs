@@ -47,7 +47,8 @@ pub(super) fn before<'a>(run: &'a FailedRun<'_>) -> Vec<&'a (SimTime, Fact)> {
     let facts = run.around()[0];
     let newest = (0..facts.len()).rev();
     let named = newest.filter(|index| is_named(run, &facts[*index].1)).take(NAMED_MAX);
-    // Omit the facts from the cluster's formation, but only if a later step acted on the cluster.
+    // Start at the first step that acted on the formed cluster. If there is no such step, start at
+    // the beginning of the run.
     let forming = first_steps(run.scenario.plan.setup.start).len();
     let first_fault = facts.iter().position(|(_, fact)| {
         matches!(fact, Fact::Step { index, .. } if *index >= forming)

@@ -1,8 +1,8 @@
 //! Checks that copies which are reported as in sync really are in sync.
 //!
-//! A generation is one period in the history of the data. Suppose that a copy finishes its resync
-//! during some generation. It must then contain every write that was acknowledged before the next
-//! generation began. At the end of a run, two nodes that are in sync must have identical data.
+//! A copy that finishes its resync must contain every acknowledged write. Writes of a later
+//! generation (a period in the history of the data) are exempt. At the end of a run, two nodes that
+//! are in sync must have identical data.
 
 use std::collections::VecDeque;
 
@@ -82,9 +82,9 @@ impl Invariant for CopiesEqual {
         let Fact::VolumeTold(host, VolumeEvent::CaughtUp { generation, .. }) = fact else { return };
         if cx.setup.contract == BarrierAcknowledgement::Received || cx.setup.policy != Policy::Lease
         {
-            // In these setups the copy may rightly lack an acknowledged write. The node may have
-            // received the write but not applied it yet. Or, without a lease, a second primary may
-            // have acknowledged the write.
+            // Skip the check, because the copy may rightly lack an acknowledged write. Under the
+            // contract `Received`, the node may not have applied the write yet. Without a lease, a
+            // second primary may have acknowledged it.
             return;
         }
         if let Some(wrong) = self.wrong(*host, *generation, cx) {

@@ -35,8 +35,8 @@ impl Invariant for LoopsBounded {
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         let (host, event) = match fact {
-            // Reset the count after a command, and also after a failed save. The node repairs even
-            // if it cannot save the count, and it then loses the count when it restarts.
+            // A command resets the count. So does a failure to save the count, because the node
+            // forgets an unsaved count when it restarts.
             Fact::Commanded(host, _) | Fact::ChecksNotRecorded(host) => {
                 if let Some(repairs) = self.repairs.get_mut(host.index()) {
                     *repairs = 0;
@@ -74,10 +74,10 @@ impl Invariant for LoopsBounded {
             Actor::Retry => self.repairs[index] = 0,
             // A disk failure has the count 0, because the restart limit does not apply to it.
             Actor::Detected(cause) if cause.count > 0 && !matches!(action, ModuleAction::Stop) => {
-                // A command resets the count, but the node may count a repair before it processes
-                // the command. The node's count is then 1 for two repairs in a row, so reset this
-                // count too. Do not reset it if a power cut came before the next save, because the
-                // node may then have forgotten a repair.
+                // The node may report the count 1 for two repairs in a row. That is correct if a
+                // delayed command reset the count between them, so reset `repairs` too. The
+                // exception is a power cut before the count was saved: the node may then have
+                // forgotten the first repair.
                 let was_reset = self.sequel[index].take() != Some(RepairSequel::PowerCut);
                 if self.repairs[index] == 1 && cause.count == 1 && was_reset {
                     self.repairs[index] = 0;
@@ -89,8 +89,8 @@ impl Invariant for LoopsBounded {
                     self.repairs[index] = 0;
                     self.first[index] = cx.now;
                 }
-                // A save that failed at this same instant was the save of this repair's count. Do
-                // not count the repair then, because the node has not recorded it either.
+                // Skip this repair if saving its count has just failed, because the node has no
+                // record of the repair either.
                 self.repairs[index] += u32::from(self.refused[index] != Some(cx.now));
                 let (repairs, max) = (self.repairs[index], watchdog.maxloop);
                 if repairs > max && !watchdog.interval.is_zero() {

@@ -21,9 +21,8 @@ pub(super) struct StatusTruthful {
 }
 
 impl StatusTruthful {
-    /// Checks the states that were reported before the current instant. Newer states are not
-    /// checked yet, because a node that processes queued inputs may report a state and correct it
-    /// in the same instant. No observer can see such a state.
+    /// Checks the states that were reported before the current instant. A state of the current
+    /// instant must wait, because the node may still correct it before any observer can see it.
     fn judge_claims(&mut self, cx: &mut InvariantContext<'_>) {
         for host in HostId::DATA {
             if let Some((_, state, phase)) =
@@ -83,8 +82,8 @@ impl Invariant for StatusTruthful {
         for host in HostId::DATA {
             let Some(module) = cx.world.module(host) else { continue };
             self.judge(host, module.state, module.phase, cx);
-            // Skip transient states, because a node reports that it holds the address as soon as it
-            // has requested it, before the system has set it.
+            // Skip transient states. In them, a node may report an address that it has requested
+            // but the system has not set yet.
             let settled = module.phase != Phase::Transient;
             if settled && module.address_held != self.address[host.index()] {
                 cx.violated(

@@ -221,9 +221,9 @@ impl SimulatedImage {
         match job.work {
             DiskWork::Read(_) => job.buffer[..bytes.len()].copy_from_slice(&bytes),
             DiskWork::Digest { shape, .. } => {
-                // After a failed flush, a target's reads may return data that are only in the
-                // cache. The target then reports digests that never match, so that the source sends
-                // everything again.
+                // After a failed flush, a read may return data that never reached the disk. A
+                // target must not offer such data as its copy. It reports digests that never match,
+                // so that the source sends everything again.
                 let doubts = self.distrusts_cache && shape.is_some();
                 let digests = &mut job.buffer[..geometry.digests_bytes()];
                 digests.fill(u8::from(doubts));

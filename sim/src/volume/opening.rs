@@ -165,8 +165,8 @@ impl SimulatedImage {
             VolumeRequest::Follow { full, .. } => full || is_foreign,
             _ => is_foreign,
         };
-        // After a failed flush, the kernel may consider a page clean although it was never written,
-        // so write the log's entries for the dirty regions again.
+        // Write the log's entries for the dirty regions again. After a failed flush, the kernel may
+        // consider their pages clean although they never reached the disk.
         let mut written =
             if self.distrusts_cache { opening.disk.dirty_regions() } else { Vec::new() };
         written.extend(is_unknown.then_some(DirtyRegionId::EVERYTHING));

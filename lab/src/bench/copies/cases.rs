@@ -140,7 +140,8 @@ impl CopyTrial {
         let mut figures = vec![(self.initial_sync_row(CopyCase::Large), first)];
         if first.is_some() {
             pair.wait_for(0, State::Prim)?;
-            // Older releases need this long to clear the dirty regions of the initial sync.
+            // Wait until the dirty regions of the initial sync are cleared, or the resync would
+            // copy them again. Older releases need two checkpoints for that.
             pause(
                 if self.shrink == 1 { 2 * CHECKPOINT_PERIOD } else { Duration::ZERO }
                     + Duration::from_secs(2),

@@ -36,9 +36,9 @@ const WAIT_LIMIT: Duration = Duration::from_secs(2);
 /// The timeout for a client that tries only once. It leaves time for TCP to retransmit a lost
 /// segment, which happens after 1 s and after 3 s.
 const WAIT_LIMIT_ONCE: Duration = Duration::from_secs(10);
-/// After a retry has been answered, the client waits this long for a reply on its old connection
-/// before it counts that connection as broken. The wait covers TCP's retransmissions, which come
-/// after 3 s and then after 6 s.
+/// How long a client keeps waiting on its old connection after a retry has been answered. If no
+/// reply arrives, the old connection counts as broken. The limit is long because TCP can pause for
+/// 3 s and then for 6 s before it retransmits.
 const WAIT_LIMIT_FIRST: Duration = Duration::from_secs(8);
 /// The number of clients that send requests at the same time in [`ask_each`].
 const CONCURRENT_CLIENTS: usize = 64;
@@ -113,9 +113,11 @@ pub struct CrowdRecord {
 }
 
 impl CrowdRecord {
-    /// Returns how long after a fault all selected clients were served again. `whose` selects the
-    /// clients. Returns `None` if none of them noticed the fault. Replies from the node `dead` are
-    /// ignored.
+    /// Returns the longest recovery time among the clients that `whose` selects. A client's
+    /// recovery time runs from `fault` to its next reply. Replies from the node `dead` do not
+    /// count.
+    ///
+    /// Returns `None` if no selected client noticed the fault.
     pub fn served_again(
         &self,
         fault: Instant,

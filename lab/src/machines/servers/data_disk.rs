@@ -17,8 +17,8 @@ const DATA_DISK: usize = 1;
 /// A script that freezes a file system, and thaws it when the script's standard input is closed.
 /// The file system is passed as an open directory on standard error.
 ///
-/// The thaw must happen even if the laboratory itself is killed, because a process that waits for a
-/// frozen file system cannot be killed.
+/// As a separate process, the script thaws the disk even if the laboratory is killed. Otherwise the
+/// processes that wait for the disk would hang for ever, because they cannot be killed.
 const FREEZER: &str = "trap '' HUP INT PIPE TERM; exec 3<&2 2>&1
     fsfreeze --freeze /dev/fd/3 || exit; echo frozen; read -r _; fsfreeze --unfreeze /dev/fd/3";
 

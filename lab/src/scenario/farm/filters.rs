@@ -67,8 +67,8 @@ impl FilterObserver {
         holds: &dyn Fn(HostId) -> bool,
     ) -> Result<Vec<HostId>> {
         let mut seen = self.taken.clone();
-        // A bucket that moves between two nodes during a reading could appear on both. A reading is
-        // a consistent snapshot only if the next reading of all nodes agrees with it.
+        // Repeat until two readings of all nodes agree. In a single reading, a bucket that is
+        // moving could appear on two nodes.
         for _ in 0..READS_MAX {
             let mut again = BTreeMap::new();
             for filter in &mut self.nodes {

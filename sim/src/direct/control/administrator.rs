@@ -64,8 +64,8 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Starts the module if it is stopped, and then does not check again. If the module is not
-    /// stopped, checks again later, because a stop may be in progress.
+    /// Starts the module if it is stopped. Otherwise checks again later, because a stop may be in
+    /// progress.
     pub(in crate::direct) fn start_if_stopped(&mut self, host: HostId) {
         if self.shows(host, State::Stop, None) {
             self.works(host, MachineInput::Command(ModuleCommand::Start));

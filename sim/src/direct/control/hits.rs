@@ -51,9 +51,8 @@ impl StepHits {
         Self::Sent(links, before)
     }
 
-    /// Starts counting the disk hits on `hosts`. `done` says that the step had its effect before
-    /// this call, for example by corrupting a block. The count then includes all earlier hits, so
-    /// that this effect is not missed.
+    /// Starts counting the disk hits on `hosts`. Set `done` if the step has already had its effect,
+    /// for example by corrupting a block. Earlier hits then count too.
     pub(super) fn disks(direct: &DirectEngine<'_>, hosts: Vec<HostId>, done: bool) -> Self {
         let before = if done { 0 } else { disk_hits(direct, &hosts) };
         Self::Disks(hosts, before)

@@ -185,9 +185,8 @@ impl Inodes {
         self.attach(to.0, to.1, moved)
     }
 
-    /// Returns the data that a file has in this state of the file system. `number` and `inode`
-    /// identify the file, and come from another state. Returns no data if this state does not
-    /// contain the file.
+    /// Returns a file's data in this state of the file system, or no data if the file is absent.
+    /// The caller identifies the file by the `number` and `inode` that it has in another state.
     fn data_of(&self, number: usize, inode: &Inode) -> &[Option<u8>] {
         let same = self.0.get(number).filter(|own| own.birth == inode.birth);
         same.map_or(&[], |own| &own.data)

@@ -86,9 +86,9 @@ impl FileNode {
         Self { fs: self.fs.after_power_cut(rng), log: self.fork_log(), ..self.clone() }
     }
 
-    /// Checks the label and writes its next edition (version), as a daemon does at each start. The
-    /// node keeps its own note of each edition. This function sometimes simulates a crash before
-    /// that note is saved.
+    /// Checks the label and writes a new version of it, as a daemon does at each start. The node
+    /// also records that version in `notes`. One call in four simulates a crash before `notes` is
+    /// saved.
     ///
     /// Returns `false` if the node mistakes its own copy for a foreign copy, or if it would mistake
     /// a backup for its current copy.

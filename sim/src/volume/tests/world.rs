@@ -532,8 +532,8 @@ impl VolumePair {
         let promoting =
             self.primary == Some(node) && matches!(self.role(node), VolumeRole::Target(_));
         if promoting && self.contract == BarrierAcknowledgement::Received {
-            // Skip this kill. Havre does not promise to survive a second failure before the
-            // surviving node has flushed the writes that it received.
+            // Skip this kill, because the surviving node has not flushed the writes that it
+            // received. Havre does not promise to survive a second failure at that point.
             return;
         }
         if self.nodes[node].volume.take().is_none() {
