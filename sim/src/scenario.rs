@@ -524,8 +524,8 @@ pub fn pair_steps() -> Vec<PlanStep> {
         first,
         expect(Condition::State(a, State::Alone, Some(Phase::Ready)), 30),
         then(PlanAction::Command { who: b, command: ModuleCommand::Start }),
-        // Allow 120 s. Under load on a lossy network, a resync may run for 30 s before it throttles
-        // the application's writes to catch up.
+        // Allow 120 s. Under load on a lossy network, a resync must slow the application's writes
+        // down to catch up. That alone may take 30 s.
         expect(Condition::InSync, 120),
     ]
 }
