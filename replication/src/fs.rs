@@ -168,8 +168,8 @@ pub trait FileHandle: Any + Debug + Send + Sync {
     fn expect_sync(&self, _range: Range<u64>) {}
 
     /// Keeps a nameless file on disk under `number`, so that the file need not stay open. `self`
-    /// must be a replicated directory. Fails with `NotFound` if the file once had a name, because
-    /// such a file can never be linked again.
+    /// must be a replicated directory. Only a file that never had a name can be stashed. A file
+    /// that has lost its last name can never be linked again, so the call fails with `NotFound`.
     fn stash(&self, _file: &dyn FileHandle, _number: u64) -> io::Result<()> {
         Err(ErrorKind::Unsupported.into())
     }

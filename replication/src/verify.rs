@@ -8,8 +8,8 @@
 //! | ordinary | at any time, outside the data path | An exact request follows. |
 //! | exact | by the data path, at the same stream position on both nodes | The copies differ. |
 //!
-//! If the descriptions are equal, the item is fine. With this method, writes by the application
-//! cause no false alarms, and no item is skipped because it keeps changing.
+//! If the descriptions are equal, the item is fine. Exact requests ensure that the application's
+//! writes cause no false alarms. Even an item that keeps changing is compared.
 //!
 //! | module | job |
 //! |---|---|

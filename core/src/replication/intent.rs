@@ -84,8 +84,8 @@ struct RegionState {
     pending: Option<BatchId>,
     /// The number of admitted changes in this region that have not finished locally.
     changes: u32,
-    /// A position in the stream. Once the target has made it durable, the two copies of this region
-    /// are equal. `None` if the copies may differ regardless of what the target acknowledges.
+    /// The two copies of this region are equal once the target has made the stream durable up to
+    /// this position. `None` if the copies may differ regardless of what the target acknowledges.
     settled: Option<Seq>,
 }
 
@@ -101,9 +101,10 @@ impl Intent {
     /// Creates the table from the content of the write-intent log. An unreadable log counts as
     /// [`DirtyRegionId::EVERYTHING`].
     ///
-    /// The caller must first sync the log that it has read. After a crash of the process, an entry
-    /// may exist only in the page cache. Without that sync, this table would report the region as
-    /// durable, and the peer would then clear its own entry.
+    /// The caller must first sync the log that it has read, because this table treats every
+    /// recovered region as durable. After a crash of the process, a region may be recorded only in
+    /// the page cache. If the peer cleared that region in its own log, a power cut could erase the
+    /// last record of it.
     pub fn recovered(dirty_regions: impl IntoIterator<Item = DirtyRegionId>) -> Self {
         let known = RegionState { pending: None, changes: 0, settled: None };
         Self {
@@ -136,8 +137,8 @@ impl Intent {
 
     /// Registers the start of a change in `dirty_region`. Returns the batch that the change must
     /// wait for, or `None` if the region is already durable in the log. `settled` is the stream's
-    /// current position, or `None` if changes are not being shipped. It is used only if the region
-    /// was clean.
+    /// current position, or `None` if changes are not being shipped. If the region is already
+    /// dirty, `settled` is ignored.
     pub fn touch(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) -> Option<BatchId> {
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.changes += 1;
@@ -254,9 +255,9 @@ impl Intent {
     /// Removes and returns the regions that are durably equal in both copies. A region qualifies if
     /// no change is in progress in it and its stream position is at most `upto`.
     ///
-    /// The regions in `kept` are not removed. Changes that were held back refer to these regions,
-    /// but this table does not count those changes yet. If such a region were cleared, the data
-    /// path would forget what the region's id stands for.
+    /// The regions in `kept` are not removed. They belong to changes that are still waiting for
+    /// admission, which this table does not count yet. Clearing one of them would make the data
+    /// path forget what its id stands for.
     pub fn clear(&mut self, upto: Seq, kept: &BTreeSet<DirtyRegionId>) -> Vec<DirtyRegionId> {
         let cleared: Vec<DirtyRegionId> = self
             .dirty_regions

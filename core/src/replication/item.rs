@@ -7,9 +7,10 @@
 //! dirty regions are needed:
 //!
 //! - `Entries` covers the names, kinds and attributes of all entries of a directory, and the first
-//!   region of each regular file directly in that directory. A file that is created in a dirty
-//!   directory therefore needs no dirty region of its own. If the target also needs data outside
-//!   the item, the target marks those data as dirty before it requests them.
+//!   region of each regular file directly in that directory. A small file that is created in a
+//!   dirty directory therefore needs no dirty region of its own. The target may also need data that
+//!   the item does not cover, such as the rest of a large file. It marks those data as dirty before
+//!   it requests them.
 //! - `Tree` covers the entries of a directory and of all its subdirectories, and all regions of all
 //!   their files.
 //! - `Region` covers [`REGION_BYTES`] of a file, and the file's size and attributes.
@@ -159,9 +160,9 @@ pub enum ResyncStep {
     Finish { file: Location, size: u64, attributes: ComparedAttributes },
     /// Removes an entry that does not exist on the source.
     ///
-    /// This step and the following steps exist from version 4 of the stream. In those versions,
-    /// only these steps handle a file with several hard links. The target leaves such a file
-    /// unchanged in `List`, and treats it as absent in `Compare`.
+    /// `Remove`, `Names`, `Link` and `CompareLinked` were added in version 4 of the stream. From
+    /// that version on, only these four steps handle a file with several hard links. `List` leaves
+    /// a hard-linked file unchanged, and `Compare` reports it as absent.
     Remove { at: Location },
     /// Lists the names of a file with several hard links. It is sent before the first `Link` for
     /// that file.

@@ -1,11 +1,11 @@
 //! A pure function that decides whether a replicated directory still holds the copy of the data
 //! that this node expects.
 //!
-//! A module's record describes the state of *this node's* copy, but cannot show whether that copy
-//! is still present. The disk may have been unmounted, replaced, formatted or restored from a
-//! backup. Each copy therefore stores a *label* next to its data. The label has a random id and an
-//! *edition*. The edition increases whenever the data path starts or stops, and every few seconds
-//! while data are written.
+//! Each node stores a record of a module's state. The record describes *this node's* copy, but
+//! cannot show whether that copy is still present. The disk may have been unmounted, replaced,
+//! formatted or restored from a backup. Each copy therefore stores a *label* next to its data. The
+//! label has a random id and an *edition*. The edition increases whenever the data path starts or
+//! stops, and every few seconds while data are written.
 //!
 //! The node also stores the label's last value next to the module's record. That stored value is
 //! the *note*. The label is always written before the note. If the label is older than the note,
@@ -35,8 +35,8 @@ pub struct NotedLabel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundLabel {
     pub label: CopyLabel,
-    /// Whether the label is still in the place where it was when the note was written. If not, the
-    /// label was copied to a new place together with the data.
+    /// Whether the label was found where this node last wrote it. If not, someone has copied the
+    /// label and the data to a new place.
     pub in_place: bool,
 }
 

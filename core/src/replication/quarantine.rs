@@ -2,10 +2,10 @@
 //! another.
 //!
 //! The copy that a resync replaces may contain data that Havre did not replicate. In that case the
-//! resync *quarantines* each file before overwriting or deleting it, which means that the file is
-//! saved in a separate folder. No data are lost that way, but two cases still need an
-//! administrator: the primary is probably the wrong node, or the quarantine would fill the disk.
-//! The data paths and the set-up wizard all use this rule.
+//! resync *quarantines* each file: it saves the file in a separate folder before overwriting or
+//! deleting it. No data are lost that way, but two cases still need an administrator. In the first,
+//! the incoming copy is so small that the wrong node is probably primary. In the second, the
+//! quarantine would fill the disk. The data paths and the set-up wizard all use this rule.
 //!
 //! Source: docs/user/copies.md
 

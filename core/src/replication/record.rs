@@ -18,13 +18,13 @@
 //! - `Unlink`, `RemoveDirectory` and `RemoveXattr` succeed if there is nothing to remove.
 //! - `Rename` succeeds if `from` does not exist, because the entry must then have been renamed
 //!   already.
-//! - An exchange (a rename that swaps two names) is the only change that undoes itself when it is
-//!   repeated. Records are therefore numbered, and the target skips the numbers that it has already
-//!   applied. After a resync, the source sends an exchange as the changes to the two resulting
-//!   trees.
+//! - An exchange (a rename that swaps two names) must not be repeated, because a second exchange
+//!   undoes the first. Records are therefore numbered, and the target skips the numbers that it has
+//!   already applied. A resync never replays an exchange. It compares the two resulting trees
+//!   instead.
 //! - If an entry with the new name already exists, `Link` and `LinkOpen` replace that entry.
-//! - `Open` binds an id to a file, even if the id is already bound. `Close` ignores an id that is
-//!   not bound.
+//! - `Open` *binds* a [`FileId`] to a file, so that later changes can refer to the file by that id.
+//!   It succeeds even if the id is already bound. `Close` ignores an id that is not bound.
 //! - An id cannot be bound if its file has been removed in the meantime. The target then ignores
 //!   the changes with that id, including their payloads, because no name leads to that file any
 //!   more.

@@ -12,8 +12,8 @@
 //!    |------ command Standalone -------- PeerLost <------- target lost ---------|--|
 //! ```
 //! (*) A resync that began in `PeerLost` returns to `PeerLost`. No barrier completes without the
-//! target until the command `Standalone` arrives. The module sends that command when it has durably
-//! recorded a new generation (a new period in the copy's history).
+//! target until the command `Standalone` arrives. The module's state machine sends that command
+//! after it has durably recorded a new generation (a new period in the copy's history).
 //!
 //! - In `Standalone`, changes are only marked as dirty, and barriers wait only for the local disk.
 //! - `Resyncing` is like `Standalone`, except that the dirty items are copied in passes
@@ -99,8 +99,8 @@ impl SourceHealth {
     }
 }
 
-/// Whether the generation of a new source has been recorded. Until it has been recorded, the peer
-/// may still take over, so the source must not report any write as safe.
+/// Whether a new source's generation has been stored durably. Until then, the peer may still take
+/// over. The source must therefore not report any write as safe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GenerationRecord {
     Durable,
@@ -146,8 +146,8 @@ pub struct ReplicationSource {
     /// The number of admitted changes that have not finished locally.
     admitted: u32,
     held: VecDeque<RequestTicket>,
-    /// The total size of the changes that have overtaken held changes. It is reset whenever a
-    /// change is admitted in order.
+    /// The total size of the changes that have overtaken the waiting changes in `held`. It is reset
+    /// whenever a change is admitted in order.
     overtaking_bytes: u32,
     marking: VecDeque<(BatchId, RequestTicket)>,
     window: ShippingWindow,

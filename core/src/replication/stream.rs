@@ -92,9 +92,9 @@ pub struct StreamHello {
 }
 
 /// Returns the error message for two releases that have no version of the stream in common. `local`
-/// is a version of the node that shows the message, and `remote` is a version of the other node.
-/// For the older node, pass the newest version that it supports. For the newer node, pass the
-/// oldest.
+/// describes the node that shows the message, and `remote` describes the other node. The value for
+/// the older node is the newest version that it supports. The value for the newer node is the
+/// oldest version that it supports.
 pub(super) fn mismatch(local: u16, remote: u16) -> String {
     let older = if local < remote { "this" } else { "the other" };
     format!(
@@ -176,8 +176,8 @@ pub enum ToTarget {
     /// The size of each replicated directory of the source, in the order of the configuration.
     Sizes(Vec<CopySize>),
     /// The source has marked these items as dirty, or has cleared them. The target does the same in
-    /// its own write-intent log. This duplicate is needed because the source's log loses its recent
-    /// entries if the source is restored from a snapshot.
+    /// its own write-intent log. The target's log is a safeguard: if the source is restored from a
+    /// snapshot, the source's log loses its recent entries.
     Marked { items: Vec<ItemKey>, cleared: bool },
 }
 

@@ -154,8 +154,8 @@ impl ReplicationTarget {
         let is_second = self.connected;
         self.connected = true;
         if is_second || self.is_busy() {
-            // An earlier attempt to connect was abandoned, but has succeeded after all. A new
-            // stream must not begin while elements of an earlier stream are still being applied.
+            // An abandoned attempt to connect has succeeded after all. Close that connection,
+            // because the earlier stream is still connected or is still being applied.
             let reason = "a new connection to the primary's data path opened while an earlier \
                 connection was still in use; connecting again";
             self.hang_up(now, reason.into(), out);
@@ -489,8 +489,8 @@ impl Machine for ReplicationTarget {
             TargetInput::Applied { seq, result } => self.applied(seq, result, out),
             TargetInput::Synced { ok } => self.synced(now, ok, out),
             TargetInput::Spoiled { error } => {
-                // Fail even if the stream is disconnected, because a copy that was in sync could
-                // otherwise resume the stream or take over.
+                // Fail even if the stream is disconnected. Otherwise the copy would still count as
+                // in sync, and could resume the stream or take over.
                 let counts = self.state == TargetState::Syncing || self.caught_up;
                 if (counts || self.state == TargetState::Following) && !self.has_ended() {
                     self.fail(error, out);

@@ -6,7 +6,8 @@
 //!
 //! A barrier (such as `fsync`) waits for everything in the window. The window therefore also has an
 //! adaptive limit, which allows only as much data as the network delivers quickly. The limit grows
-//! while records arrive quickly, and shrinks otherwise.
+//! while records arrive quickly. It shrinks when a record takes much longer than the fastest one
+//! did.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -17,8 +17,8 @@ pub struct BlockBuffer {
 
 impl BlockBuffer {
     /// Allocates a buffer and fills it with ones. Filling forces the operating system to provide
-    /// the pages now. It would provide the pages of a zeroed buffer only at their first use, when
-    /// memory may be short.
+    /// the pages now. A zeroed buffer would get its pages only at its first use, when memory may be
+    /// short.
     pub fn new(len: usize) -> Self {
         let alignment = if len < BLOCK_BYTES { 1 } else { BLOCK_BYTES };
         let memory = vec![u8::MAX; len + alignment - 1].into_boxed_slice();

@@ -3,8 +3,9 @@
 //!
 //! The operation is in the element's payload. The element's own fields stay empty, because decoding
 //! them would allocate memory. The payload begins with these little-endian fields: kind (u8), disk
-//! (u8), length (u32), offset (u64), size of the disk (u64) and origin of the disk (u64). The data
-//! or the digests follow.
+//! (u8), length (u32), offset (u64), size of the disk (u64) and origin of the disk (u64). The
+//! origin is a random id that both copies of a disk share. After these fields come the data of a
+//! write or the digests of a comparison.
 
 use havre_core::replication::{intent::DirtyRegionId, stream::ItemKey};
 
@@ -76,8 +77,8 @@ pub(super) fn key_of(dirty_region: DirtyRegionId) -> ItemKey {
     ItemKey(dirty_region.0.to_le_bytes().to_vec())
 }
 
-/// Decodes a single number. Such a number is either the key of a dirty item or the reply to a
-/// comparison. In a reply, the number is a bit set of pieces.
+/// Decodes the key of a dirty item or the reply to a comparison. Each is a single number. A reply
+/// has one bit for each piece of the region, and the bit is set if that piece differs.
 pub(super) fn number_in(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_le_bytes)
 }

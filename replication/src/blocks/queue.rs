@@ -29,9 +29,9 @@ pub struct JobQueue {
     edition_at: Instant,
     /// Whether any blocks have changed since the last edition.
     is_changed: bool,
-    /// Whether the last period ended without a new edition. While the edition stands still, even an
-    /// old backup could have the current edition. The labels are therefore renewed before the next
-    /// write, so that such a backup can be recognised as outdated.
+    /// Whether the last period ended without a new edition. If so, the labels are renewed before
+    /// the next write. Without that renewal, a backup from the idle time would lack that write but
+    /// still have the current edition.
     is_paused: bool,
 }
 

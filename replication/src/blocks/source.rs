@@ -48,8 +48,8 @@ pub trait BlockSourceHost: SourceLink {
     fn verified(&mut self, _: Instant, _body: &[u8]) -> Result<(), ReplicationError> {
         Ok(())
     }
-    /// Returns a verification request that describes the block to the target. While this runs,
-    /// [`BlockSource::hold`] blocks all writes to that block.
+    /// Returns the verification request for a block that was passed to [`BlockSource::hold`]. The
+    /// block cannot change during this call.
     fn describe_held(&mut self, _number: u64) -> Option<Vec<u8>> {
         None
     }
@@ -111,8 +111,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
             }
             JobPurpose::Sync => self.input(SourceInput::Synced { ok }),
             JobPurpose::Copy { round } => self.copy_was_read(round, job, result),
-            // The hold has ended, but the block cannot change while it is described here, because
-            // no write begins until the host asks for the next job.
+            // The job that held back writes has ended, but the block still cannot change. No write
+            // begins until the host asks for the next job.
             JobPurpose::Verify { number } => {
                 if let Some(body) = self.host.describe_held(number) {
                     self.input(SourceInput::Verify(body));
@@ -154,8 +154,9 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
         Some(key_of(dirty_region))
     }
 
-    /// Maps a region beyond the end of a disk to the disk's last region. Comparing the last region
-    /// then reveals that the two copies differ in size.
+    /// Converts the target's keys to dirty regions. A region beyond the end of a disk is replaced
+    /// by the disk's last region. Comparing that last region reveals that the two copies differ in
+    /// size.
     fn dirty_regions_of_target(
         &mut self,
         items: &[ItemKey],

@@ -149,8 +149,8 @@ impl<H: BlockTargetHost> BlockTarget<H> {
     pub fn job_ended(&mut self, job: DiskJob, result: Result<(), DiskFailure>) {
         self.jobs.ended(&job.work);
         match (job.purpose, result.map_err(|failure| StoreFailure(failure.text))) {
-            // The hold has ended, but the block cannot change while the reply is built here,
-            // because no write begins until the host asks for the next job.
+            // The job that held back writes has ended, but the block still cannot change. No write
+            // begins until the host asks for the next job.
             (JobPurpose::Element(seq), result) if matches!(job.work, DiskWork::Hold(_)) => {
                 self.host.answer_held(seq);
                 *self.result_of(seq) = Some(result);

@@ -131,9 +131,9 @@ impl DiskWork {
         }
     }
 
-    /// Returns whether this work must still be done after the role has ended. That is true for
-    /// updates of the dirty regions. A clean shutdown clears dirty regions, which saves comparing
-    /// them at the next start.
+    /// Returns whether this work must still be done after the role has ended. That is true only for
+    /// updates of the dirty regions. A clean shutdown clears dirty regions, so that the next start
+    /// need not compare them.
     pub fn outlives_role(&self) -> bool {
         self.changes() == ChangedPart::DirtyRegions
     }

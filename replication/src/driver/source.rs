@@ -82,7 +82,7 @@ pub trait SourceDriver {
     fn ship_item(&mut self, seq: Seq);
     /// Handles the target's reply to a step of the resync.
     fn step_answered(&mut self, item: &ItemKey, body: &[u8]) -> Result<(), ReplicationError>;
-    /// Completes the state machine's progress figures with the amounts that only the store knows.
+    /// Adds the amounts that only the store knows to the state machine's progress figures.
     fn progress(&self, counted: ResyncProgress) -> ResyncProgress;
     /// Called when the stream is abandoned. A resync that is in progress is abandoned too.
     fn discard(&mut self);

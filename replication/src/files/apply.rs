@@ -65,8 +65,9 @@ pub struct ChangeApplier {
 }
 
 impl ChangeApplier {
-    /// Creates an applier with no bound files. The source can bind any number of files that have no
-    /// name. When more than `open_max` files are open, such files are stashed and closed.
+    /// Creates an applier with no bound files. If more than `open_max` bound files are open, the
+    /// applier stashes those that have no name. The source can therefore bind any number of
+    /// nameless files without exhausting this node's file descriptors.
     pub fn new(places: ReplicatedDirectories, open_max: usize) -> Self {
         places.roots().for_each(|root| root.drop_stashed(None));
         Self {
@@ -333,8 +334,8 @@ impl ChangeApplier {
         use ErrorKind::{DirectoryNotEmpty, IsADirectory, NotADirectory};
         let (from_dir, from_name) = self.places.parent(from)?;
         let (to_dir, to_name) = self.places.parent(to)?;
-        // If the new name was free on the source, any entry with that name here is a leftover and
-        // is replaced.
+        // `NoReplace` means that the new name was free on the source. Any entry with that name here
+        // is stale, so replace it.
         let mode = if mode == RenameMode::NoReplace { RenameMode::Replace } else { mode };
         let rename = || from_dir.rename(from_name, (&*to_dir, to_name), mode);
         let done = match rename() {
@@ -364,9 +365,9 @@ impl ChangeApplier {
         let Some(file) = self.file(id)? else { return Ok(()) };
         let own = file.status(ITSELF)?.identity;
         if self.places.status(location)?.is_some_and(|there| there.identity == own) {
-            // The link already exists. Linking again would first remove the name. If that were the
-            // file's last name, the link would then fail, because a file that has lost all its
-            // names cannot be linked again.
+            // The link already exists. Do not link again, because that first removes the name,
+            // which may be the file's last. A file that has lost all its names cannot be linked
+            // again.
             return Ok(());
         }
         self.give_name((&*file, ITSELF), location)?;

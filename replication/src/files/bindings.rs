@@ -56,8 +56,8 @@ pub(super) type CrossingCount = u64;
 
 #[derive(Debug, Clone, Copy)]
 struct FileBinding {
-    /// The time at which the file was last used. It is `None` if the file has lost its name. Such a
-    /// file could not be bound again, so it is never evicted.
+    /// When the file was last used, or `None` if the file has lost its name. A nameless file is
+    /// never evicted, because it could not be bound again.
     last: Option<u64>,
     /// The crossing count at the time when the file was bound.
     names: CrossingCount,

@@ -1,9 +1,9 @@
 //! Replicates renames between replicated paths and excluded paths. The secondary has no excluded
 //! entries, so it sees such a rename as the removal of an entry or the creation of a new entry.
 //!
-//! If `*.tmp` is excluded, this happens whenever a program saves a file by writing `x.tmp` and
-//! renaming it to `x`. A small file that arrives in this way is sent with its content. A directory
-//! or a large file causes a resync instead.
+//! For example, suppose that `*.tmp` is excluded, and a program saves a file by writing `x.tmp` and
+//! renaming it to `x`. The secondary sees the creation of `x`. A small file that arrives in this
+//! way is sent with its content. A directory or a large file causes a resync instead.
 
 use havre_core::replication::{
     record::{AccessRights, AttributeTarget, FileId, Location, RenameMode, ReplicatedChange},
@@ -96,8 +96,8 @@ impl Crossing {
             let len = u32::try_from(self.payload.len()).ok()?;
             self.changes.push(ReplicatedChange::Write { id, offset: 0, len });
         }
-        // On the target, the file is newly created and inherits an ACL from its directory. On this
-        // node, the file was only renamed and inherited nothing.
+        // Remove the ACL that the target's new file inherits from its directory. The source's file
+        // was only renamed, so it inherited nothing.
         let name = ACCESS_ACL.to_vec();
         self.changes.push(ReplicatedChange::RemoveXattr { target: target(), name });
         for (name, value) in xattrs {

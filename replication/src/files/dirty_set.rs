@@ -4,8 +4,8 @@
 //! The source's state machine identifies each dirty region by a number. This module maps the
 //! numbers to [`DirtyItem`]s, such as a region of a file or a directory tree. Dirty regions are
 //! cleared in memory first and in the log later. After a crash, a region that was not yet cleared
-//! in the log only causes an unnecessary comparison. If even a snapshot of the set does not fit in
-//! the log, the log holds a single record that marks everything as dirty.
+//! in the log only causes an unnecessary comparison. A full log is replaced by a snapshot of the
+//! set. If the snapshot does not fit either, a single record marks everything as dirty.
 //!
 //! The log also stores *hints*. A hint is a rename or link that the peer has not applied yet. Hints
 //! save copying, but correctness does not depend on them. Finally, the log stores the *scope*,
@@ -84,9 +84,9 @@ pub struct DirtySet {
     /// The scope to which the dirty regions refer, or `None` if the log does not record it.
     scope: Option<ReplicationScope>,
     is_rescoped: bool,
-    /// The time at which the previous data path stopped, and the directories' inode numbers, as
-    /// opaque bytes. A scan uses them to find *offline changes*, which were made while no data path
-    /// was running. The value is stored until that scan has finished.
+    /// The input for the scan that finds *offline changes*, which are changes made while no data
+    /// path was running. These opaque bytes hold the directories' inode numbers and the time at
+    /// which the previous data path stopped. They are stored until the scan has finished.
     known: Option<Vec<u8>>,
     stale: usize,
     /// Whether a write to the log has failed, so that the log may lack some dirty regions.
@@ -376,8 +376,7 @@ impl DirtySet {
         }
     }
 
-    /// Discards all hints. The hints become invalid if the peer applies some of them and then makes
-    /// further changes.
+    /// Discards all hints. They may be outdated once the peer's copy has changed.
     pub fn void_hints(&mut self) {
         self.hints.clear();
         if std::mem::take(&mut self.hints_logged) > 0 && !self.unsure {

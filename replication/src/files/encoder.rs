@@ -110,8 +110,8 @@ impl ChangeEncoder {
                 {
                     self.temporaries.insert(global(root, *id));
                 }
-                // A binding does not prove that the target has the file, because the target does
-                // not create files at excluded paths.
+                // The target may lack the file even if its id is bound, because the target does not
+                // create files at excluded paths.
                 ReplicatedChange::LinkOpen { id, .. } => {
                     let is_made = self.temporaries.contains(&global(root, *id));
                     prefix.impossible = !is_made && prefix.hidden_name.is_none();
@@ -134,8 +134,8 @@ impl ChangeEncoder {
     }
 
     /// Records the modification time that an applied operation gave to the file. The time must be
-    /// sent with the operation, because the kernel will not report it in a later change. The kernel
-    /// reports times later only for writes through its write-back cache.
+    /// sent with the operation, because no later change will carry it. Only a write through the
+    /// kernel's write-back cache is followed by a separate change of the time.
     pub fn after(&mut self, ticket: RequestTicket, root: u8, id: FileId, modified: FileTime) {
         let target = AttributeTarget::Id(global(root, id));
         let times = ReplicatedChange::SetTimes { target, accessed: None, modified: Some(modified) };

@@ -6,8 +6,8 @@
 //! Without them, the resync compares the whole dirty region.
 //!
 //! The changed pages of a region are known only under two conditions: this data path made every
-//! change to the region, and it sent none of those changes to the target (the secondary). If a
-//! change was sent, it has most likely arrived, so comparing the region is cheaper than sending the
+//! change to the region, and it sent none of those changes to the target (the secondary). A change
+//! that was sent has most likely arrived. Comparing the region is then cheaper than sending the
 //! pages again. See docs/adr/0015-known-pages-are-sent.md.
 
 use std::{
@@ -110,7 +110,7 @@ struct DirtyRegionHistory {
     relies_on_copy: bool,
 }
 
-/// The changes in each dirty region. If a dirty region has no entry, its last change happened
+/// The changes in each dirty region. A dirty region that is not listed here counts as last changed
 /// before any copying began.
 #[derive(Debug, Default)]
 pub struct DirtyChanges {
@@ -223,8 +223,8 @@ impl DirtyChanges {
         CopyRequest { item, changed: history.changed, pages, names }
     }
 
-    /// Drops the details that assume that earlier copies reached the target. The copied data may
-    /// not have arrived.
+    /// Drops the details of every item that a resync has begun to copy. Those details are valid
+    /// only if the copied data reached the target, which is now uncertain.
     pub fn discard(&mut self) {
         self.dirty_regions.retain(|_, history| !history.relies_on_copy);
         self.names = self.dirty_regions.values().map(DirtyRegionHistory::name_count).sum();

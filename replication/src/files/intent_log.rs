@@ -10,8 +10,8 @@
 //! Block 0 of a file is the header. Its fields are: magic, generation, nonce, number of snapshot
 //! frames, and hash. Frames follow, each at a block boundary. A frame's fields are: magic, blocks,
 //! payload length, number of records, nonce, sequence, hash, and then the length and bytes of each
-//! record. Blocks are never rewritten within a generation of the log, so a torn append cannot
-//! damage records that were acknowledged earlier.
+//! record. The log's *generation* counts its snapshots. Within one generation, no block is written
+//! twice. A torn append therefore cannot damage records that were acknowledged earlier.
 
 use std::{
     fmt::Debug,
@@ -122,8 +122,8 @@ impl IntentLog {
         let other = 1 - self.active;
         let before = (self.generation, self.nonce, self.sequence, self.next_block);
         self.generation += 1;
-        // A new nonce ensures that frames from an abandoned attempt are never mistaken for frames
-        // of this snapshot.
+        // The file may hold frames from an earlier snapshot that failed. A new nonce distinguishes
+        // this snapshot's frames from those.
         self.nonce = self.rng.next_u64();
         self.sequence = 0;
         self.next_block = 1;

@@ -86,7 +86,7 @@ impl LabelNotes {
         self.position(directory).is_some_and(|at| self.notes[at].mounted)
     }
 
-    /// Returns the time of the last edition if the data path was killed after that edition. Returns
+    /// If the data path was killed, returns the time at which it wrote its last edition. Returns
     /// `None` after a clean shutdown.
     pub fn killed_after(&self) -> Option<FileTime> {
         self.notes.iter().filter(|note| !note.at_rest).map(|note| note.until).max()

@@ -119,7 +119,7 @@ impl LinkIndex {
     }
 
     /// Returns a replicated name of the file that an operation changes. Returns `None` if the file
-    /// has no such name, or if the application already uses one.
+    /// has no replicated name, or if the operation already refers to the file by a replicated name.
     pub(super) fn hidden_name(
         &mut self,
         places: &ReplicatedDirectories,
@@ -197,8 +197,8 @@ fn attribute_path(operation: FileOperation<'_>) -> Option<&Location> {
 }
 
 /// For each item whose file has several hard links, returns the same item under the file's other
-/// names. A secondary must add the result to its dirty items before it sends them, because the
-/// primary may have removed the name that an item uses.
+/// names. The primary may have removed the name that an item uses. A secondary must therefore add
+/// the result to its dirty items before it sends them to the primary.
 pub fn under_other_names(
     places: &ReplicatedDirectories,
     items: &[DirtyItem],

@@ -1,8 +1,8 @@
 //! When a file with several hard links gets a new name, makes that name durable.
 //!
-//! A change is recorded as dirty under only one name of its file. If the change survived a power
-//! cut but that name did not, the dirty item would refer to nothing. The file would then differ
-//! from the peer's under its other names, and no resync would notice.
+//! A change is recorded as dirty under only one name of its file. Suppose that a power cut loses
+//! that name but not the change. The dirty item then refers to nothing. Under its other names, the
+//! file differs from the peer's copy, and no resync would notice.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -40,7 +40,8 @@ pub(super) struct NewNames {
 
 impl NewNames {
     /// Before a write to a file that has several links, syncs the file so that its names are
-    /// durable. The sync is repeated only if a hard link to any file has been created since.
+    /// durable. Later writes skip the sync until another hard link is created, to this file or to
+    /// any other.
     pub(super) fn before(
         &mut self,
         places: &ReplicatedDirectories,
@@ -81,9 +82,9 @@ impl NewNames {
         }
     }
 
-    /// If a sync has failed in a replicated directory, its names are unreliable. In that case,
-    /// returns the dirty region that covers the whole directory. The names are reliable again when
-    /// that region is cleared, because the file system has been synced by then.
+    /// Returns the dirty region that covers a whole replicated directory, if a sync has failed in
+    /// that directory. After the failure, any name in the directory may be lost in a power cut. The
+    /// risk ends when the region is cleared, because the file system has been synced by then.
     pub(super) fn unsynced_tree(
         &mut self,
         dirty: &mut DirtySet,
@@ -105,7 +106,7 @@ impl NewNames {
 
 /// Syncs the new name when a file with several links arrives from an excluded path. It can arrive
 /// through a link, through a rename, or inside a renamed directory. The sync cannot wait for the
-/// next write, because a resync may copy a change under that name first.
+/// next write. Before that write, a resync may already copy data under the new name.
 fn sync_arrival(places: &ReplicatedDirectories, change: &ReplicatedChange) -> io::Result<()> {
     let (from, to) = match change {
         ReplicatedChange::Rename { from, to, .. } if crosses(places, change) => (from, to),

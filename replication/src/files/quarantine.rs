@@ -131,8 +131,8 @@ impl FileQuarantine {
             self.copy(places, file)?;
         } else {
             // The original goes into the quarantine, and a duplicate takes its place. Make the
-            // duplicate durable first, because the resync has already found parts of the file to be
-            // equal and would not notice if a power cut lost them.
+            // duplicate durable first. The resync has already compared parts of the file, and would
+            // not notice if a power cut lost those parts.
             let draft = self.draft(places, file)?;
             if self.rename(places, file)? {
                 let (dir, name) = places.parent(file)?;
@@ -269,9 +269,9 @@ impl FileQuarantine {
     }
 }
 
-/// Quarantines a directory that is in the way: the primary uses its name for another kind of entry,
-/// but the directory holds excluded files. Even a resync without a quarantine does this, because
-/// excluded files exist only on this node.
+/// Quarantines a directory whose name the primary uses for another kind of entry. The directory
+/// cannot be deleted, because it holds excluded files, which exist only on this node. Even a resync
+/// that quarantines nothing else calls this function.
 pub(super) fn displace(
     places: &mut ReplicatedDirectories,
     entry: &Location,

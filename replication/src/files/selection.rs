@@ -202,18 +202,18 @@ impl SelectionContext<'_> {
         (self.names(file) > 0).then(|| self.everything())
     }
 
-    /// Handles a file that has both an excluded name and a replicated name, when the application
-    /// uses the excluded name. Marks the file's attributes as dirty under the replicated name.
-    /// Returns a reference with that name, so that the caller can mark the file's regions.
+    /// Handles a change through the excluded name of a file that also has a replicated name.
+    /// Changed attributes are marked as dirty under the replicated name. Returns a reference with
+    /// the replicated name, so that the caller can mark the file's regions.
     fn add_hidden(
         &mut self,
         operation: FileOperation<'_>,
         items: &mut Vec<DirtyItem>,
     ) -> Option<FileReference> {
         let sets_attribute = operation.changes.iter().any(|it| it.attribute_target().is_some());
-        // Ignore changes to the attributes of a file without a known name. The kernel sets the
-        // times of every file that loses a name, and finding another name each time could need a
-        // directory walk.
+        // Ignore changes to the attributes of a file without a known name. They are frequent,
+        // because the kernel sets the times of every file that loses a name. Finding another name
+        // each time could need a directory walk.
         let is_nameless = operation.file.is_some_and(|file| file.location.is_none());
         if operation.range.is_none() && (is_nameless || !sets_attribute) {
             return None;
@@ -224,8 +224,8 @@ impl SelectionContext<'_> {
         operation.file.map(|file| FileReference { location: Some(name), ..file.clone() })
     }
 
-    /// Adds the items that may differ after an entry, or part of the tree below it, has become
-    /// excluded. The affected files may have other names that are still replicated.
+    /// Adds the dirty items for a rename that moves files to excluded paths. Those files may have
+    /// other names that are still replicated.
     fn add_departed(&self, place: &Location, items: &mut Vec<DirtyItem>) {
         let status =
             self.places.status(place).ok().flatten().filter(|_| !self.places.excludes(place));
@@ -291,9 +291,9 @@ impl SelectionContext<'_> {
     }
 
     fn add_linked(&mut self, from: &Location, to: &Location, items: &mut Vec<DirtyItem>) {
-        // Both names are compared, so that they remain links to one file. The old name's item gets
-        // its id first, so that the resync reaches the old name first. Otherwise the resync would
-        // copy the content instead of linking it.
+        // Both names are compared, so that they remain links to one file. The resync must reach the
+        // old name first, or it would copy the content instead of linking it. Items are copied in
+        // the order of their ids, so assign the old name's id first.
         if let Some(entries) = entries_of(from).filter(|_| !self.places.excludes(from)) {
             self.table.id(entries.clone());
             items.push(entries);
@@ -320,9 +320,9 @@ impl SelectionContext<'_> {
         if file.stays && self.table.knows(&self.everything()) {
             return items.push(self.everything());
         }
-        // The directory's item covers only a file's first region. Even a small file needs its own
-        // item if it has other names, because on the peer it may grow through writes to those
-        // names.
+        // The directory's item covers only a file's first region. A larger file needs its own item.
+        // So does a small file that has other names, because writes through those names can make it
+        // grow on the peer.
         if file.size > self.places.geometry().region_bytes || file.stays {
             items.push(DirtyItem::File { file: name.clone() });
         }
@@ -385,10 +385,10 @@ fn entries_of(place: &Location) -> Option<DirtyItem> {
     place.split().map(|(directory, _)| DirtyItem::Entries { directory })
 }
 
-/// Returns the constructor of the dirty item for the entry `at`. Returns `None` if the `Entries`
-/// item of its directory covers the whole entry. An entry needs its own item if it is a directory,
-/// a file with more than one region, or a file with more than `names` links. A comment in
-/// [`SelectionContext::attributes`] explains why the links matter.
+/// Returns the constructor of the dirty item that covers the whole entry `at`. Returns `None` if
+/// the `Entries` item of the parent directory is enough. That item is not enough for a directory,
+/// or for a file with more than one region. Nor is it enough for a file with more than `names` hard
+/// links, because the file can outlive its name in this directory.
 fn whole(places: &ReplicatedDirectories, at: &Location, names: u32) -> Option<ItemConstructor> {
     let status = places.status(at).ok()??;
     match status.kind {

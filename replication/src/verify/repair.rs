@@ -2,8 +2,8 @@
 //! resync is about to repair them. The preparation marks the differing entries as dirty, and moves
 //! the secondary's versions into the quarantine.
 //!
-//! Afterwards the copy lacks those files, so the module's record must already say that the copy is
-//! inconsistent.
+//! Afterwards the copy lacks those files. The caller must therefore first record durably that the
+//! copy is inconsistent.
 
 use std::io;
 

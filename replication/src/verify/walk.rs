@@ -88,8 +88,8 @@ pub struct CopyVerifier {
     progress: VerifyProgress,
     open: BTreeMap<u64, OpenQuestion>,
     last_number: u64,
-    /// The hard-linked files that have been seen. The key is a file's inode on one node. The value
-    /// is one of the file's names, and its inode on the other node.
+    /// The hard-linked files that have been seen. The key identifies a file on one node. The value
+    /// holds one of the file's names, and the inode that this name has on the other node.
     linked: HashMap<(CopySide, u8, u64), (Location, u64)>,
     /// The paths of earlier differences that this run has not compared yet.
     unobserved: BTreeSet<Location>,
@@ -112,9 +112,9 @@ impl CopyVerifier {
         (self.unobserved, self.has_moved_names) = (self.progress.earlier_files(), false);
     }
 
-    /// Records that the application has renamed or linked an entry. This run may therefore miss a
-    /// file, so it keeps each difference from an earlier run unless it has compared that path
-    /// itself.
+    /// Records that the application has renamed or linked an entry. This run may miss a file that
+    /// has moved. At its end, the run therefore keeps the earlier differences whose paths it has
+    /// not compared.
     pub const fn names_moved(&mut self) {
         self.has_moved_names = true;
     }
@@ -357,8 +357,9 @@ impl CopyVerifier {
         }
     }
 
-    /// Removes queued requests for a file. Ordinary requests lose the blocks that lie within
-    /// `span`. An exact request is dropped if a known difference already covers its first block.
+    /// Removes queued requests for a file. Ordinary requests (those that are not exact) are
+    /// shortened to skip the blocks within `span`. An exact request is dropped if a known
+    /// difference already covers its first block.
     fn skip(&mut self, skipped: &Location, span: Range<u64>) {
         let end = span.end - span.end % self.geometry.block_bytes;
         let mut due = std::mem::take(&mut self.progress.due);

@@ -4,9 +4,10 @@
 //! durable through an infrequent sync of the whole copy. The target reports in an acknowledgement
 //! that its data are durable.
 //!
-//! A region stays dirty for at least one checkpoint period after its last change. By then, the
-//! copy's *edition*, a counter that is stored with the data, has advanced. A backup from before
-//! that change therefore has an older edition, so Havre notices if that backup is restored.
+//! A region stays dirty for at least one checkpoint period after its last change. The delay
+//! protects against a restore from a backup. The copy has an *edition*, a counter that is stored
+//! with the data and advances during the delay. A backup from before the change therefore has an
+//! older edition, which reveals the restore.
 
 use super::{ReplicationSource, SourceAction, SourceState};
 use crate::{

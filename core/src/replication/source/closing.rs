@@ -44,9 +44,9 @@ impl ReplicationSource {
         self.advance_close(now, out);
     }
 
-    /// Lets held changes continue without the target. This is always safe: the changes were held
-    /// only because the window of unacknowledged data was full, and each change is marked as dirty
-    /// before it is applied. Barriers still wait for the command `Standalone`.
+    /// Lets the waiting changes continue without the lost target. They were waiting only for space
+    /// in the window of unacknowledged data. Continuing is safe, because each change is marked as
+    /// dirty before it is applied. Barriers still wait for the command `Standalone`.
     pub(super) fn part(&mut self, now: Instant, out: &mut Out<SourceAction>) {
         if self.is_held_up() {
             self.drop_stream(out);

@@ -1,5 +1,6 @@
 //! Handles the application's requests on a source. Each request is admitted, applied to the local
-//! copy, shipped to the target and completed.
+//! copy, shipped to the target and completed. A change is *held* while it waits for admission, for
+//! example because the *window* of unacknowledged data is full.
 
 use std::collections::BTreeSet;
 
@@ -75,9 +76,9 @@ impl ReplicationSource {
             && self.window.has_room(bytes)
     }
 
-    /// Lets small held changes overtake, the smallest first, if there is now room for them. Without
-    /// this second chance, a commit that arrived while the window was full would wait for every
-    /// large write ahead of it.
+    /// Lets small held changes overtake, the smallest first, if there is now room for them. This
+    /// helps a commit that could not overtake on arrival because the window was full. It would
+    /// otherwise wait for every large write ahead of it.
     fn admit_overtakers(&mut self, now: Instant, out: &mut Out<SourceAction>) {
         loop {
             let changes = self.held.iter().filter_map(|ticket| self.tickets[ticket.0 as usize]);
@@ -195,9 +196,8 @@ impl ReplicationSource {
             return;
         }
         self.intent.durable(batch);
-        // Release every change that waits for this batch, even if a change of the next batch is
-        // ahead of it in the queue. Otherwise newer changes to the same regions would overtake the
-        // waiting change.
+        // Release every change of this batch, or newer changes to the same regions would overtake
+        // it. Search the whole queue, because changes of the next batch may come first.
         for _ in 0..self.marking.len() {
             let Some((waits_for, ticket)) = self.marking.pop_front() else { break };
             if waits_for > batch {
@@ -232,8 +232,8 @@ impl ReplicationSource {
             }
             let verdict = self.fenced_verdict();
             self.complete(ticket, verdict, out);
-            // The refused change has freed space in the window, so admit held changes now. Normally
-            // an acknowledgement triggers this, but no further acknowledgement may arrive.
+            // The refused change has freed space in the window, so admit held changes now. Do not
+            // wait for the next acknowledgement, because there may be none.
             self.pump(now, out);
             return;
         }

@@ -219,9 +219,9 @@ impl ReplicationSource {
         earliest(receipt, answer)
     }
 
-    /// Returns the time from which the target's timeout is measured during a resync. The target
-    /// syncs its disk only at the end of a resync, so an acknowledgement of receipt counts as a
-    /// response. The timeout does not run while the bandwidth limit delays the next step.
+    /// Returns the time at which the target's timeout starts during a resync. An acknowledgement of
+    /// receipt restarts the timeout, because the target is asked to sync its disk only near the end
+    /// of the resync. The timeout does not run while the bandwidth limit delays the next step.
     fn received_at_if_resyncing(&self) -> Instant {
         match self.mode {
             SourceState::Resyncing(_) => self.received_at.max(self.copy_resumes_at()),

@@ -40,12 +40,13 @@ const ITEMS_IN_FLIGHT_MAX: usize = 8;
 /// The last pass pauses the application. That pass therefore begins only if it is expected to take
 /// no longer than this.
 const HOLD_TARGET: Duration = Duration::from_millis(100);
-/// In each of the first `SHORT_HOLDS` attempts at the last pass, a change waits at most this long.
-/// This value is also the delay between two attempts.
+/// An attempt at the last pass is abandoned if it makes a change wait this long. This limit applies
+/// to the first `SHORT_HOLDS` attempts. The same value is the delay between two attempts.
 const HOLD_MAX: Duration = Duration::from_millis(200);
 const SHORT_HOLDS: u32 = 8;
 /// After this many attempts at the last pass, the application stays paused until the resync ends.
-/// Between `SHORT_HOLDS` and this number, each attempt doubles the limit on the pause.
+/// Before that, each attempt beyond the first `SHORT_HOLDS` may pause twice as long as the previous
+/// attempt.
 const HOLDS_MAX: u32 = SHORT_HOLDS + 7;
 /// If no more than this many items are dirty, the last pass may begin, however slow the network is.
 const ITEMS_FEW: usize = 2;
@@ -195,8 +196,9 @@ impl Resync {
     }
 
     /// Increases the throttling unless the passes are shrinking. A pass shrinks if it has fewer
-    /// items or takes less time. The time is considered because scattered writes make every item
-    /// dirty again. The number of items then stays the same, although each item has less to copy.
+    /// items or takes less time. Counting items is not enough, because scattered writes can make
+    /// every item dirty again. The number of items then stays the same, although each item has less
+    /// to copy.
     fn slow_down_unless_shrinking(&mut self, now: Instant) {
         let fewer = (self.dirty.len() as u64).saturating_mul(2) <= self.pass_items;
         let shorter = now.since(self.pass_began) < self.pass_before * 3 / 4;
@@ -318,8 +320,9 @@ impl ReplicationSource {
         }
     }
 
-    /// Returns whether the resync is in its first pass. Only that pass may slow down in favour of
-    /// the application. Later passes must copy faster than the application writes.
+    /// Returns whether the resync is in its first pass. Only the first pass may slow down to leave
+    /// more capacity for the application. Later passes must copy faster than the application
+    /// writes.
     pub fn is_in_first_pass(&self) -> bool {
         matches!(&self.mode, SourceState::Resyncing(resync) if resync.pass == 1)
     }
@@ -388,8 +391,8 @@ impl ReplicationSource {
         let Some(resync) = self.resync() else { return false };
         while resync.copying.len() < ITEMS_IN_FLIGHT_MAX && now >= resync.copy_at {
             let Some(item) = resync.todo.pop_front() else { break };
-            // Do not start copying an item that is already being copied. The end of the first
-            // operation would be mistaken for the end of both.
+            // Do not start copying an item that is already being copied. When the first copy
+            // finished, the second would wrongly count as finished too.
             if !resync.copying.insert(item) {
                 resync.dirty.insert(item);
                 continue;

@@ -46,9 +46,9 @@ pub struct SourceRequest {
     pub bytes: u32,
     /// The regions that the request changes. The set is empty for a barrier.
     pub dirty_regions: DirtyRegionSet,
-    /// Whether the request changes only file content or times. Such a request may overtake the
-    /// requests that are waiting for space in the window, if this field is true for all of them
-    /// too.
+    /// Whether the request changes only file content or times. If so, it may overtake requests that
+    /// are waiting for space in the window of unacknowledged data. Those requests must have
+    /// `commutes` set too.
     pub commutes: bool,
 }
 
@@ -344,14 +344,14 @@ pub struct SourceConfig {
     pub checkpoint_period: Duration,
     /// Whether a successful sync proves that all data are on the local disk. The default is true.
     ///
-    /// The value is false if a sync has failed after the last boot. After such a failure, the
-    /// kernel treats pages as clean although they never reached the disk. In that case no dirty
-    /// region is cleared until this copy has been rewritten.
+    /// The value is false if a sync has failed since the last boot. After a failed sync, the kernel
+    /// treats pages as clean although they never reached the disk. No dirty region is then cleared
+    /// until this copy has been rewritten.
     pub syncs_prove: bool,
 }
 
-/// The default of [`SourceConfig::checkpoint_period`]. Two periods after its last change, an idle
-/// module has no dirty regions left.
+/// The default of [`SourceConfig::checkpoint_period`]. A module that stays idle for two periods has
+/// no dirty regions left.
 pub const CHECKPOINT_PERIOD: Duration = Duration::from_secs(10);
 
 impl SourceConfig {

@@ -280,8 +280,8 @@ fn a_target_keeps_the_laws_of_machines() {
         TargetInput::Command { op: OpId(1), command: TargetCommand::Close },
         TargetInput::Synced { ok: false },
     ];
-    // The pauses are shorter than every timeout. A timeout could change the target's actions, and
-    // the fixed inputs above would then no longer be replies to those actions.
+    // The pauses are shorter than every timeout. The fixed inputs above are replies to the target's
+    // actions, and a timeout could change those actions.
     for pause in [0, 40, 700] {
         let pause = Duration::from_millis(pause);
         let steps: Vec<_> = inputs.iter().map(|input| (pause, Some(input.clone()))).collect();

@@ -218,8 +218,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
         self.host.ship(seq, element, [&step.encode(*extent), data]);
     }
 
-    /// Completes the state machine's progress figures with two amounts that it does not know: the
-    /// holes that a full resync has skipped, and the regions that have not been listed yet.
+    /// Adds two amounts to the state machine's progress figures: the holes that a full resync has
+    /// skipped, and the regions that have not been listed yet.
     pub(super) fn whole_progress(&self, counted: ResyncProgress) -> ResyncProgress {
         let ((disk, region), bytes) = (self.copies.listed, self.copies.geometry.region_bytes);
         let shapes = (disk..u8::MAX).map_while(|disk| self.host.disks().shape(disk));
@@ -251,8 +251,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
         regions.extend(self.copies.surveyed.take()?);
         regions.sort_unstable();
         regions.dedup();
-        // Each node lists at most `ENUMERATE_MAX` regions, so only that many entries of the merged
-        // list are certain to have no gaps.
+        // Each node lists at most `ENUMERATE_MAX` regions. Beyond that many entries, the merged
+        // list may have gaps.
         regions.truncate(ENUMERATE_MAX);
         let (disk, first) = self.copies.listed;
         let asked = first..self.host.disks().regions(disk);

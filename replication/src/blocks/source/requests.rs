@@ -56,8 +56,8 @@ impl<H: BlockSourceHost> BlockSource<H> {
             BlockOperation::Read => return self.apply(ticket),
             // Skip a request that frees blocks which are already a hole. Formatting frees the whole
             // disk, and would otherwise mark every region as dirty, with one sync each. Skipping is
-            // safe because the target either has these zeros already or will get them: they are
-            // being sent, or their region is dirty.
+            // safe even if the target lacks these zeros. In that case they are already being sent,
+            // or their region is dirty.
             BlockOperation::Zero
                 if !self.jobs.changes(extent) && self.host.disks().is_hole(extent) =>
             {

@@ -1,6 +1,6 @@
 //! Remembers the files that a resync has created, and the files that it has found to be equal to
-//! the primary's. These files hold replicated data, so a later pass or a later attempt may
-//! overwrite them without quarantining them.
+//! the primary's. These files hold replicated data, so they need no quarantine. The same resync, or
+//! a retry of it, may simply overwrite them.
 //!
 //! The list is appended to a file that is never synced. If a power cut loses the end of the list,
 //! some replicated files are quarantined needlessly. An unreplicated file is never mistaken for a

@@ -264,8 +264,8 @@ impl CopiedFile {
     }
 
     /// Finishes a file after all its regions were compared. The list of extended attributes is sent
-    /// even if it is empty, because an interrupted resync may have left inherited attributes on the
-    /// target's file.
+    /// even if it is empty. That removes any inherited attributes that an interrupted resync has
+    /// left on the target's file.
     pub(super) fn finish_all(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         self.end(true, talk)
     }
@@ -276,9 +276,9 @@ impl CopiedFile {
         let (file, mut attributes) = (self.place.clone(), self.status.attributes);
         let xattrs = self.open.xattrs(ITSELF)?;
         if xattrs.iter().any(|(name, _)| name == ACCESS_ACL) {
-            // Clear the permission bits of the group and of others, because the ACL sets them in
-            // the next step. With an ACL, the group bits hold the ACL's mask. If those bits were
-            // set before the ACL arrives, the owning group would get the mask's permissions.
+            // Clear the permission bits of the group and of others. The ACL sets them in the next
+            // step. On a file with an ACL, the group bits hold the ACL's mask. Until the ACL
+            // arrives, the target would treat that mask as the owning group's permissions.
             attributes.mode &= 0o7700;
         }
         talk.send_step(&ResyncStep::Finish { file, size: self.size(), attributes }, Vec::new())?;

@@ -57,8 +57,8 @@ pub struct ResyncSource {
     counter: ChangeCounter,
     /// Whether the target supports the steps that were added in version 4 of the stream protocol.
     is_exact: bool,
-    /// The trees and large files that were copied completely. The value is the number of the last
-    /// change that the copy is certain to include.
+    /// The trees and large files that were copied completely. Changes are numbered, and the value
+    /// is the last change that the copied data certainly include.
     whole: HashMap<Location, ChangeCount>,
     /// For each listed directory, the number of the last change that the listing includes. It is
     /// used only if the target has an older protocol version.
@@ -98,8 +98,9 @@ impl ResyncSource {
     /// is sent was read after the copy was requested.
     ///
     /// If an item no longer exists here, it is removed on the target immediately. The removal
-    /// cannot wait, because the item counts as clean after this call. Even a new entry with the
-    /// same name might not make that item dirty again, so the target's old data could survive.
+    /// cannot wait, because the item counts as clean after this call. The application might then
+    /// create an entry with the same name without making the item dirty again. The target's old
+    /// data would survive in that entry.
     pub fn copy(
         &mut self,
         requests: &[CopyRequest],
@@ -245,9 +246,9 @@ impl ResyncSource {
         file.finish_all(talk)
     }
 
-    /// Handles a path where one of the two nodes had no entry of the `expected` kind. If this node
-    /// has an entry of that kind now, the entry may be unrelated to the earlier one, so it is
-    /// copied from scratch.
+    /// Handles a path at which one node lacked an entry of the `expected` kind. If this node has
+    /// such an entry now, it is copied from scratch. It may have been created in the meantime and
+    /// be unrelated to the target's entry.
     fn replace(
         &mut self,
         place: &Location,
@@ -261,8 +262,9 @@ impl ResyncSource {
         self.inspect_as(place, described, talk)
     }
 
-    /// Removes an entry on the target. An older protocol version has no step for that, so such a
-    /// target gets a listing of the parent directory instead.
+    /// Removes an entry on the target. Before version 4, the protocol has no `Remove` step. An
+    /// older target therefore gets a listing of the parent directory, and removes what is not
+    /// listed.
     fn gone(&mut self, place: &Location, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         match place.split() {
             None => Ok(()),

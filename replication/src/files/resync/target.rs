@@ -55,9 +55,9 @@ pub struct ResyncTarget {
     /// The number of *displaced* directories. These held excluded files, and were quarantined
     /// because another entry needed their name.
     displaced: u64,
-    /// A timestamp that is part of the name of the quarantine folder for displaced directories. An
-    /// earlier folder must not be reused, because an administrator may already have acknowledged
-    /// it.
+    /// A timestamp that is part of the name of the quarantine folder for displaced directories. It
+    /// gives each resync a new folder. Files that are added to an earlier folder could go
+    /// unnoticed, because an administrator may already have acknowledged that folder.
     stamp: u64,
     /// The directory that is being listed, with the names of its local entries.
     listed: Option<(Location, Vec<Vec<u8>>)>,
@@ -375,8 +375,8 @@ impl ResyncTarget {
                     return set_entry_attributes((&*dir, name), entry, &own);
                 }
                 Some(false) if is_replaced => want(MissingPart::Content),
-                // The file may have another name, either here or later in the listing, so it must
-                // be updated in place.
+                // Update the file in place, because it may have another name. That name may exist
+                // on this node already, or may come later in the listing.
                 Some(false) | None => want(MissingPart::Comparison),
             }
             return Ok(());
@@ -406,8 +406,8 @@ impl ResyncTarget {
         self.note_replicated(places, place)
     }
 
-    /// Links a name to the first name that was listed for the same file. This is used if the source
-    /// has an older protocol version. Such a source compares the file under each of its names.
+    /// Links a name to the first name that was listed for the same file. Only a source with a
+    /// protocol version before 4 needs this. That source compares the file under each of its names.
     fn join_listed(
         &mut self,
         places: &mut ReplicatedDirectories,

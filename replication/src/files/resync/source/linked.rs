@@ -3,8 +3,9 @@
 //! The source sends all names of a file once. The target then links these names to a single file
 //! that has no other names. Only after that is any content written to the file.
 //!
-//! The source opens the file before it sends the request. The content that it sends afterwards
-//! therefore belongs to that file, even if the file's names change in the meantime.
+//! The source opens the file before it asks the target to link a name (the `Link` request). The
+//! content that it sends afterwards therefore belongs to that file, even if the file's names change
+//! in the meantime.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -32,8 +33,8 @@ use crate::{
 
 /// The maximum number of files that are open while their requests await a reply.
 const PENDING_REQUESTS_MAX: usize = 64;
-/// While a directory tree is walked to find a file's names, a keep-alive request is sent to the
-/// target each time this many entries have been visited.
+/// The search for a file's names walks a directory tree, which can take long. It sends the target a
+/// keep-alive request each time it has visited this many entries.
 const KEEP_ALIVE_ENTRIES: u32 = 20_000;
 
 /// The information about hard links that one resync has collected.
@@ -42,8 +43,8 @@ pub(super) struct KnownLinks {
     pub(super) index: LinkIndex,
     /// The files whose names have been sent to the target.
     announced: HashSet<(u8, u64)>,
-    /// One name for each file that was sent. The names are recorded only if the module has several
-    /// replicated directories.
+    /// One name for each file that was sent, to detect hard links between two replicated
+    /// directories. It stays empty if the module has only one replicated directory.
     first_names: HashMap<FileIdentity, Location>,
     /// The files that have been compared completely during the copy of the current item. It does
     /// not matter under which name they were compared.
@@ -123,8 +124,8 @@ impl ResyncSource {
         let described = match &file {
             Some(file) => Some(describe((file.handle(), ITSELF), small)?),
             None => found(
-                // Both calls use one handle, because another entry could take the name between
-                // them.
+                // Open the entry once and describe it through that handle, because another entry
+                // could take over the name at any time.
                 (self.places.parent(place).and_then(|(dir, name)| dir.open(name, OpenFor::Status)))
                     .and_then(|entry| describe((&*entry, ITSELF), None)),
             )?

@@ -141,7 +141,8 @@ impl ResyncTarget {
     }
 
     /// Creates `at` as a hard link to the file `anchor`. If the link replaces another file, the
-    /// whole content is compared, because the dirty regions may have referred to the replaced file.
+    /// whole content must be compared. The dirty regions under this name may describe only the
+    /// replaced file.
     fn join(
         &mut self,
         places: &mut ReplicatedDirectories,
@@ -193,8 +194,8 @@ impl ResyncTarget {
         }
         let mut best: Option<(FileIdentity, (usize, bool))> = None;
         for (identity, (links, names)) in &files {
-            // Prefer a file other than the one at `at`. That name is dirty, so it is the most
-            // likely to refer to the wrong file.
+            // Prefer the file with the most names. In a tie, avoid the file that the path `at`
+            // refers to. That path is dirty, so it is the most likely to refer to the wrong file.
             let rank = (names.len(), !names.contains(at));
             if *links as usize == names.len()
                 && best.is_none_or(|(_, best)| rank > best)

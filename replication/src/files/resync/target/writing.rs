@@ -13,8 +13,8 @@ use crate::{
     fs::{ACCESS_ACL, FileHandle, Handle, ITSELF, OpenFor},
 };
 
-/// A file that is receiving new content. Only root can read the file until `ResyncStep::Finish`
-/// sets its final mode, because the final mode may be stricter than the old mode.
+/// A file that is receiving new content. The old mode may be too permissive for that content. Only
+/// root can therefore read the file until `ResyncStep::Finish` sets the final mode.
 #[derive(Debug)]
 pub(super) struct RewrittenFile {
     place: Location,
