@@ -7,7 +7,8 @@
 //! [`cluster::parse`] and [`module::parse`] report all errors of a file in one pass, each with
 //! file, line, column and remedy. One table ([`schema`]) drives both the parser and the reference
 //! manual. The caller reads the files and the environment, and displays the diagnostics.
-//! Source: docs/user/reference/userconfig.md
+//!
+//! The manual for `userconfig.xml` is generated into docs/user/reference/userconfig.md.
 
 pub mod checker;
 pub mod cluster;

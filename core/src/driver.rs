@@ -87,9 +87,9 @@ fn length(bytes: &[u8]) -> [u8; 4] {
 
 /// Returns a digest of the commands that a machine emitted in one step.
 pub fn digest<A: Serialize>(commands: &[A]) -> [u8; 4] {
-    // If the commands cannot be encoded, hash an empty byte string instead. The resulting digest is
-    // the same in the original run and in the replay, and it differs from the digest of an empty
-    // list of commands.
+    // If the commands cannot be encoded, hash an empty byte string instead. A replay then computes
+    // the same digest. An empty list of commands is not confused with this case, because its
+    // encoding is not empty.
     let bytes = bincode::serde::encode_to_vec(commands, bincode::config::standard());
     let digest = fnv1a(&bytes.unwrap_or_default());
     ((digest >> 32 ^ digest) as u32).to_le_bytes()

@@ -126,8 +126,8 @@ pub struct ModuleRecord {
     pub started: bool,
     /// The highest epoch in which this node held the lease.
     pub epoch: Epoch,
-    /// Whether the copy became `Outdated` while some received writes may have been only in memory
-    /// (`NotFlushed`). If so, the copy may lack those writes.
+    /// Whether the copy was `NotFlushed` when it became `Outdated`. If so, some received writes may
+    /// never have reached the disk.
     #[serde(default)]
     pub unflushed: bool,
     /// The editions of both nodes, which are counters that reveal a restored snapshot. They are
@@ -437,8 +437,9 @@ pub enum VolumeRequest {
         /// The source's generation.
         generation: Generation,
         /// If set, local files that differ from the source's files are quarantined, and the
-        /// quarantine is named after this value. The value differs from `generation` only if the
-        /// local copy has writes that the source lacks, as after a split brain.
+        /// quarantine is named after this value. After a split brain, the value is the generation
+        /// that this node abandons. It equals `generation` if the local copy has no history of its
+        /// own to give up.
         #[serde(rename = "keep_aside")]
         quarantine_as: Option<Generation>,
         /// Whether to compare everything, because the dirty regions do not cover all differences.
@@ -488,9 +489,9 @@ pub struct SourceActivity {
 pub enum VolumeEvent {
     /// The resync has made progress.
     Progress(ResyncProgress),
-    /// The resync has finished. On a source, this means that all data are durable on the peer, and
-    /// that barriers wait for the peer from now on. On a target, it means that the copy is durable
-    /// and equals the source's copy as it was at some time after the `Follow` request.
+    /// The resync has finished. On a source: all data are durable on the peer, and barriers wait
+    /// for the peer from now on. On a target: the copy is durable, and matches a state that the
+    /// source had after the `Follow` request.
     CaughtUp {
         /// The source's generation.
         generation: Generation,
@@ -501,8 +502,8 @@ pub enum VolumeEvent {
     /// sync, the source completes no barrier until it receives `Standalone` or the peer is in sync
     /// again.
     PeerLost { reason: String },
-    /// The source was opened with `held`, and a request of the application is now waiting for
-    /// `Standalone`. Only the first such request is reported.
+    /// A barrier of the application is blocked, because the generation is not recorded yet (see
+    /// `held` in [`VolumeRequest::Serve`]). Only the first blocked request is reported.
     BarrierHeld,
     /// The local disk or mount failed. The local copy is unreliable until it has been
     /// resynchronised.

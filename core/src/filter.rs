@@ -69,8 +69,8 @@ pub enum FilterEvent {
     },
 }
 
-/// The table that controls the packet filter. Groups, members and rules are in the order of the
-/// configuration.
+/// The table that controls the packet filter. Groups and members are in the order of the
+/// configuration. The most specific rules come first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterTable {
     /// A sequence number that increases with each table during one run of the daemon.

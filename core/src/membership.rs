@@ -118,9 +118,9 @@ impl Membership {
             };
             self.links.insert(link, watch);
         }
-        // The new settings may have removed the only network on which heartbeats arrived. Start the
-        // timers of the remaining networks, so that the peer is declared lost unless heartbeats
-        // arrive there.
+        // The new settings may have removed the only network on which heartbeats arrived. Give the
+        // remaining networks one timeout to deliver a heartbeat. If none does, the peer is declared
+        // lost.
         if self.alive && !self.links.values().any(|link| link.up) {
             for link in self.links.values_mut() {
                 (link.up, link.expires) = (true, now + link.timing.timeout);

@@ -73,8 +73,8 @@ impl Promises {
 pub struct ModuleStart {
     pub incarnation: Incarnation,
     pub saved: SavedModule,
-    /// An earlier module with the same id may have numbered its commands and requests up to this
-    /// value. New numbers start above it.
+    /// New commands and requests are numbered above this value. A removed module with the same id
+    /// may have used the lower numbers.
     pub last_number: u64,
     /// The promises left over from a removed module that had the same id.
     pub promises: Promises,

@@ -387,8 +387,8 @@ impl Node {
             if let Some(due) = peer.due(now, self.summaries.iter(), &self.pulses) {
                 let DueHeartbeat { number, heard, links, summaries: mut modules } = due;
                 // Promise nothing to a peer whose daemon has not yet proved that it is live. Until
-                // that proof, the local modules ignore the peer's heartbeats, so they could break a
-                // promise not to take over.
+                // then, the local modules ignore the peer's heartbeats and may count the peer as
+                // lost. They could therefore take over despite a promise.
                 let proven = peer.session.proven();
                 modules.iter_mut().for_each(|summary| summary.backing &= proven);
                 let heartbeat = Heartbeat { incarnation, number, heard, modules };

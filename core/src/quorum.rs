@@ -113,8 +113,8 @@ impl Quorum {
         matches!(self.stage, QuorumStage::Held)
     }
 
-    /// Returns whether this node holds the permission or is asking for it. If so, this node must
-    /// not promise the peer that it will not take over.
+    /// Returns whether this node holds the permission or is asking for it. Such a node cannot
+    /// promise its peer to stay passive.
     pub fn wanted(&self) -> bool {
         !matches!(self.stage, QuorumStage::Idle)
     }
@@ -245,9 +245,9 @@ impl Quorum {
         }
     }
 
-    /// Returns the earliest time at which an attempt may ask the witness. All promises of this node
-    /// must have expired by then. If the peer is responding, it also gets time to consent first,
-    /// because its consent is quicker to obtain than the witness's lease.
+    /// Returns the earliest time at which this node may ask the witness for the lease. Its own
+    /// promises not to take over must have expired first. A responding peer also gets a head start,
+    /// because its consent is quicker to obtain.
     fn witness_from(&self, attempt: &Attempt) -> Instant {
         let peer_chance =
             if self.peer_alive { attempt.began + self.config.lease / 4 } else { attempt.began };

@@ -453,8 +453,9 @@ pub struct NodeStatus {
 
 impl NodeStatus {
     /// Returns the status without the fields that are excluded from journals. A journal records a
-    /// node's inputs for replay, and stores a digest of each reply. If a new field of the status
-    /// changed that digest, older journals would no longer replay.
+    /// node's inputs for replay, and stores a digest of each reply. Newer fields of the status
+    /// would change that digest, and older journals would no longer replay. Those fields are
+    /// therefore cleared.
     pub(crate) fn for_journal(mut self) -> Self {
         for module in &mut self.modules {
             (module.commands, module.failed_script, module.safeguards) = (Vec::new(), None, None);

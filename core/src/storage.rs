@@ -52,9 +52,8 @@ pub struct StorageLimits {
 }
 
 impl StorageLimits {
-    /// Derives the limits from the heartbeat timeout, so that an unhealthy secondary is dropped no
-    /// later than a dead secondary would be. The exception is a very short heartbeat timeout,
-    /// because `hold` is at least 3 s.
+    /// Derives the limits from the heartbeat timeout. The aim is to drop an unhealthy secondary as
+    /// quickly as a dead one. However, `hold` is never shorter than 3 s.
     pub fn new(heartbeat_timeout: Duration, disk_timeout: Duration) -> Self {
         let period = (heartbeat_timeout / 5).clamp(PERIOD.0, PERIOD.1);
         let hold = heartbeat_timeout.saturating_sub(period).max(STALL.0);
@@ -240,9 +239,9 @@ impl StorageMonitor {
         self.impediment_of(self.worst()?.target)
     }
 
-    /// Returns the problem to report if a data disk is full. A full disk affects only the verdict,
-    /// and still counts as healthy. The application can still overwrite and delete files, and the
-    /// peer's disk is probably just as full.
+    /// Returns the problem to report if a data disk is full. A full disk lowers the protection that
+    /// users see, but does not cause a failover. The application can still overwrite and delete
+    /// files, and the peer's disk is probably just as full.
     pub fn lack_of_room(&self) -> Option<Impediment> {
         self.full.clone().map(|place| Impediment::DiskFull { place })
     }

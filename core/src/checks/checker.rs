@@ -182,9 +182,9 @@ impl Checker {
         running.pending_probe = Some(op);
         running.next = now + self.settings.interval;
         running.resource_set = false;
-        // A checker program that has set its resource with `havre set` may run for ever. The
-        // runtime does not know whether the program has done so. This state machine therefore
-        // enforces the timeout itself, and passes no limit to the runtime.
+        // A checker program that has set its resource with `havre set` may run for ever. Only this
+        // state machine learns of that call. So it enforces the timeout itself, and passes no limit
+        // to the runtime.
         let is_program = matches!(self.settings.probe, Probe::Program { .. });
         let limit = self.settings.limit.filter(|_| !is_program);
         running.hangs_at = self.settings.limit.filter(|_| is_program).map(|limit| now + limit);

@@ -2,8 +2,9 @@
 //! It carries out an action only after the rules have requested that action continuously for this
 //! delay. Likewise, a module leaves WAIT only after no wait rule has fired for this delay.
 //!
-//! The wait rules depend on checkers. A module that has just started is held in WAIT until all of
-//! these checkers have reported. If no wait rule fires then, the module continues immediately.
+//! A *wait rule* keeps the module in WAIT while the rule fires. A newly started module stays in
+//! WAIT until every checker in its wait rules has reported. If no wait rule fires at that point,
+//! the module continues without the delay.
 //!
 //! The rules are evaluated on every change, not only once per period, so `handle_time` counts from
 //! the moment of the change.

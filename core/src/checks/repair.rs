@@ -26,8 +26,8 @@ use crate::{
 /// The timeout of a repair program (`<proc action>`). A program that takes longer counts as failed.
 /// While the program runs, no other repair of the same process starts.
 const HANDLER_LIMIT: Duration = Duration::from_mins(10);
-/// After this many repairs in quick succession, a repair program counts as failed even though it
-/// always exited with status 0.
+/// A repair program may exit with status 0 although the process soon fails again. After this many
+/// repairs in quick succession, the program counts as failed.
 const HANDLER_TRIES: u32 = 3;
 
 /// Counts the successful runs of a repair program in quick succession.
@@ -150,8 +150,7 @@ impl Checks {
     /// Returns whether the last [`HANDLER_TRIES`] runs of the repair program were all in vain. A
     /// run is in vain if the process fails again within two polling intervals.
     fn repaired_in_vain(&mut self, now: Instant, index: usize) -> bool {
-        // The first of the two intervals is the grace period in which a restarted process may
-        // appear.
+        // Allow one interval for the restarted process to appear, and one for the next probe.
         let soon = self.checkers[index].settings().interval * 2;
         let again = |tries: &&mut RepeatedRepairs| now.since(tries.last) <= soon;
         let count = self.tries.get_mut(&index).filter(again).map_or(0, |tries| tries.count);

@@ -11,8 +11,8 @@
 //! it. Time during which the power is off does not count towards the window.
 //!
 //! With `maxloop_retry`, a stopped module is started automatically after a back-off delay that
-//! doubles each time. An automatic start also opens a window. If that window passes without a
-//! detection, the delay returns to its initial value.
+//! doubles each time. If the module then runs for a whole window without a failure, the delay
+//! returns to its initial value.
 
 use std::time::Duration;
 

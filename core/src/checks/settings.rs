@@ -174,9 +174,8 @@ fn check_checker(
 fn rules(failover: &FailoverConfig, checkers: &[CheckerConfig]) -> Vec<FailoverRule> {
     let mut rules = Vec::new();
     if failover.extends {
-        // Go through the checker kinds in reverse order, because the first wait rule that fires is
-        // shown as the reason for waiting. In this order, "another module is down" is shown in
-        // preference to the less useful "a network interface is down".
+        // The first wait rule that fires is shown as the reason for waiting. The reverse order puts
+        // "another module is down" before the less useful "a network interface is down".
         for spec in CHECKERS.iter().rev() {
             let CheckerRule::Together(label) = spec.rule else { continue };
             let Some(action) = spec.action.in_rule() else { continue };

@@ -1,5 +1,5 @@
 //! Changes single attribute values in the text of a `userconfig.xml`. Comments, macros, quotes and
-//! layout stay as the author wrote them. This module does not validate the new value.
+//! layout stay as the author wrote them. The new value is not validated here.
 
 use std::{ops::Range, path::Path};
 

@@ -68,8 +68,7 @@ pub struct ModuleConfig {
 }
 
 /// The default of [`ModuleConfig::disk_timeout`]. It equals the default timeout of a SCSI command
-/// on Linux. It also leaves room for a snapshot on Windows, which may block writes for a third of
-/// this time.
+/// on Linux. It is also three times as long as a snapshot on Windows may block writes.
 pub const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The attributes of `<service>`.

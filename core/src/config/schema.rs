@@ -2,8 +2,8 @@
 //! validates files against it, and the reference manual is generated from it.
 //!
 //! Each [`ElementSpec`] lists the element's allowed children, and its attributes with their kind,
-//! default and meaning. The `read` module reads values with the help of the table, `module` and
-//! `cluster` interpret those values, and `cargo xtask docs` generates the manual pages.
+//! default and meaning. `config/read.rs` uses the table to read values, and `cargo xtask docs` uses
+//! it to generate the manual pages.
 
 use std::time::Duration;
 

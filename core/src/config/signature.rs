@@ -5,9 +5,9 @@
 //! therefore change the digest of every file, and a node would reject a peer that runs the previous
 //! release.
 //!
-//! So when you add a field, keep computing the digest over the earlier layout of that type. Append
-//! the new field only if it differs from its default. `config/tests/signature.rs` pins the digests
-//! of the first release.
+//! To add a field without that effect, leave the field out of the encoded type. Then append its
+//! value to the hashed bytes, but only if the value differs from the default.
+//! `config/tests/signature.rs` pins the digests of the first release.
 
 use serde::Serialize;
 
@@ -39,9 +39,9 @@ pub fn revision(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
 
 fn digest_with_later_fields(cluster: &ClusterConfig, module: &ModuleConfig) -> u64 {
     let mut bytes = encode(&(cluster, module));
-    // Serialisation cannot skip `disk_timeout`, because journals need it. Instead, cut its bytes
-    // off here if it has the default value, so that the digest matches that of earlier releases.
-    // This works because it is the last field.
+    // Serialisation cannot skip `disk_timeout`, because journals need it. But earlier releases
+    // hashed no such field. To match their digest, cut its bytes off the end if it has the default
+    // value. It must therefore stay the last field.
     if module.disk_timeout == DISK_TIMEOUT {
         bytes.truncate(bytes.len() - encode(&module.disk_timeout).len());
     }

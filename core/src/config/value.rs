@@ -1,4 +1,4 @@
-//! Validates and parses attribute values according to their kind. The `schema` module defines the
+//! Validates and parses attribute values according to their kind. `config/schema.rs` defines the
 //! kind of each attribute.
 
 use std::net::IpAddr;

@@ -4,7 +4,7 @@
 //! guesses what the author intended and still builds a tree. Every violation of well-formed XML is
 //! reported as an error, and the tree of such a file is used only to find further errors.
 //!
-//! The `schema` and `read` modules decide which names and values are allowed.
+//! `config/schema.rs` and `config/read.rs` decide which names and values are allowed.
 
 use quick_xml::{
     Reader,
@@ -138,8 +138,8 @@ impl TreeBuilder<'_, '_, '_> {
         config.check_end_names = false;
         config.allow_unmatched_ends = true;
         config.allow_dangling_amp = true;
-        // If an ancestor's end tag comes too early, the elements still open inside it are closed
-        // implicitly and listed here. When their own end tags follow, no second error is reported.
+        // An end tag that comes too early also closes the elements inside it. They are listed here,
+        // so that their own end tags cause no second error.
         let mut implicitly_closed: Vec<String> = Vec::new();
         let complete = loop {
             let begin = offset(reader.buffer_position());

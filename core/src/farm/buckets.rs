@@ -14,16 +14,14 @@
 //! The lists are built one position at a time, so that the load stays balanced whichever nodes are
 //! lost. A position in a bucket's list matters only when all nodes before that position are lost.
 //!
-//! Suppose that a set of nodes `L` is lost. If a bucket's list so far consists of exactly the nodes
-//! of `L`, the bucket needs a new owner. Every other bucket already has a surviving owner in its
-//! list. Each bucket that needs an owner goes to the node that is furthest below its share, and
-//! that node is appended to the bucket's list. A position is filled only once, so balancing the
-//! load for one set `L` never changes the choices made for another set.
+//! Take the buckets whose lists so far contain the same set of nodes. If exactly those nodes are
+//! lost, these buckets need new owners. So each of these lists is extended with the surviving node
+//! that is furthest below its share. A position is filled only once, so later choices never undo
+//! earlier ones.
 //!
 //! # Quality of the balance
-//! In a large farm, the load cannot be balanced for *every* set of lost nodes. With only 256
-//! buckets, too few remain to even out every combination of lost nodes. With equal powers, the
-//! shares of two nodes differ:
+//! In a large farm, the load cannot be balanced for *every* set of lost nodes. The 256 buckets are
+//! too few for the many possible sets. With equal powers, the shares of two nodes differ:
 //! - by at most one bucket in farms of up to seven nodes, whichever nodes are lost;
 //! - by at most one bucket in larger farms while at most one node is lost;
 //! - by at most two buckets while two nodes are lost, and by a few more after further losses.

@@ -126,9 +126,9 @@ impl HeartbeatSession {
         if self.peer != Some(incarnation) {
             if let Some(place) = self.retired.iter().position(|(run, _)| *run == incarnation) {
                 // A delayed datagram from an earlier run can replace the live run, which then
-                // wrongly counts as ended (retired). Restore a retired run if it acknowledges a
-                // heartbeat that was sent after it was retired, because only a live run can do
-                // that.
+                // wrongly counts as ended (retired). Only a live run can acknowledge a heartbeat
+                // that was sent after its retirement. Such an acknowledgement makes the run current
+                // again.
                 let since = self.retired[place].1;
                 if heard.is_none_or(|(run, n)| run != self.incarnation || n <= since) {
                     return HeartbeatOutcome::Stale;

@@ -2,8 +2,8 @@
 //! is the life of a daemon from its start to its exit.
 //!
 //! A restarted daemon, a clone of the member's machine and a restored snapshot all have the
-//! member's keys, and the number that identifies each run cannot tell them apart. This file
-//! therefore relies on the sender's address, and on the fact that an ended run sends nothing new.
+//! member's keys. Each run has a number, but the number does not reveal which of the three it is.
+//! This file uses two other clues: the sender's address, and whether the earlier run still sends.
 //! The code calls the accepted run the *believed* run. Another run replaces the believed run as
 //! follows:
 //!
@@ -95,8 +95,8 @@ struct KnownRun {
     /// name later resolves to a clone.
     is_configured: bool,
     was_believed: bool,
-    /// Whether this run was replaced by another run and later became the believed run again. This
-    /// run had therefore not ended, so the other run is a duplicate and not a restart.
+    /// Whether this run was replaced by another run and later became the believed run again. If so,
+    /// both runs were alive at once, and the other run was a duplicate.
     has_returned: bool,
     /// Whether the run has sent datagrams at the same time as the believed run.
     is_duplicate: bool,

@@ -70,10 +70,10 @@ pub enum Decision {
     Follow {
         /// The primary's generation.
         generation: Generation,
-        /// If set, the files that differ are quarantined, and the quarantine is named after this
-        /// generation. After a split brain, the value is the generation that this node abandons. In
-        /// an initial sync, or if an administrator forced the primary, the value equals
-        /// `generation`.
+        /// If set, the resync saves the differing local files in a quarantine folder named after
+        /// this value. After a split brain, the value is the generation that this node abandons.
+        /// After a forced promotion of the peer, or in an initial sync, the value is the primary's
+        /// generation.
         quarantine_as: Option<Generation>,
     },
 }
@@ -97,7 +97,8 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
     }
     match view.requested {
         RequestedRole::Prim { force } => return requested_primary(view, force),
-        // The peer has the older copy and cannot become primary, so do not wait for it.
+        // `second` was requested, but the peer is itself waiting for this node's copy. Ignore the
+        // request, or both nodes would wait forever.
         RequestedRole::Second
             if summary.started
                 && summary.phase == Phase::NotReady
@@ -131,9 +132,9 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
     }
 }
 
-/// Returns whether the peer is still secondary from the last time that this node was primary. Such
-/// a peer has priority, because it certainly has every acknowledged write, whereas this node may
-/// have been restored from a snapshot.
+/// Returns whether the peer is still in SECOND, with a usable copy of this node's generation. The
+/// peer then has priority, because it certainly has every acknowledged write. This node, in
+/// contrast, may have been restored from a snapshot.
 fn is_about_to_take_over(view: &RoleFacts<'_>, summary: &MirrorSummary) -> bool {
     view.replicated
         && summary.state == State::Second
@@ -180,9 +181,9 @@ fn choose_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoic
             },
         },
         Relation::LocalNewer if mine => PrimaryChoice::Mine,
-        // The local copy is recorded as outdated because this node consented to the peer running
-        // alone. The peer's copy is older, so the peer never did run alone, and the local copy
-        // still holds every acknowledged write.
+        // This node consented to the peer running alone, and recorded its own copy as outdated. But
+        // the peer's copy is older, so the peer never ran alone. The local copy still holds every
+        // acknowledged write.
         Relation::LocalNewer
             if view.lineage.copy == CopyState::Outdated && summary.lineage.current.is_some() =>
         {

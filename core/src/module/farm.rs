@@ -80,9 +80,9 @@ pub struct FarmModule {
     /// Whether the module stops when the drain has finished and the last connection has closed.
     drain_stops: bool,
     connections: u32,
-    /// The end of the listening period, or `None` if that period is over. In that period, this node
-    /// waits for the first heartbeats of the other members and does not become leader. It also
-    /// takes no bucket that may belong to a member from which no heartbeat has arrived yet.
+    /// The end of the listening period, or `None` once it is over. While listening, this node waits
+    /// for the first heartbeats of the other members. It does not become leader, and takes no
+    /// bucket that a silent member may own.
     listening: Option<Instant>,
     /// If the leader stops responding, the current view (the leader and the members that share the
     /// clients) stays in force until this time.
@@ -97,8 +97,8 @@ pub struct FarmModule {
     lapsed: bool,
     /// When a heartbeat was last sent to any member.
     last_heartbeat_at: Instant,
-    /// Whether the state of the packet filter is known. While the state is unknown, a table from an
-    /// earlier run of the daemon may be in force, so heartbeats do not mention this farm.
+    /// Whether the state of the packet filter is known. A restarted daemon does not know whether an
+    /// old table is still in force. Until it knows, its heartbeats omit this farm.
     known: bool,
     evaluate_at: Option<Instant>,
     application: bool,
@@ -272,9 +272,9 @@ impl FarmModule {
         }
         let leads = view.leader == Some(slot) && self.view.leader != Some(slot);
         if view.sharing != self.view.sharing {
-            // Only acknowledgements of heartbeats with the new set of members may count. A
-            // heartbeat with the old set may have been sent at this very instant, so start after
-            // it.
+            // The other members must acknowledge the new set of members. The last heartbeat carried
+            // the old set, and its send time may equal `now`. So count only heartbeats that are
+            // sent strictly later.
             let next = self.last_heartbeat_at + std::time::Duration::from_nanos(1);
             self.roster.asks_since(now.max(next));
         }
@@ -322,9 +322,8 @@ impl FarmModule {
     /// if neither does, the side with the lowest node id has priority.
     fn conflict(&self) -> Option<WaitReason> {
         let own = self.settings.own?;
-        // A datagram with a different key cannot be authenticated, so it could be forged. It is
-        // allowed to keep this node from starting to serve, but not to stop this node once it is
-        // serving.
+        // A datagram with a different key cannot be authenticated, so it could be forged. It may
+        // therefore block a start, but it never stops a node that already serves.
         let serves = self.mode == FarmMode::Up && (self.takes() || self.listening.is_none());
         if let Some(foreign) = self.roster.yields_to_foreign(own).filter(|_| !serves) {
             let name = self.settings.members[usize::from(foreign.0)].name.clone();

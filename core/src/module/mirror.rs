@@ -197,8 +197,8 @@ pub struct Mirror {
     differences: u32,
     /// The last reported reason why replication is not working.
     trouble: Option<String>,
-    /// The reason why the primary's data path last refused to replicate to this node, and the
-    /// number of consecutive refusals.
+    /// Why the primary last refused this node's replication connection, and how many times in a row
+    /// it gave that reason.
     last_refusal: Option<(String, u32)>,
     epoch: Option<Epoch>,
     evaluate_at: Option<Instant>,
@@ -233,9 +233,9 @@ pub struct Mirror {
     promotion: PromotionStage,
     deferred: Option<DeferredGeneration>,
     failback: Option<Failback>,
-    /// Whether the current start cancelled a pending failback, which would have returned the
-    /// primary role to the peer after a failed start. If the current start is abandoned, the
-    /// failback becomes pending again.
+    /// Whether the current start cancelled a pending failback. (A failback returns the primary role
+    /// to the peer after a failed start.) If the current start is abandoned, the failback becomes
+    /// pending again.
     is_second_attempt: bool,
     /// Whether the current stop is the last step of a failback. If so, the peer should take over.
     hands_back: bool,

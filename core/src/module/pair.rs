@@ -154,7 +154,7 @@ impl MirrorModule {
     /// application at that deadline. The deadline is the end of the lease or the time at which the
     /// peer may count this node as lost, whichever is earlier.
     fn watchdog(&mut self, now: Instant, out: &mut Out<Effect>) {
-        // `expire` handles the case in which the daemon misses the deadline.
+        // If the previous deadline has already passed, `expire` has fenced the module.
         let until = match (self.mirror.serving(), self.quorum.held()) {
             (true, true) => {
                 self.watchdog_at = Some(now + self.timeout / 8);

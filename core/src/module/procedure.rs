@@ -279,8 +279,8 @@ pub fn stop(
 /// Returns the procedure that kills the application without running the stop scripts first.
 ///
 /// The kill reaches only the child processes of the scripts. Anything else, such as a container,
-/// must be stopped by the stop scripts. If `may_run` indicates that the application may still be
-/// running, those scripts therefore run after the kill.
+/// must be stopped by the stop scripts. Those scripts run after the kill if `may_run` is true,
+/// which means that the application may still be running.
 pub fn force_stop(
     procedure_options: MirrorProcedureOptions,
     from: State,

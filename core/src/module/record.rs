@@ -72,7 +72,8 @@ pub enum RecordChange {
     /// The earlier lineage is restored, because nothing was written in the generation that this
     /// node began.
     Retract(Lineage),
-    /// The recorded editions of both nodes are raised to at least these values.
+    /// The recorded editions of both nodes are raised to at least these values. An edition is a
+    /// counter that reveals a restored snapshot (see `mirror/edition.rs`).
     Editions(Editions),
     /// Both editions are reset, because the peer runs an older release that does not keep editions.
     ForgetEditions,
@@ -195,8 +196,9 @@ impl<P: Clone> RecordWriter<P> {
         out: &mut Out<impl From<Effect>>,
     ) {
         // The queue can fill up while the disk hangs, because each `start` and `forcestop` adds
-        // changes and no step waits for them. Merging two entries drops the purpose of the first
-        // one. Merge the oldest two, because the current step may be waiting for a recent entry.
+        // changes and no step waits for them. Make room by merging two queued writes. The merge
+        // keeps all changes, but reports only one completion. Merge the oldest two, because the
+        // current step may be waiting for a recent write.
         if self.queue.len() >= QUEUE_MAX
             && let Some((oldest, _)) = self.queue.pop_front()
             && let Some((next, _)) = self.queue.front_mut()

@@ -140,8 +140,8 @@ pub fn failed(known: Option<StaticText>, name: ScriptName, ok: bool) -> Option<S
         ScriptName::StopSecond => is(StartSecond),
         ScriptName::StopPrim => is(StartPrim),
         ScriptName::StopBoth => is(StartBoth) || is(ScriptName::Prestart),
-        // A failure of `start_sec` must not replace the failure of another script. Otherwise
-        // `stop_sec`, which runs before the other stop scripts, would clear the report too early.
+        // A failure of `start_sec` must not replace the failure of another script. `stop_sec` runs
+        // first in a stop, and would clear the report while the other failure still stands.
         StartSec if !ok => return known.or(Some(name.file_name())),
         _ if !ok && is_start(name) => return Some(name.file_name()),
         _ => is(name),

@@ -24,7 +24,7 @@ use crate::{
 /// The maximum number of exchanges between a module and its checks for one input. Exceeding it
 /// indicates a bug in Havre.
 const ROUNDS_MAX: u32 = 100;
-/// The state of a heartbeat network is available as a resource for at most this many networks.
+/// The maximum number of heartbeat networks whose state the failover rules can test.
 pub const LINKS_MAX: usize = 64;
 
 /// The facts about a module that its checks need.

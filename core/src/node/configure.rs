@@ -21,10 +21,10 @@ use crate::{
 /// intervals for this long. The delay is needed because the peer may receive the longer timeouts
 /// later than this node.
 pub(super) const PULSE_GRACE: Duration = Duration::from_secs(30);
-/// When a module is installed on a running node, its first command number is the time since boot,
-/// in units of 2^14 ns. That value grows by about 60 000 a second. The new numbers are therefore
-/// above those of an earlier module with the same id, unless that module issued commands even
-/// faster. The numbers fit into 46 bits for 36 years.
+/// A reinstalled module must not reuse the command numbers of its predecessor. Its numbering
+/// therefore starts at the time since boot in nanoseconds, shifted right by this many bits. That
+/// value grows by about 60 000 a second, far faster than a module issues commands. It fits into 46
+/// bits for 36 years.
 const NUMBER_SHIFT: u32 = 14;
 
 pub(super) fn unknown_module(id: ModuleId) -> Answer {

@@ -1,9 +1,9 @@
 //! The lease holder's side of a lease. It tracks how long this node may still run the application,
 //! and which request to send to the witness next.
 //!
-//! All times use the holder's clock. The witness's grant answers a request, and the peer's promise
-//! answers a heartbeat. Each is measured from the time at which this node *sent* that request or
-//! heartbeat, and is shortened to allow for clock drift.
+//! All times use the holder's clock. The witness's grant and the peer's promise both arrive as
+//! replies to a message from this node. Their validity is measured from the time at which that
+//! message was *sent*. It is then shortened to allow for clock drift.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -164,9 +164,9 @@ impl Lease {
         let shared = in_sync.len() > 1;
         self.recorded = generation.map(|generation| RecordedGeneration { generation, shared });
         let found = generation.map(|g| (g, in_sync.iter().copied().collect()));
-        // A grant may already show the wanted record, because a *commit* (a request to update the
-        // record) succeeded but its reply was lost. Only that reply completes the commit, so leave
-        // `written` unchanged in this case, and the commit is sent again.
+        // The witness may have stored the wanted record although its confirmation was lost. This
+        // node still needs that confirmation. Leaving `written` unchanged makes this node repeat
+        // its request.
         if found != self.wanted {
             self.written = found;
         }

@@ -10,10 +10,9 @@
 //! witness's own clock. After a restart, the witness does not grant the lease to a different node
 //! immediately. It first waits until its longest possible lease has expired.
 //!
-//! A restarted witness cannot tell whether a request in the name of the lease holder is current or
-//! is a delayed duplicate. The witness therefore replies with a new *epoch* (lease number). If the
-//! holder uses the new epoch in its next request, it has proved that it is alive, and keeps the
-//! lease. Otherwise the lease ends when the grant of the new epoch expires.
+//! A restarted witness cannot tell a current request of the lease holder from a delayed duplicate.
+//! It therefore replies with a new *epoch* (lease number). A live holder uses the new epoch in its
+//! next request, and keeps the lease. If no such request arrives, the lease expires.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,8 +27,9 @@ use crate::{
 
 /// The maximum length of a lease in milliseconds, regardless of the length requested.
 const LEASE_MS_MAX: u32 = 60_000;
-/// If the holder leaves this many consecutive grants unconfirmed, another node that asks for the
-/// lease gets priority.
+/// The holder confirms a grant by using its epoch in a later request. After this many unconfirmed
+/// grants in a row, the holder probably receives no replies. Another node that asks for the lease
+/// then gets priority.
 const UNCONFIRMED_GRANTS_MAX: u32 = 30;
 /// For each module, the witness remembers the last request number from this many daemon runs.
 const RUNS_MAX: usize = 8;

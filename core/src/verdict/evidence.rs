@@ -48,9 +48,9 @@ impl<'a> Report<'a> {
         self.module.peers.iter().find(|peer| peer.alive && peer.name == node)
     }
 
-    /// Returns whether the newer report `other` may have made this report obsolete. In a mirror,
-    /// `other` may show that its node has lost this node or has taken over from it. This report is
-    /// obsolete if it may date from before that event.
+    /// Returns whether the newer report `other` may have made this report obsolete. Suppose that
+    /// the peer's report shows a lost heartbeat or a takeover. If this report may date from before
+    /// that change, it no longer counts.
     fn is_overtaken_by(&self, other: &Self) -> bool {
         let age = self.statement.age;
         let both_serve = has_application(self.module.state) && has_application(other.module.state);

@@ -35,7 +35,7 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
     Verdict::new(Protection::Unprotected, cause.unwrap_or(VerdictCause::SingleServer), &serving)
 }
 
-/// Returns whether `member` shares the load, and if not why, as reported by the member `judge`.
+/// Returns the standing of `member` (sharing, draining and so on) according to the member `judge`.
 /// Returns `None` if `judge` has no report.
 fn standing(judge: &Member<'_>, member: &Member<'_>) -> Option<MemberStanding> {
     let members = &judge.status()?.farm.as_ref()?.members;
@@ -43,8 +43,8 @@ fn standing(judge: &Member<'_>, member: &Member<'_>) -> Option<MemberStanding> {
 }
 
 /// Detects a network partition, in which two members accept clients but neither receives the
-/// other's heartbeats. The death of a member is not mistaken for a partition, because the dead
-/// member's last report shows that it was still receiving heartbeats.
+/// other's heartbeats. A dead member does not meet this condition: according to its last report, it
+/// still receives heartbeats.
 fn split(sharing: &[&Member<'_>]) -> Option<VerdictCause> {
     let outsiders = |one: &Member<'_>| {
         let apart = |other: &&&Member<'_>| one.misses(other) && other.misses(one);

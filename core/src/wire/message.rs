@@ -79,7 +79,7 @@ pub struct FarmSummary {
     /// The members that share the load according to the sender's leader.
     pub sharing: MemberSet,
     /// Tells the other members which clients the sender may be accepting. Each entry is a set of
-    /// members that share the load, and such a set determines which member serves which clients.
+    /// members that share the load. From that set, a receiver can compute the sender's clients.
     ///
     /// The list holds the set in effect and any sets that are still being applied to the packet
     /// filter. Before its next heartbeat, the sender may accept new connections under any of them.
@@ -117,8 +117,8 @@ pub struct MirrorSummary {
     /// virtual IP address.
     pub serving: bool,
     /// Whether the sender promises not to take over for the duration of one lease.
-    /// [`Heartbeat::heard`] names a heartbeat of the primary, and the promise counts from the time
-    /// at which the sender received that heartbeat.
+    /// The promise starts when the sender received the primary's heartbeat that
+    /// [`Heartbeat::heard`] acknowledges.
     pub backing: bool,
     /// Whether the application is running and a secondary may join.
     pub open: bool,

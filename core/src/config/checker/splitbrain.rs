@@ -1,6 +1,6 @@
 //! The `<splitbrain>` checker lists the tie-breaker hosts for `quorum="ping"`. When the nodes lose
 //! each other's heartbeats, only a node that can ping one of these hosts may run the application.
-//! The checker only reports whether a host replies. The module `quorum` decides who may
+//! The checker only reports whether a host replies. The code in `quorum.rs` decides which node may
 //! run.
 
 use std::net::IpAddr;

@@ -49,7 +49,8 @@ pub struct HostPower {
     pub power: u32,
 }
 
-/// A `<rule>` element. If several rules match a packet, the first one in the file applies.
+/// A `<rule>` element. If several rules match a packet, the most specific one applies. A rule that
+/// names an address comes before a rule that names only a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleConfig {
     /// The virtual IP address to which the rule applies, or `None` for all of the farm's addresses.

@@ -64,8 +64,8 @@ pub(super) fn none() -> HeartConfig {
 /// Returns the module's nodes. They are the nodes on the first of its heartbeat networks that
 /// exists in the cluster.
 ///
-/// In a two-node cluster, always returns both nodes. A heartbeat network that lacks one of them is
-/// then reported as an error.
+/// In a two-node cluster, the result is always both nodes. This lets the caller report a heartbeat
+/// network that lacks one of them.
 fn members(heart: ElementReader<'_>, cluster: &ClusterConfig) -> Vec<NodeId> {
     if cluster.nodes.len() == 2 {
         return cluster.node_ids().collect();

@@ -56,8 +56,8 @@ fn shares_follow_the_powers_of_the_reference() {
     assert_eq!(of(&[1, 1, 1], all), [86, 85, 85]);
     assert_eq!(of(&[3, 1, 1], all), [154, 51, 51]);
     assert_eq!(of(&[0, 1, 1], all), [0, 128, 128]);
-    // The exact shares are 162.9 and four times 23.3. The Sainte-Laguë method alone would give the
-    // first node 164.
+    // The exact share is 162.9 for the first node, and 23.3 for each of the other four. The
+    // Sainte-Laguë method alone would give the first node 164.
     let five = (0..5).map(MemberSlot).collect();
     assert_eq!(of(&[7, 1, 1, 1, 1], five), [163, 24, 23, 23, 23]);
     // A strict failover chain: a standby gets nothing while a stronger node shares the load.

@@ -122,9 +122,9 @@ impl Roster {
         earliest(members, foreign)
     }
 
-    /// Records that a member appears to be running with a different key. Does nothing if valid
-    /// heartbeats still arrive from that member, because the datagram with the other key must then
-    /// have come from another sender.
+    /// Records that a member appears to be running with a different key. The evidence is an
+    /// unauthenticated datagram that names the member as its sender. That datagram is ignored while
+    /// valid heartbeats still arrive from the member.
     pub(super) fn foreign(&mut self, node: NodeId, until: Instant) {
         let peer = self.peers.iter_mut().find(|peer| peer.node == node);
         if let Some(peer) = peer.filter(|peer| !peer.alive()) {
@@ -137,8 +137,8 @@ impl Roster {
     ///
     /// Sides with different keys cannot communicate, so each side must reach the same result
     /// independently. The side with more members serves. If the sides are equal in size, the side
-    /// with the lowest slot serves. This node cannot know whether the other side is really serving,
-    /// but the two sides must never serve at the same time.
+    /// with the lowest slot serves. This node yields even if the other side might be idle, because
+    /// it cannot check that.
     pub(super) fn yields_to_foreign(&self, own: MemberSlot) -> Option<MemberSlot> {
         let slots = |foreign: bool| {
             let side = move |peer: &&FarmPeer| {
@@ -235,9 +235,9 @@ impl Roster {
         })
     }
 
-    /// Returns the members that have a different configuration and may have connections. Those
-    /// members may number their groups and buckets differently, so their connections may belong to
-    /// any local bucket.
+    /// Returns the members that have a different configuration and may have connections. A
+    /// different configuration may number its groups and buckets differently. Their connections may
+    /// therefore belong to any local bucket.
     pub(super) fn outsiders_with_clients(&self) -> MemberSet {
         let has = |summary: &FarmSummary| !summary.held.is_empty() || !summary.claims.is_empty();
         let outsiders = self.outsiders().filter(|peer| peer.summary.as_ref().is_some_and(has));

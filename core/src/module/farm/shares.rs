@@ -5,16 +5,17 @@
 //!
 //! A bucket changes owner in two steps, so that two nodes never accept the same client. First the
 //! old owner releases the bucket in its packet filter and reports the release in its heartbeats.
-//! Then the new owner takes the bucket. For this purpose, heartbeats carry a node's *claims*. A
-//! claim is the set of sharing members in one table. A node has a claim for the filter's current
-//! table, and a claim for each table that is still being installed. A lost node has no claims.
+//! Then the new owner takes the bucket. A node reports which buckets it may be serving through
+//! *claims* in its heartbeats. A claim names the sharing members of one filter table, and thereby
+//! the sender's buckets. A node sends one claim for the table in force, and one for each table that
+//! is being installed. A lost node has no claims.
 //!
 //! A heartbeat with a claim may be delayed, and the sharing members may change twice in the
 //! meantime. A node therefore takes a bucket only when two conditions hold. First, every live
 //! member must have acknowledged a heartbeat that carries this node's set of sharing members.
-//! Second, every sharing member must report the same set. If two members try to take a bucket at
-//! the same time, each needs the other's acknowledgement, so at least one of them sees the other's
-//! set first. That member takes the bucket only if the two sets are equal, and otherwise waits.
+//! Second, every sharing member must report the same set. Suppose that two members want the same
+//! bucket at the same time. Each needs the other's acknowledgement, and so learns the other's set.
+//! If the two sets differ, the second condition makes the member wait.
 //!
 //! A connection stays on the node where it was established. After a node has released a bucket, the
 //! node *holds* the bucket until the operating system finds no more connections in it. Heartbeats
@@ -188,9 +189,9 @@ impl FilterState {
         self.held.iter_mut().for_each(|held| *held = BucketSet::EMPTY);
     }
 
-    /// Processes a report from the operating system. `foreign` lists the buckets that still have
-    /// connections, and all other buckets are no longer held. Returns whether the held buckets
-    /// changed.
+    /// Processes the operating system's report on open connections. For each group, `foreign` lists
+    /// the released buckets that still have connections. This node stops holding all other buckets.
+    /// Returns whether the held buckets changed.
     pub(super) fn looked(&mut self, table: u64, foreign: &[BucketSet]) -> bool {
         if table != self.number || self.busy() {
             return false;
@@ -323,9 +324,9 @@ fn agreed(
     all && !roster.outsider_in_the_way(own)
 }
 
-/// Returns the buckets that rivals would take, according to their own views. A rival is a ready
-/// member that receives this node's heartbeats but is missing from this node's set of sharing
-/// members. Only a member with a lower slot than this node counts.
+/// Returns the buckets that this node must leave to rivals. A rival is a ready member with a lower
+/// slot that is missing from this node's set of sharing members. It must also receive this node's
+/// heartbeats. Each rival's buckets follow from the set that the rival reports.
 fn rivals(
     plan: &BucketPlan,
     own: MemberSlot,

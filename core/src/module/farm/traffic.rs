@@ -15,8 +15,8 @@ use crate::{
 
 impl FarmModule {
     /// Extends the validity of the packet filter's table after heartbeats were sent. The table
-    /// stays valid for as long as the other members will count this node as alive. The latest
-    /// heartbeat to each member was sent between `first` and `last`.
+    /// stays valid for as long as the other members will count this node as alive. Of the latest
+    /// heartbeats to the members, the oldest was sent at `first` and the newest at `last`.
     pub fn announced(&mut self, (first, last): (Instant, Instant), out: &mut Out<Effect>) {
         self.last_heartbeat_at = last;
         if self.roster.peers.is_empty() || !self.settings.filtered() || self.lapsed {

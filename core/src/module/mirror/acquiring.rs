@@ -100,9 +100,8 @@ impl Mirror {
         self.begin(now, sequence, out);
     }
 
-    /// Returns whether the witness's record shows that this node was restored from an earlier
-    /// snapshot. That is the case if the record lists both nodes as in sync, but this node does not
-    /// know the recorded generation.
+    /// Returns whether this node was restored from a snapshot, judging by the witness. The sign is
+    /// a generation that the witness recorded for both nodes, but that this node does not know.
     fn misses_shared_generation(
         &self,
         recorded: Option<RecordedGeneration>,
@@ -129,9 +128,9 @@ impl Mirror {
         let unforced = (generation.origin != Origin::Forced).then(|| record.lineage.clone());
         self.promotion = PromotionStage::Opening { before: unforced };
         let mut before = Vec::new();
-        // If the witness's generation is missing from the local history, this node crashed after
-        // the witness had recorded it. Add it to the history, and number the new generation above
-        // it.
+        // The witness may have recorded a generation just before this node crashed. That generation
+        // is then missing from the local history. Add it, and give the new generation a higher
+        // number.
         if let Some(RecordedGeneration { generation: recorded, .. }) = recorded
             && record.lineage.current != Some(recorded)
             && !record.lineage.ancestors.contains(&recorded)
@@ -141,8 +140,8 @@ impl Mirror {
             generation.number = generation.number.max(recorded.number + 1);
         }
         if self.holds_foreign_data() {
-            // Drop the recorded history. The secondary then quarantines its differing files, just
-            // as it would after a split brain.
+            // The directories do not hold the recorded copy, so drop the recorded history. The
+            // secondary will then quarantine its differing files, as it does after a split brain.
             before.push(RecordChange::Renounced);
         }
         before.extend(epoch.map(RecordChange::Epoch));
@@ -161,9 +160,8 @@ impl Mirror {
         }
         let MirrorMode::Acquiring { from, .. } = self.mode else { return };
         // Cancel a pending `prim` if the other node may be serving. Otherwise the command would
-        // take effect later, when that node fails. Keep the command if the module is new and the
-        // witness merely did not reply. The witness may not be set up yet, and a new module has no
-        // data to lose.
+        // take effect later, when that node fails. The exception is a new module whose witness did
+        // not reply. That witness may not be set up yet, and a new module has no data to lose.
         let is_new = self.runner.record_writer.durable().lineage.current.is_none();
         if matches!(self.search.requested, RequestedRole::Prim { .. })
             && (matches!(refusal, QuorumRefusal::Held(_))

@@ -58,9 +58,9 @@ impl Mirror {
     }
 
     fn refusal_to_start(&self, command: ModuleCommand, stopped: bool) -> Option<CommandRefusal> {
-        // If a stop is in progress, accept the command and run it afterwards. If a secondary has
-        // delayed its stop (see `leaving.rs`), accept any start command but `prim`, and cancel that
-        // stop.
+        // If a stop is in progress, accept the command and run it afterwards. A secondary may also
+        // have delayed its stop (see `leaving.rs`). `start` and `second` are then accepted, and
+        // cancel the delayed stop.
         let leaves = self.leaving.is_some() && !matches!(command, ModuleCommand::Prim { .. });
         if self.is_stopping() || leaves {
             return None;

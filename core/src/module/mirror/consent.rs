@@ -70,10 +70,9 @@ impl Mirror {
             .pending()
             .any(|p| matches!(p, MirrorRecordPurpose::Consent { .. }));
         let is_recorded = !self.record_changes() && !consistent;
-        // If this node cannot write its record and there is no witness, it consents without the
-        // write. This is no riskier than the death of this node, after which the peer would also
-        // continue while the record stayed unchanged. A broken state disk must not delay the peer
-        // for longer than a dead node would.
+        // Without a witness, a node that cannot write its record consents anyway. Otherwise a
+        // broken state disk would block the peer for longer than a dead node does. The risk is the
+        // same in both cases: the peer continues, and the local record does not show it.
         let cannot_record = self.settings.policy != PolicyKind::Lease
             && self.storage.health_of(StorageTarget::StateDisk) != StorageHealth::Healthy;
         if mutant::active(Mutant::ConsentBeforeDurable) || is_recorded || cannot_record {

@@ -1,11 +1,12 @@
-//! Delays the start of a new generation when this node is promoted. A new generation makes the
-//! peer's copy outdated, so that the peer can no longer take over. If this node's disk fails while
-//! the application starts, the delay allows a peer with the same data to take over.
+//! Delays the start of a new generation when this node is promoted. Once the generation begins, the
+//! peer's copy is outdated and the peer can no longer take over. The delay keeps a failover
+//! possible in case this node's disk fails while the application starts.
 //!
-//! The data path opens with its barriers (such as `fsync`) blocked, so the peer still holds every
-//! acknowledged write. The generation is recorded at the first barrier or when the application has
-//! started, whichever comes first. Before that, new probes of the local disks must succeed. A
-//! primary that loses its secondary runs the same probes before it begins a generation.
+//! During the delay, the application's barriers (such as `fsync`) are blocked. No new write is
+//! acknowledged, so the peer's copy stays complete. The generation is recorded at the first barrier
+//! or when the application has started, whichever comes first. Before that, new probes of the local
+//! disks must succeed. A primary that loses its secondary runs the same probes before it begins a
+//! generation.
 //!
 //! Source: docs/adr/0017-storage-health.md
 
@@ -44,9 +45,9 @@ impl Mirror {
         if defers { GenerationStart::Deferred } else { GenerationStart::AtOnce }
     }
 
-    /// Returns whether the peer is available and has all data of this node's generation. This can
-    /// be true even if the peer's copy is recorded as outdated, because the peer records that state
-    /// when it consents to this promotion.
+    /// Returns whether the peer is available and has all data of this node's generation. A copy
+    /// that is recorded as outdated counts too. The peer records that state as soon as it consents
+    /// to this promotion, before any data change.
     fn peer_has_equal_copy(&self) -> bool {
         let own = &self.runner.record_writer.durable().lineage;
         let is_equal = |theirs: &Lineage| {

@@ -32,8 +32,8 @@ pub(super) enum DirectoryCheck {
 }
 
 impl Mirror {
-    /// Stores the result of a check. Returns whether the caller must act. The result is `false`
-    /// only if the directories are still unusable for the same reason as before.
+    /// Stores the result of a check. Returns `false` if the directories are still unusable for the
+    /// same reason, and `true` otherwise.
     pub(super) fn directory_checked(&mut self, outcome: &Outcome) -> bool {
         let found = match outcome {
             Outcome::Failed(error) => DirectoryCheck::Refused(error.clone()),

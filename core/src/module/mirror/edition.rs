@@ -6,8 +6,9 @@
 //! edition that it has received, and echoes that edition in heartbeats.
 //!
 //! A restored node therefore receives an echo that is higher than its own edition. A node
-//! increments its edition only while the echo equals it, so a restored node cannot catch up by
-//! counting. The restored node's edition jumps ahead only after a resync has compared all data.
+//! increments its edition only when the peer has echoed exactly the current value. A restored node
+//! thus stays behind the echo, and the restore remains visible. The restored node's edition jumps
+//! ahead only after a resync has compared all data.
 
 use std::time::Duration;
 
@@ -32,8 +33,8 @@ use crate::{
 };
 
 /// The minimum time between two editions while the data change. A changed region stays marked as
-/// dirty for longer than this time, so every change is followed by a new edition before its mark is
-/// cleared.
+/// dirty for longer than this period. So by the time a mark is cleared, a new edition already
+/// covers the change.
 const EDITION_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) const RESTORED: &str = "this node was restored from a snapshot or backup and has old \
@@ -48,8 +49,8 @@ pub(super) struct EditionWatch {
     heard: u64,
     /// The highest edition of this node that the peer has echoed in this run.
     echoed: u64,
-    /// The situation in which this primary created its last edition: its mode, the state of its
-    /// secondary, and the stream position. `last_at` holds the time of that edition.
+    /// This primary's mode, its secondary's state and the stream position at the last edition. A
+    /// change in any of them calls for a new edition. `last_at` is the time of the last edition.
     last: Option<(MirrorModeKind, SecondaryProgress, Seq)>,
     last_at: Instant,
     /// The earliest time at which a failed write of the editions is retried.

@@ -88,8 +88,8 @@ impl Mirror {
             && !mutant::active(Mutant::NoFailback)
     }
 
-    /// Begins a failback instead of a stop if the stop would leave the peer with an outdated copy.
-    /// Returns whether a failback replaces the stop.
+    /// Begins a failback if a plain stop would leave the peer with an outdated copy. Returns
+    /// whether a failback replaces the stop.
     pub(super) fn fails_back(
         &mut self,
         now: Instant,
@@ -264,9 +264,8 @@ impl Mirror {
         }
         self.persist(vec![RecordChange::Retract(before)], MirrorRecordPurpose::Note, out);
         if self.peer.alive {
-            // Delay the next attempt, so that the peer has time to take over. The peer cannot take
-            // over immediately, because its consent to this node's promotion binds it for one
-            // heartbeat timeout.
+            // Delay the next attempt, so that the peer has time to take over. The peer consented to
+            // this node's promotion, and must wait one heartbeat timeout after that consent.
             self.prepare_at = now + self.settings.timeout.max(SWAP_LIMIT / 4) * 2;
         }
     }

@@ -37,8 +37,8 @@ use crate::{
 
 /// If a resync makes no progress for this long, it counts as stalled.
 pub(super) const RESYNC_STALL: Duration = Duration::from_secs(30);
-/// A restarted resync first repeats earlier work. Until an attempt has run for this long, its
-/// progress counts only if it gets further than all earlier attempts.
+/// A restarted resync first repeats earlier work. For this long after a restart, only progress
+/// beyond all earlier attempts counts.
 const RESYNC_RESTART: Duration = Duration::from_secs(5);
 
 /// A request that will be sent to the quorum when new probes of the disks have succeeded.
@@ -102,9 +102,9 @@ impl Mirror {
     }
 
     /// Returns whether the application is probably blocked on a disk. The application's checkers
-    /// pause while this is true. The disk of the state directory counts while it is stalled, but
-    /// not once it is hung. That disk may hang indefinitely while the application keeps running,
-    /// and the checkers must not pause for so long.
+    /// pause while this is true. The disk of the state directory counts only during a brief stall,
+    /// until it is declared hung. The application can outlive a hung state disk, and must not stay
+    /// unchecked indefinitely.
     pub(super) fn disk_stalls(&self) -> bool {
         let data = self.storage.health_of(StorageTarget::DataDisk);
         matches!(data, StorageHealth::Stalled | StorageHealth::Hung)
@@ -205,9 +205,9 @@ impl Mirror {
         self.skip_disk_steps(now, out);
     }
 
-    /// Abandons a clean close of the replication stream if the secondary is unhealthy and has
-    /// detached. This node is fenced instead. A clean close waits for the secondary's disk, and
-    /// would only prolong the application's downtime.
+    /// Fences a stopping primary whose secondary has detached because it is unhealthy. A clean
+    /// close of the replication stream would wait for the secondary's disk, and prolong the
+    /// application's downtime.
     fn close_without_unhealthy_secondary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let step = self.runner.sequence.as_ref().and_then(RunningProcedure::current);
         let has_left = |summary: &MirrorSummary| {
@@ -221,9 +221,9 @@ impl Mirror {
         }
     }
 
-    /// Returns whether the storage is so unhealthy that a secondary must detach. A data path that
-    /// is merely slow does not count, because the primary itself detects that the application's
-    /// writes are blocked.
+    /// Returns whether the storage is so unhealthy that a secondary must detach. A slow data path
+    /// alone is no reason to detach. The primary notices that case itself, because the
+    /// application's writes block.
     fn disk_is_unhealthy(&self) -> bool {
         let disks = [StorageTarget::DataDisk, StorageTarget::StateDisk];
         self.has_lost_storage()
@@ -234,9 +234,8 @@ impl Mirror {
     /// continue.
     ///
     /// Skipping these steps is safe. The application and the virtual IP address are already gone.
-    /// No acknowledged write is lost, because a primary with a secondary completes a barrier (such
-    /// as `fsync`) only when the secondary has the data. The skipped commands stay queued, and the
-    /// commands for a new role wait behind them.
+    /// An in-sync secondary has every acknowledged write, because barriers (such as `fsync`) wait
+    /// for it. The skipped commands stay queued, and the commands for a new role wait behind them.
     fn skip_disk_steps(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let due: Vec<_> = self.blockable.extract_if(.., |_, from| *from <= now).collect();
         due.into_iter().for_each(|(op, _)| self.completed(now, op, Outcome::Done, out));
@@ -283,8 +282,8 @@ impl Mirror {
     }
 
     /// Processes the data path's reply to a probe. If the secondary has stopped receiving the
-    /// replication stream, the primary continues without it. The timeout is about the same as for a
-    /// dead secondary, but at least 3 s.
+    /// replication stream, the primary continues without it. The primary first waits about one
+    /// heartbeat timeout, and at least 3 s.
     pub(super) fn source_reported(
         &mut self,
         now: Instant,

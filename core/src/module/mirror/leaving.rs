@@ -2,7 +2,7 @@
 //! administrator may stop the two nodes in either order.
 //!
 //! The secondary keeps running until the primary has sent all its changes. This has three benefits:
-//! - The application's last writes are not blocked until the secondary has timed out.
+//! - The application's last writes need not wait for a stopped secondary to time out.
 //! - Both copies end up equal.
 //! - No failover starts an application that is about to be stopped.
 
@@ -17,8 +17,8 @@ use crate::{
     time::Instant,
 };
 
-/// Before it stops, the secondary waits to see whether its primary stops too, because a script that
-/// stops both nodes does not reach them at the same time. The wait lasts for the heartbeat interval
+/// A script that stops both nodes reaches one node slightly before the other. The secondary
+/// therefore waits briefly to see whether its primary stops too. The wait is the heartbeat interval
 /// divided by this number.
 const STOP_DELAY_DIVISOR: u32 = 3;
 /// The longest time that the secondary waits to see whether its primary stops too.

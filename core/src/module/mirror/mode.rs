@@ -190,8 +190,8 @@ impl MirrorMode {
         matches!(self, Self::Waiting(_) | Self::Resuming { .. })
     }
 
-    /// Returns which repairs (restart or switchover) the checks may not request in this mode. Any
-    /// other repair waits until the running procedure has finished.
+    /// Returns which repairs (restart or switchover) the checks may not request in this mode. A
+    /// repair that is allowed may still have to wait for the running procedure.
     pub(super) fn refused(&self) -> RefusedRepairs {
         match self {
             Self::Primary { link } => {

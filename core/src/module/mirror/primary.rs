@@ -26,8 +26,8 @@ use crate::{
     time::Instant,
 };
 
-/// If the secondary stops while the application is still stopping, the application's barriers (such
-/// as `fsync`) wait this long for the secondary.
+/// How long barriers (such as `fsync`) on a stopping primary wait for a secondary that has already
+/// stopped.
 const STOPPED_SECONDARY_WAIT: Duration = Duration::from_secs(2);
 
 /// If a disk hangs, fencing and `forcestop` wait this long for killed processes to exit. Such
@@ -256,8 +256,8 @@ impl Mirror {
             return self.committed(now, generation, out);
         }
         // Barriers may complete without the peer only after the quorum has recorded the new
-        // generation. Probe the disks first, because a failure of the local disk may be the reason
-        // why the stream ended.
+        // generation. Probe the disks first, because the fault may lie with the local disk and not
+        // with the peer.
         self.after_proof(AwaitedProof::Standalone(generation));
     }
 

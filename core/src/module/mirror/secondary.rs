@@ -57,10 +57,9 @@ impl Mirror {
         self.begin(now, sequence, out);
     }
 
-    /// Returns whether the resync must compare all data. If so, the local data path marks
-    /// everything as dirty before it connects. It is not enough to request a full resync in the
-    /// heartbeat. The connection may reach the primary before the heartbeat does. The primary's
-    /// data path may then still follow an earlier `Admit` request, which asked only for the dirty
+    /// Returns whether the resync must compare all data. If so, this node marks everything as dirty
+    /// before it connects to the primary. A request in the heartbeat would not be enough, because
+    /// the connection may arrive first. The primary would then resynchronise only the dirty
     /// regions.
     fn needs_full_resync(&self) -> bool {
         let has_no_history = self.runner.record_writer.durable().lineage.current.is_none();
@@ -274,9 +273,9 @@ impl Mirror {
                     self.following.again_at = Some(now);
                 }
             }
-            // This node detached before the primary learnt that the copies were in sync. The
-            // primary therefore has no reason to begin a new generation, so do not wait for a new
-            // generation before reconnecting.
+            // The stream broke before the primary recorded this copy as in sync. Normally this node
+            // reconnects when the primary begins a new generation. Here no new generation may come,
+            // so reconnect after a short delay.
             FollowingProgress::Detached if open && relation == Relation::Same && !is_counted => {
                 self.following.again_at.get_or_insert(now + FOLLOW_PERIOD);
             }
@@ -290,7 +289,8 @@ impl Mirror {
     }
 
     /// Handles a primary that has stopped responding or has reported that it stopped. Starts a
-    /// failover if possible. Otherwise the module goes to WAIT.
+    /// failover if possible. Otherwise the module goes to WAIT. If this node is still recording its
+    /// copy as in sync (`Adopting`), the decision waits for that write.
     pub(super) fn primary_gone(&mut self, now: Instant, by: Actor, out: &mut Out<MirrorAction>) {
         let MirrorMode::Secondary { data } = self.mode else { return };
         if data == FollowingProgress::Adopting || self.stop_if_due(now, out) {

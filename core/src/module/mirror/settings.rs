@@ -112,8 +112,8 @@ impl MirrorSettings {
         }
     }
 
-    /// Returns the minimum time until the peer counts this node as lost, if this node's heartbeats
-    /// stop now.
+    /// Returns how long the peer is sure to count this node as alive if this node's heartbeats stop
+    /// now.
     ///
     /// The last heartbeat may already be one interval old, so a margin is subtracted from the
     /// timeout. The margin is one heartbeat interval or an eighth of the timeout, whichever is

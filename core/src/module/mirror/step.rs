@@ -166,7 +166,8 @@ impl ModuleKind for Mirror {
     }
 
     fn script_ended(&mut self, name: ScriptName, ok: bool) {
-        // A restart may stop only some of the services.
+        // A restart may stop only some of the services, so its `stop_prim` does not prove that the
+        // whole application has stopped.
         let is_restart = matches!(self.mode, MirrorMode::Restarting { .. });
         self.is_stop_owed &= !(ok && name == ScriptName::StopPrim && !is_restart);
         if name == ScriptName::StopPrim && matches!(self.mode, MirrorMode::Stopping { .. }) {

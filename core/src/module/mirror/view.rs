@@ -67,8 +67,9 @@ impl Mirror {
             | MirrorMode::Restarting { .. }
             | MirrorMode::FailingBack { .. }
             | MirrorMode::Resuming { .. } => true,
-            // A procedure runs in this mode only if a new daemon is repeating the stop scripts. The
-            // peer need not wait for those scripts, so this node no longer counts as serving.
+            // A fencing node counts as serving until the virtual IP and the processes are gone. A
+            // restarted daemon may then repeat the stop scripts in a procedure. The peer need not
+            // wait for those scripts.
             MirrorMode::Fencing { .. } => self.runner.sequence.is_none(),
             // Until the data path is closed, the application's last writes may still be in transit
             // to the peer.

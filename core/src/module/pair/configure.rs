@@ -10,7 +10,7 @@ use crate::{
 
 impl MirrorModule {
     /// Applies the settings that may change while the module runs. Under the policy `lease`, the
-    /// timeouts cannot change, because the length of the quorum's promises depends on them.
+    /// timeouts are fixed, because the length of the lease is derived from them.
     pub fn configure(
         &mut self,
         now: Instant,
