@@ -21,7 +21,7 @@
 //! Another process can take over a session ([`FuseSession::resume`]) if it has the descriptors from
 //! [`FuseSession::parts`]. See [`crate::storage::descriptor_store`].
 //!
-//! In this module, a *node* is a FUSE inode, not a server. docs/user/differences.md lists how the
+//! In these files, a *node* is a FUSE inode, not a server. docs/user/differences.md lists how the
 //! mount behaves differently from the backing directory.
 //!
 //! Sources: Linux `fs/fuse`, `include/uapi/linux/fuse.h`; docs/internals/replication.md.
@@ -103,10 +103,9 @@ use crate::storage::volume::unnamed;
 const TURN_REQUESTS_MAX: u32 = 64;
 /// Length of a receive buffer: the longest write and its headers, rounded up to pages.
 const BUFFER_BYTES: usize = WRITE_BYTES_MAX as usize + 4096;
-/// The maximum number of deferred modification times. When this limit is reached, all deferred
-/// times are applied. Each time becomes an operation, and all these operations may have to wait for
-/// a slow peer. The limit must therefore be low enough to leave room for the application's own
-/// operations.
+/// The maximum number of deferred modification times. At this limit, all of them are applied, with
+/// one operation per file. A slow peer may hold up all those operations. The limit is low, so that
+/// room remains for the application's own operations.
 const NOTED_TIMES_MAX: usize = 1024;
 
 /// What one [`FuseSession::turn`] did.
@@ -159,8 +158,8 @@ pub struct ServedFiles {
     room: SpaceWatch,
     /// Whether the last read of `/dev/fuse` found no request.
     lull: bool,
-    /// Set when the session begins to shut down. From then on, only one thread may write: the one
-    /// that writes back the kernel's cache.
+    /// Set when the session begins to shut down. From then on, the kernel's cache is still written
+    /// back, but applications' new writes fail.
     ending: Option<Arc<kept_back::CollectionProgress>>,
 }
 
@@ -235,8 +234,7 @@ impl FuseSession {
         }
     }
 
-    /// Sets the keeper. From now on, the keeper receives every descriptor that must outlive this
-    /// process.
+    /// Sets the keeper, which holds the descriptors of unlinked files open if this process dies.
     pub fn set_keeper(&mut self, keeper: Box<dyn DescriptorKeeper>) {
         self.files.keeper = keeper;
     }
@@ -459,9 +457,9 @@ impl ServedFiles {
             operation.changes.clear();
         }
         match operation.action {
-            // In two cases the backing file's mtime changes without a report from the kernel. The
-            // first is a cached write that leaves the kernel's own mtime unchanged. The second is a
-            // write that fails for lack of space.
+            // Record that the backing file's mtime has changed, because the kernel may not report
+            // it. No report follows a write that fails for lack of space. Nor does one follow a
+            // cached write that leaves the kernel's own mtime unchanged.
             FileAction::Write { node, .. }
             | FileAction::Allocate { stretch: FileRange { node, .. }, .. }
                 if outcome.is_err() || self.options.write == WriteMode::Back =>

@@ -19,8 +19,8 @@ use crate::{
     process::service::{answer, systemctl},
 };
 
-/// The timeout for running a program. It is shorter than a node's timeout for a reply from another
-/// node.
+/// The timeout for running a program. Another node may be waiting for the result, so this is
+/// shorter than that node's timeout.
 const LIMIT: Duration = Duration::from_secs(12);
 
 pub(crate) struct LinuxMachine;

@@ -41,7 +41,7 @@ pub(super) struct FileRange {
     pub(super) len: u64,
 }
 
-/// A deferred modification time. The file does not have this time on both nodes yet.
+/// A deferred modification time, which at least one server's copy of the file still lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NotedTime {
     /// The kernel has reported this time, but it is not yet set on the backing file.

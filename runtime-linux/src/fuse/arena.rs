@@ -1,10 +1,10 @@
 //! Stores the table of nodes (FUSE inodes) and their names in a memory file. The descriptor store
 //! keeps that file while the daemon restarts.
 //!
-//! A slot consists of one or more 64-byte units. A kill cannot interrupt the write of a single
-//! unit, and the unit that holds the slot's tag is written last. A later daemon therefore never
-//! reads a torn slot. The last change may be missing, but the kernel resends the request that
-//! caused it.
+//! Each node or name occupies a slot of one or more 64-byte units. A tag marks the slot as used.
+//! The unit with the tag is written last, and a kill cannot interrupt the write of one unit. A
+//! later daemon therefore never reads a half-written slot. The last change may be missing, but the
+//! kernel resends the request that caused it.
 //!
 //! | field | in a node slot | in a name slot |
 //! |---|---|---|

@@ -7,9 +7,9 @@ use super::{AppliedOperation, BUFFER_BYTES, ServedFiles, serve::BACKGROUND_MAX};
 
 /// The maximum number of buffers in use. At this limit, no further request is read.
 pub(super) const BUFFERS_MAX: usize = 36;
-/// A higher limit, which applies while writes wait for a slow link. The kernel delivers requests in
-/// order. The session must therefore read all earlier writes before it can see a later request,
-/// such as a database's small commit.
+/// A higher limit, which applies while writes wait for a slow link. An urgent request, such as a
+/// database's commit, may be queued behind those writes in the kernel. To reach that request, the
+/// session must first read each earlier write into a buffer.
 const BACKLOG_BUFFERS_MAX: usize = BACKGROUND_MAX as usize + BUFFERS_MAX;
 /// Buffers are lent only while at most this many are in use. The remaining buffers are reserved for
 /// receiving requests.

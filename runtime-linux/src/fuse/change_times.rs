@@ -91,9 +91,9 @@ impl ChangeTimeTable {
         (found == key(inode, backing_ctime)).then_some(i64::from_le_bytes(shown))
     }
 
-    /// Returns the file offset of an inode's slot. Neighbouring inodes share a page. The slot's
-    /// position is shifted by a Fibonacci hash of two values: the high bits of the inode number,
-    /// and the directory's index.
+    /// Returns the file offset of an inode's slot. Neighbouring inodes share a page. To make
+    /// collisions rare, the position is shifted by a Fibonacci hash. The hash covers the high bits
+    /// of the inode number and the index of the replicated directory.
     fn offset(&self, inode: u64) -> u64 {
         let far = (inode >> SLOT_BITS << u8::BITS) | u64::from(self.root);
         let shift = far.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOT_BITS);

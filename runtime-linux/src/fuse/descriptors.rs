@@ -26,8 +26,8 @@ const SHARE_MIN: usize = 64;
 /// The maximum number of files that are kept open because they have unsynced data.
 const UNSYNCED_MAX: usize = 16_384;
 
-/// A position in the queue. It distinguishes a queued file from a later file with the same node
-/// number.
+/// A position in the [`DescriptorQueue`]. It distinguishes a queued file from a later file with the
+/// same FUSE inode number.
 pub(super) type QueuePlace = u64;
 
 /// A queue of the open descriptors, ordered by when each was last checked. It also holds the limit
@@ -91,8 +91,8 @@ impl DescriptorQueue {
     }
 
     /// Calls `look` for the oldest descriptors until the queue is short enough. Each descriptor is
-    /// visited at most twice. If the last argument of `look` is `true`, the descriptor must be
-    /// closed.
+    /// visited at most twice. The last argument of `look` is `true` if `look` must close the
+    /// descriptor.
     pub(super) fn make_room(
         &mut self,
         mut look: impl FnMut(u64, QueuePlace, bool) -> DescriptorFate,

@@ -157,12 +157,12 @@ impl FuseDevice {
         self.send(code, unique, body)
     }
 
-    /// Tells the kernel to stop sending interrupt requests, because a process that gets a signal
-    /// has to wait for its reply anyway. `unique` is the ID of any request that still awaits its
-    /// reply.
+    /// Tells the kernel to stop sending INTERRUPT requests. They are useless, because Havre never
+    /// abandons a request when the application gets a signal. `unique` is the ID of any request
+    /// that still awaits its reply.
     pub(super) fn refuse_interrupts(&self, unique: u64) {
-        // This fails if that request is no longer waiting. The refusal is then repeated with the ID
-        // of a later request.
+        // This fails if request `unique` is no longer waiting. While a session is resumed, the next
+        // INTERRUPT brings another attempt.
         let _ = self.reply(unique | UNIQUE_INTERRUPT, Some(Errno::NOSYS), &[]);
     }
 
@@ -222,8 +222,8 @@ impl FuseDevice {
 }
 
 /// Returns a warning for each FUSE request timeout that the administrator has set. The kernel
-/// aborts the mount if a request exceeds such a timeout, but an `fsync` may have to wait longer for
-/// the other node or for a restarting daemon.
+/// aborts the mount if a request exceeds the timeout. An `fsync` can exceed it while waiting for
+/// the other server or for a restarting daemon.
 pub(super) fn request_timeouts() -> Vec<String> {
     let names = ["fs.fuse.default_request_timeout", "fs.fuse.max_request_timeout"];
     let found = names.iter().filter_map(|name| {
@@ -261,8 +261,8 @@ pub fn is_replicated(kind: &str) -> bool {
 ///
 /// Destroying a namespace unmounts its mounts. Unmounting a FUSE mount waits for a reply, unless
 /// the connection has been closed. An exiting process leaves its namespace before its descriptors
-/// are closed. Without this pin, the last process of a container would therefore wait for its own
-/// reply.
+/// are closed. The last process of a container would therefore wait for a reply that only it could
+/// send. The returned descriptor prevents this, because it delays the end of the namespace.
 ///
 /// # Errors
 /// Fails if `/proc` is not mounted, or no descriptor is free.

@@ -196,7 +196,7 @@ impl Interceptor for PassThrough {
     fn submit(&mut self, files: &mut ServedFiles, operation: Operation) {
         let mut applied = files.apply(operation);
         let operation = applied.operation();
-        // A write that is also a barrier still needs its sync.
+        // `apply` has only written the data. If the write is also a barrier, sync the file too.
         if operation.is_barrier()
             && operation.range.is_some()
             && let Some(file) = operation.file().and_then(|file| files.descriptor(file.id))

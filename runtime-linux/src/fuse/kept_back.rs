@@ -5,13 +5,13 @@
 //! Older kernels treat a page as written once they have copied it to a temporary buffer. Newer
 //! kernels do not wait for FUSE write-back at all. In contrast, `close` waits for write-back on
 //! every kernel, no matter which process wrote to the file. The collector therefore opens and
-//! closes every file that the kernel knows. It opens the files by node number. This takes
-//! microseconds for a file with no cached data.
+//! closes every file that the kernel knows. It opens the files by node number (FUSE inode number).
+//! A file with no cached data takes only microseconds.
 //!
-//! A process that keeps writing must get an error, because its data would no longer be stored. If
-//! the kernel has no cached attributes for a file, it requests them before a write. The collector
-//! therefore invalidates the attributes of each file, and the session refuses all further requests
-//! for attributes. That refusal makes the write fail.
+//! An application that keeps writing must get an error, because its data would no longer be stored.
+//! If the kernel has no cached attributes for a file, it requests them before a write. The
+//! collector therefore invalidates the attributes of each file, and the session refuses all further
+//! requests for attributes. That refusal makes the write fail.
 //!
 //! Sources: Linux `fs/fuse/file.c` (`fuse_flush`, `fuse_cache_write_iter`), `fs/fuse/inode.c`
 //! (`fuse_fh_to_dentry`), `fs/fs-writeback.c` (`sync_inodes_sb`); docs/internals/kernels.md.

@@ -156,9 +156,9 @@ impl ServedFiles {
         }
     }
 
-    /// Exchanges two entries. Repeating an exchange would undo it, so the table first records the
-    /// original node under the request's ID. A resent request uses that record to detect whether
-    /// the exchange has already happened.
+    /// Exchanges two entries. Repeating an exchange would undo it, so a resent request must not run
+    /// twice. The table therefore first records which node is at `from`. If a resent request finds
+    /// a different node there, the exchange has already happened.
     pub(super) fn exchange(
         &mut self,
         from: &DirectoryEntry,

@@ -7,8 +7,8 @@
 //! For example, notifications keep the page cache coherent when one application writes with direct
 //! I/O while another reads through the cache. The kernel drops the cached pages when a direct write
 //! begins. During an asynchronous write (libaio, io_uring), a reader may load the old data into the
-//! cache again, and the kernel keeps these stale pages. They are invalidated here before the writer
-//! gets its reply. This is done only if the file was recently read through the cache.
+//! cache again, and the kernel keeps these stale pages. If the file was recently read through the
+//! cache, a notification therefore drops the written range before the writer gets its reply.
 //!
 //! Sources: Linux `fs/fuse/file.c` (`fuse_direct_IO`), `fs/fuse/inode.c`
 //! (`fuse_reverse_inval_inode`), `mm/filemap.c` (`generic_file_direct_write`).
@@ -26,7 +26,8 @@ use super::{
     tree::SharedDescriptor,
 };
 
-/// An unlinked file is freed early only if it occupies at least this many bytes.
+/// An unused, unlinked file of at least this many bytes is truncated, to free its space before the
+/// descriptor store closes the file.
 const FREED_BYTES_MIN: u64 = 1 << 20;
 
 /// A node and a range of its bytes.

@@ -36,9 +36,9 @@ impl ServedFiles {
             let node = self.tree.learn(parent, name, &about)?;
             met.push(node);
             if names.peek().is_none() {
-                // The kernel learns a file's new length only after it has dropped the file's entry.
-                // For a directory, keep the entry, because a process may use it as its working
-                // directory.
+                // Make the kernel drop a file's cached name, because only then does it learn the
+                // file's new length. Keep a directory's name, because the directory may be the
+                // working directory of a process.
                 let stays = self.tree.kind(node) == Ok(DIRECTORY);
                 self.notices.send(Notice::OutdatedName { parent, name: name.into(), stays });
             }

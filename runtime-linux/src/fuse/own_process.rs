@@ -1,4 +1,4 @@
-//! Uses a separate process for system calls that wait for the daemon's own mount.
+//! Uses a separate process for system calls that block until this daemon answers a FUSE request.
 //!
 //! Such a wait cannot be interrupted. Suppose that a thread of the daemon were waiting when the
 //! daemon is killed. No reply would ever come, so the daemon could never exit. It would keep its
@@ -22,7 +22,8 @@ const STACK_BYTES: usize = 256 << 10;
 const FIRST_OWN: c_uint = 3;
 
 /// Runs `job` in a separate process and waits for it. The job may use only the descriptors in
-/// `kept`, and any that it opens itself. For this reason, the job must not log.
+/// `kept`, and any that it opens itself. The job must not log, because the log's descriptor may be
+/// closed.
 ///
 /// # Errors
 /// Returns the job's error, or `EIO` if the process was killed.

@@ -1,9 +1,9 @@
 //! Splits large writes into pieces when writing to a backing file, and starts their write-back
 //! early.
 //!
-//! Since Linux 6.16, ext4 keeps the data of one write call in one large folio of the page cache.
-//! Every later small write into that folio then iterates over all the folio's blocks.
-//! docs/performance.md has the measurements.
+//! Since Linux 6.16, ext4 caches the data of one write call in one large folio (a group of pages).
+//! A later small write into that folio is slow, because it iterates over all the folio's blocks.
+//! Small pieces keep the folios small. docs/performance.md has the measurements.
 
 use std::{
     ops::Range,

@@ -172,10 +172,10 @@ impl ServedFiles {
         is_file.then(|| self.tree.file(node).ok().map(AttributeTarget::Id)).flatten()
     }
 
-    /// Like [`target`](Self::target), but for an application's request. Returns `None` for a
-    /// deleted node that is not a regular file. Its changes need not be replicated, because only
-    /// its current users can still see it. Fails with `ESTALE` if such a node only seems deleted,
-    /// because it has a hard link that is missing from the node table.
+    /// Like [`target`](Self::target), but for an application's request. A node has no target if it
+    /// has no known name and is not a regular file. If that node is deleted, returns `None`: only
+    /// its current users can see it, so its changes need not be replicated. If the node still has
+    /// an unknown hard link, fails with `ESTALE`.
     fn changed_target(&mut self, node: u64) -> Result<Option<AttributeTarget>, Errno> {
         match self.target(node) {
             None if self.stat(node)?.stx_nlink > 0 => Err(Errno::STALE),

@@ -39,8 +39,8 @@ impl FuseSession {
         Ok(session)
     }
 
-    /// Reads the pending INTERRUPT requests. Some kernels crash if they resend an interrupted
-    /// request before its INTERRUPT has been read. This affects Linux 6.9 and newer, unless the
+    /// Reads the pending INTERRUPT requests. Some kernels crash if they resend a request while an
+    /// INTERRUPT for that request is still unread. This affects Linux 6.9 and newer, unless the
     /// kernel has the fixes of 2026.
     ///
     /// If an ordinary request is read here, it is dropped, because the kernel will resend it. A

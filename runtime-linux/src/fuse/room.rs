@@ -2,8 +2,8 @@
 //! reserves for root. This needs extra work because the daemon writes their data as root.
 //!
 //! Quotas apply to every thread without `CAP_SYS_RESOURCE`, so the thread that serves a mount drops
-//! that capability. Root can use the reserved space even without any capability. When free space is
-//! low, each write is therefore made with the user ID of the file's owner.
+//! that capability. The reserved space needs another measure, because root can use it without any
+//! capability. When free space is low, each write is made with the user ID of the file's owner.
 //!
 //! Sources: capabilities(7), credentials(7), `mke2fs -m`; Linux `fs/ext4/balloc.c`
 //! (`ext4_has_free_clusters`), `fs/quota/dquot.c` (`ignore_hardlimit`).

@@ -74,8 +74,8 @@ impl ServedFiles {
                 self.init(reader)
             }
             op::DESTROY | op::RELEASE | op::RELEASEDIR => Ok(()),
-            // SYNCFS gets here only during shutdown, when it comes from the cache collector. No
-            // sync is needed, because the shutdown syncs anyway.
+            // SYNCFS gets here only during shutdown, from the process that writes back the cache.
+            // No sync is needed, because the shutdown syncs anyway.
             op::SYNCFS => Ok(()),
             op::OPEN if self.serves_opens => self.open(reader),
             // After one `ENOSYS`, the kernel opens and closes files by itself, which saves two

@@ -27,9 +27,10 @@ use super::{
     own_process, prepare,
 };
 
-/// A magic access time. When a collection tries to set this time on a file, the kernel first writes
-/// back the file's cached data. The session then refuses the request with [`FLUSHED`]. The time is
-/// a constant so that a restarted daemon recognises the request too.
+/// The access time that a collection pretends to set on each file. Before the kernel sends a
+/// request to set a time, it writes back the file's cached data. The session refuses the request
+/// with [`FLUSHED`], so the file's time stays unchanged. The time is a constant so that a restarted
+/// daemon recognises the request too.
 const FLUSH_TIME: FileTime = FileTime { seconds: 0x4861, nanoseconds: 0x0076_7265 };
 const FLUSHED: Errno = Errno::CANCELED;
 

@@ -33,8 +33,8 @@ impl FuseSession {
         }
     }
 
-    /// Submits the deferred modification times, and flushes the descriptor keeper. Call this about
-    /// once a second, and before a clean shutdown.
+    /// Submits the deferred modification times, and makes the descriptor store read its queued
+    /// messages. Call this about once a second, and before a clean shutdown.
     pub fn settle(&mut self, interceptor: &mut impl Interceptor) {
         self.files.keeper.settle();
         if std::mem::take(&mut self.files.lull) {

@@ -3,12 +3,13 @@
 //!
 //! A node's number is its inode number, except that the root is 1. A file with several hard links
 //! is therefore one node. The tree keeps every name that the kernel has looked up, and every
-//! directory on the path to such a name. A node can thus always be reopened from the root, and open
-//! descriptors are only a bounded cache. A file that has lost its last known name keeps its
-//! descriptor.
+//! directory on the path to such a name. A node with a name can thus be reopened from the root, so
+//! its open descriptor is only a cache. A file that loses its last known name keeps its descriptor
+//! open. If too many nameless files are open, the file gets a hidden name instead: a hard link in
+//! Havre's own folder (see [`unnamed`]).
 //!
-//! Each node has a list of names, and the last name in the list gives the node's path. Names that
-//! are not replicated are therefore put first.
+//! Each node has a list of names, and the last name gives the path that is sent to the peer. That
+//! path should be a replicated one, so names that are excluded from replication are put first.
 //!
 //! [`super::serve`] and [`super::perform`] implement the requests themselves.
 
@@ -87,14 +88,15 @@ struct FileInode {
     /// Distinguishes the file from earlier files with the same number. 0 if the kernel was given no
     /// generation.
     generation: u32,
-    /// The number of internal operations that need the node. No application waits for these.
+    /// The number of pending operations that apply a deferred modification time to this node. They
+    /// keep the node alive even if the kernel forgets it.
     held: u32,
     /// Whether the node is in [`InodeTree::idle`].
     idle: bool,
     /// Whether the file is reachable only through a hidden name that Havre gave it.
     stowed: bool,
     times: FileTimes,
-    /// When the kernel last read the file into its cache, on the clock [`InodeTree::lulls`]. 0 if
+    /// The value of [`InodeTree::lulls`] when the kernel last read the file into its cache. 0 if
     /// the kernel has never read the file.
     read_at: u32,
     /// The bytes written since the kernel last learnt the file's allocated size.
@@ -117,8 +119,9 @@ pub(super) struct InodeTree {
     nodes: HashMap<u64, FileInode>,
     by_file: HashMap<FileId, u64>,
     next_file: u64,
-    /// The `RENAME_EXCHANGE` requests that still await their reply. Each entry has the request ID,
-    /// the node that was at the first name, and the entry's slot in the table.
+    /// The `RENAME_EXCHANGE` requests that await their reply, recorded so that a resent request
+    /// does not exchange the names back. Each tuple holds the request ID, the node that was at the
+    /// rename's source, and the slot where `arena` stores this record.
     exchanges: Vec<(u64, u64, ArenaSlot)>,
     descriptors: DescriptorQueue,
     /// The nodes that have a deferred modification time.
@@ -201,7 +204,8 @@ impl InodeTree {
         self.entry(parent, name).is_ok_and(|place| self.excluded.contains(&place.path, || false))
     }
 
-    /// Returns the table in its memory file, for the descriptor store.
+    /// Returns the copy of the nodes and names that is kept in a memory file. A restarted daemon
+    /// rebuilds this tree from that copy.
     pub(super) const fn arena(&self) -> &InodeTable {
         &self.arena
     }
@@ -298,11 +302,10 @@ impl InodeTree {
 
     /// Reads a node's attributes except its modification and change times.
     ///
-    /// The times are skipped because reading them is costly. Since Linux 6.13, a file whose times
-    /// have been read gets a fine-grained timestamp on its next change. This also advances the
-    /// timestamps given to all other files. The kernel would then see a new time for every write to
-    /// the mount, and would report it. Each write followed by a sync would cost three requests
-    /// instead of two.
+    /// Reading the times would slow down later writes. Since Linux 6.13, reading a file's times
+    /// makes its next change advance the clock for all files' timestamps. Every write to the mount
+    /// would then get a new mtime. The kernel would report each new mtime, so a write and its sync
+    /// would cost three requests instead of two.
     pub(super) fn stat_untimed(&mut self, number: u64) -> Result<Statx, Errno> {
         let mask = StatxFlags::BASIC_STATS - StatxFlags::MTIME - StatxFlags::CTIME;
         rustix::fs::statx(&*self.handle(number)?, "", AtFlags::EMPTY_PATH, mask)
@@ -437,8 +440,9 @@ impl InodeTree {
         }
     }
 
-    /// Gives a hidden name to a file that is losing its last known name, so that no descriptor has
-    /// to be held open for it. `entry` is the name that the file still has, if any.
+    /// Keeps a file alive through a hidden hard link, which saves an open descriptor. Call this
+    /// before the file's last known name is removed, and pass that name as `entry`. Pass `None` if
+    /// the file already has no name.
     pub(super) fn stow(&mut self, number: u64, entry: Option<(u64, &[u8])>) -> Result<(), Errno> {
         match entry {
             Some((parent, name)) => {

@@ -53,9 +53,9 @@ fn frame(
 }
 
 /// If this frame shows that another host claims `address`, returns that host. A host claims the
-/// address by using it. A host that is also probing for the address claims it only if its Ethernet
-/// address is lower than `own`. RFC 5227 makes both probing hosts give up, but here exactly one of
-/// two nodes must win.
+/// address by using it. If both hosts are probing for the address, the host with the lower Ethernet
+/// address wins. RFC 5227 makes both probing hosts give up, but here exactly one of two nodes must
+/// win.
 pub fn claimant(frame: &[u8], own: EthernetAddress, address: Ipv4Addr) -> Option<EthernetAddress> {
     if frame.get(12..20)? != [8, 6, 0, 1, 8, 0, 6, 4] {
         return None;

@@ -74,8 +74,8 @@ fn checksum(from: Ipv6Addr, to: Ipv6Addr, icmp: &[u8]) -> u16 {
 }
 
 /// If this frame shows that another host claims `address`, returns that host. A host claims the
-/// address by advertising it. A host that is also probing for the address claims it only if its
-/// Ethernet address is lower than `own`.
+/// address by advertising it. If both hosts are probing for the address, the host with the lower
+/// Ethernet address wins.
 pub fn claimant(frame: &[u8], own: EthernetAddress, address: Ipv6Addr) -> Option<EthernetAddress> {
     let sender: EthernetAddress = frame.get(6..12)?.try_into().ok()?;
     let is_icmp = frame.get(12..14)? == ETHERTYPE_IPV6.to_be_bytes()

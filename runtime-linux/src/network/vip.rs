@@ -5,8 +5,8 @@
 //! over therefore never has to share the address.
 //!
 //! Before an address is added, the network is probed to see whether another host uses it. If one
-//! does, the request waits for the address to expire on that host. If the host still replies after
-//! that, the request fails.
+//! does, [`add`] waits for the address to expire on that host. If the host still replies after the
+//! wait, [`add`] fails.
 //!
 //! Removal is a blocking call, because it is the first step of self-fencing. It takes well under a
 //! millisecond, plus the time to reset connections. A removal cancels any pending [`add`].

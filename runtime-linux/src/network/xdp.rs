@@ -3,9 +3,9 @@
 //!
 //! The program, its maps and its link are pinned in the daemon's own BPF file system (`bpffs`), so
 //! they outlive the daemon. While the daemon restarts, the filter keeps using its last table. The
-//! next daemon takes over the maps and replaces the program without a gap. This is safe for two
-//! reasons. A table expires automatically (`DEADLINES`), and the kernel removes virtual IPs that
-//! are not renewed (`vip`).
+//! next daemon takes over the maps and replaces the program without a gap. If no daemon returns,
+//! the filter does no harm. Its table expires automatically (`DEADLINES`), and the kernel removes
+//! virtual IPs that are not renewed (`vip`).
 //!
 //! `havre_ebpf` contains the filter's logic, and `xdp::plan` builds its tables.
 //!
@@ -259,7 +259,8 @@ impl InterfaceFilter {
         written.map_err(self.map(map::DEADLINES))
     }
 
-    /// Returns the packet counts of one load-balancing group, for each verdict of the filter.
+    /// Returns the packet counts of one load-balancing group, by what the filter did with the
+    /// packets.
     pub fn counters(&self, group: u8) -> Result<Vec<(Counter, u64)>, FilterError> {
         let failed = self.map(map::COUNTERS);
         let counters = self.ebpf.map(map::COUNTERS).expect("the object has this map");

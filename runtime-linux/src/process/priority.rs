@@ -57,9 +57,9 @@ fn set_nice(nice: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Tells the kernel that this process serves a file system. Some memory can be freed only by
-/// writing to that file system, and the kernel must not make this process wait for such memory.
-/// Threads and programs that start later inherit this setting.
+/// Tells the kernel that this process serves a file system. To free memory, the kernel may write
+/// cached data to that file system. If this process had to wait for that memory, it would wait for
+/// itself. Threads and programs that start later inherit this setting.
 pub fn serve_file_systems() {
     if let Err(error) = configure_io_flusher_behavior(true) {
         debug!(%error, "cannot set PR_SET_IO_FLUSHER: the daemon may stall when memory is short");

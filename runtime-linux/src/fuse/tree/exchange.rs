@@ -10,8 +10,8 @@ use crate::fuse::abi::UNIQUE_RESEND;
 pub(super) const MARK: u64 = u64::MAX;
 
 impl InodeTree {
-    /// Records which node is at the first of the two names. Call this before executing the
-    /// exchange.
+    /// Records which node (FUSE inode) is at the first of the two names. Call this before executing
+    /// the exchange.
     pub(in crate::fuse) fn note_exchange(&mut self, unique: u64, source: u64) -> Result<(), Errno> {
         let unique = unique & !UNIQUE_RESEND;
         let slot = self.arena.add_name(MARK, source, &unique.to_ne_bytes())?;

@@ -61,9 +61,9 @@ impl InodeTree {
                 self.pinned += 1;
             }
         }
-        // Read the hidden names from disk, because the table does not record them. A hidden name
-        // keeps an open, deleted file on disk. A nameless node in the table does not always have a
-        // hidden name, because the node may be a new file that is about to get its first name.
+        // A hidden name keeps an open, deleted file on disk. Read these names from disk, because
+        // the table does not reveal them. A nameless node in the table could also be a new file
+        // that awaits its first name.
         for number in unnamed::numbers(self.top()) {
             self.nodes.entry(number).and_modify(|node| node.stowed = true);
         }

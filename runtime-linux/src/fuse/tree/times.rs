@@ -2,10 +2,9 @@
 //! maintains the times itself.
 //!
 //! The kernel first writes a file's data back, which changes the backing file's times. Only later
-//! does it report its own times. Replies therefore carry the kernel's times for as long as the node
-//! is known, whether or not they have been set on the backing file yet. This prevents an
-//! application from seeing a time change for no reason. A [`ChangeTimeTable`] preserves the change
-//! time after the node is forgotten.
+//! does it report its own times. An application must not see the backing file's interim times.
+//! Replies therefore carry the kernel's times for as long as the node (FUSE inode) is known. A
+//! [`ChangeTimeTable`] preserves the change time after the node is forgotten.
 
 use havre_core::replication::record::FileTime;
 use rustix::fs::Statx;

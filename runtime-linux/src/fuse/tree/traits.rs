@@ -13,8 +13,8 @@ const CAPABILITY: &str = "security.capability";
 /// An upper bound on the length of that attribute's value (`XATTR_CAPS_SZ_3` is 24).
 const CAPABILITY_BYTES_MAX: usize = 64;
 /// A lull is a period of about a second in which the kernel's request queue was empty at some
-/// point. If a read is more than this many lulls old, it has certainly finished. The kernel itself
-/// then drops the pages of that read when a new write begins.
+/// point. After this many lulls, a read has certainly finished. Havre need not invalidate the pages
+/// of a finished read, because the kernel drops them when a direct write begins.
 const LULLS_BETWEEN: u32 = 30;
 
 /// Name and value of an extended attribute.
@@ -70,9 +70,9 @@ impl InodeTree {
 
     /// Restores a file's capabilities after a write, and returns them.
     ///
-    /// The kernel removes the capabilities itself when an application writes. Write-back happens
-    /// later, and its data may be older than the file's current capabilities. Write-back must
-    /// therefore not remove them.
+    /// The kernel removes the capabilities itself when an application writes. Write-back of that
+    /// data happens later, and new capabilities may have been set in between. Write-back must not
+    /// remove the new ones.
     pub(in crate::fuse) fn restore_capability(
         &mut self,
         number: u64,

@@ -2,7 +2,8 @@
 //!
 //! RFC 5227 waits 2 to 6 s and RFC 4862 waits one second. Both are too long for a failover. On a
 //! switched network, a live host replies within a millisecond. Havre therefore sends three probes
-//! within 24 ms and waits 45 ms in total. That tolerates a lost frame and a busy host.
+//! within 24 ms and waits 45 ms in total. That tolerates a lost frame and a busy host. Quick
+//! detection sends two probes and waits only 6 ms.
 
 use std::{
     io,

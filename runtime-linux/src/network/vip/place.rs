@@ -1,11 +1,12 @@
 //! Chooses the interface and the prefix length for a virtual IP address.
 //!
-//! The virtual IP is added next to one of the node's own addresses in the same subnet. That address
-//! already provides the route, so the virtual IP gets a host prefix (/32 or /128).
+//! The virtual IP is added next to one of the node's own addresses in the same subnet. The node's
+//! address already provides the route, so the virtual IP gets a host prefix (/32 or /128). A
+//! configured prefix is kept, unless it equals the prefix of the node's address.
 //!
-//! If both addresses had the subnet's prefix, the kernel would treat the one that was added first
-//! as the primary address. It would use the primary address as the source of the node's own
-//! connections. Removing the primary address would also remove the other one.
+//! The host prefix stops the virtual IP from becoming the subnet's primary address. The kernel uses
+//! the primary address as the source of the node's own connections. Removing the primary address
+//! also removes the other addresses with the same subnet and prefix.
 //!
 //! Sources: Linux 6.1 `net/ipv4/devinet.c` (`__inet_del_ifa`); for IPv6 routes,
 //! `net/ipv6/ip6_fib.c` (`fib6_add_rt2node`).
@@ -131,12 +132,11 @@ impl MachineNetwork {
         Ok(AddressPlace { interface: interface.clone(), address, beside: network.copied() })
     }
 
-    /// Returns a new place for a virtual IP in two cases: its interface has been recreated, or the
-    /// node's own address has moved to another interface, such as a new bridge.
+    /// Returns a new place for a virtual IP whose interface has been recreated. The virtual IP also
+    /// follows the node's own address to another interface, such as a new bridge.
     ///
-    /// Returns `None` while the node's own address is only temporarily missing. Another interface
-    /// may have a wider subnet that happens to contain the virtual IP, but such an interface is not
-    /// chosen.
+    /// While the node's own address is missing, the virtual IP stays where it is. It does not move
+    /// to a wider subnet that happens to contain it.
     pub(super) fn another_place(
         &self,
         vip: &VirtualIp,

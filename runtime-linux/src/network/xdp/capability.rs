@@ -1,8 +1,9 @@
 //! Checks whether this process has the capabilities that a packet filter needs. The check is made
 //! in advance, because the kernel's own error says only "not permitted".
 //!
-//! Without CAP_PERFMON, the verifier refuses arithmetic on packet pointers. Without the other
-//! capabilities, no program can be loaded.
+//! CAP_SYS_ADMIN alone passes the check. Otherwise the process needs CAP_BPF and CAP_NET_ADMIN to
+//! load the program. It also needs CAP_PERFMON, without which the kernel's verifier refuses
+//! arithmetic on packet pointers.
 //!
 //! Source: capabilities(7).
 

@@ -161,8 +161,8 @@ impl PacketFilters {
         self
     }
 
-    /// Returns a ticket. Take it when a request is issued, and pass it when the request is
-    /// executed.
+    /// Returns a ticket, which lets [`void`](Self::void) cancel a request. Get the ticket when the
+    /// request is issued, and pass it when the request is executed.
     pub fn ticket(&self, module: ModuleId) -> FilterTicket {
         self.shared.ticket(module)
     }

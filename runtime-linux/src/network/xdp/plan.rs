@@ -1,10 +1,10 @@
 //! Merges the filter tables of modules into the single table of an interface. Performs no I/O.
 //!
 //! Several modules may have virtual IP addresses on one interface, so their nodes, groups and rules
-//! get a common numbering. Nodes are numbered in the order of their cluster-wide IDs. The numbers
-//! matter after a bucket (a group of clients) has moved to another node, because the bucket's
-//! former owners (the *holders*) may still have connections. A packet visits the holders one by
-//! one, and the numbering makes all nodes agree on the order.
+//! get a common numbering. Nodes are numbered in the order of their cluster-wide IDs. All nodes
+//! must agree on this order. When a bucket (a set of clients) moves to another node, its former
+//! owners may still have connections. A packet visits these *holders* in the order of their
+//! numbers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

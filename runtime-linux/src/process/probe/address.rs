@@ -1,8 +1,8 @@
 //! Probes of network interfaces and addresses. They check whether an interface has a link, whether
 //! an address is set on this node, and whether another host also has that address.
 //!
-//! The kernel reports every change through netlink (rtnetlink(7)). A watch uses such a message only
-//! as a trigger to probe again.
+//! The kernel reports every change through netlink (rtnetlink(7)). [`watch`] ignores the content of
+//! these messages, and simply probes again.
 
 use std::{io, net::IpAddr};
 
@@ -53,7 +53,7 @@ fn nic_near(addr: IpAddr) -> io::Result<Option<Interface>> {
 /// Checks that the interface with this address is up and has a link.
 ///
 /// If the address is in none of this machine's subnets, the result is `Unable` rather than `Down`.
-/// Otherwise a module would wait for ever for that interface.
+/// `Down` would make a module wait for ever for an interface that does not exist.
 pub(super) fn link_of(addr: IpAddr) -> Finding {
     match nic_near(addr) {
         Ok(Some(nic)) if nic.running => Finding::Up,

@@ -2,8 +2,8 @@
 //! output is kept.
 //!
 //! A program counts as finished when its own process has exited, even if a child process still
-//! holds the output pipe open. The rest of its process group is then killed. The exception is a
-//! repair program that succeeded, because it may have started the application or a part of it.
+//! holds the output pipe open. The rest of its process group is then killed. The group of a
+//! successful repair program is spared, because it may contain the restarted application.
 
 use std::{
     cell::RefCell,

@@ -75,7 +75,7 @@ struct SharedPipes {
     waker: Waker,
 }
 
-/// The number of the [`ModuleOutput`], and the name of the script.
+/// Identifies a pipe by the `number` of its [`ModuleOutput`] and the name of its script.
 type PipeKey = (u64, String);
 
 #[derive(Debug, Default)]

@@ -2,9 +2,9 @@
 //! daemonised.
 //!
 //! With cgroup v2, the kernel tracks the processes, even across restarts of this daemon. Every
-//! systemd distribution has used cgroup v2 since 2021. Without cgroup v2, a process is recognised
-//! by its script's session, by a variable in its initial environment, or by its parent. If a
-//! process changes all three, it is not found.
+//! systemd distribution has used cgroup v2 since 2021. Without cgroup v2, three clues identify a
+//! process: its session, a variable in its initial environment, and its parent. A process that
+//! loses all three is not found.
 //!
 //! Sources: cgroups(7); Linux 6.1 `Documentation/admin-guide/cgroup-v2.rst`; proc(5).
 

@@ -1,8 +1,9 @@
 //! Starts a script within its time limit.
 //!
 //! Even the start of a script can hang, on the disk of the state directory or in a virus scanner. A
-//! separate thread therefore starts the script. That way the script's time limit applies from the
-//! beginning, and so does a forced stop. If the start is abandoned, the script does not run later.
+//! separate thread therefore starts the script. The caller can thus give up on a hung start, at the
+//! script's time limit or on a forced stop. If the script still starts afterwards, it is killed at
+//! once.
 
 use std::{
     path::Path,

@@ -22,7 +22,8 @@ use rustix::{
 use super::message::{DescriptorStoreMessage, DescriptorStoreMessageKind, receive, send};
 use crate::fuse::{DescriptorKeeper, SessionDescriptors};
 
-/// When this many packets are queued in the backlog, the daemon asks the store to read them.
+/// When this many packets are queued for the store, the daemon asks the store to read them. The
+/// queue is called the backlog.
 const BACKLOG_MAX: u32 = 64;
 
 /// The timeout for a reply. The store replies immediately unless its process is suspended.
@@ -271,8 +272,8 @@ impl DescriptorKeeper for StoredDescriptors {
         self.enqueue(DescriptorStoreMessageKind::Release, node, &[]);
     }
 
-    /// Asks the store to read the backlog. Applications are blocked during this call. So if the
-    /// store does not respond, it is not contacted again for a while, and the messages stay in the
+    /// Asks the store to read the backlog. Applications are blocked during this call. An
+    /// unresponsive store is therefore not contacted again for a while. The messages stay in the
     /// backlog.
     fn settle(&mut self) {
         let now = Instant::now();

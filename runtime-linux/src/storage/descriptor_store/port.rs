@@ -1,9 +1,9 @@
 //! Keeps the listening iSCSI socket of a block volume in the descriptor store while the daemon
 //! restarts.
 //!
-//! A software update does not replace the running store, so this file uses only messages that every
-//! release understands. The socket is therefore stored as a fake mount, under a path where nothing
-//! is mounted. This works because the store never inspects its descriptors.
+//! The socket is stored as a fake mount, under a path where nothing is mounted. A new kind of
+//! message would not do, because an older release's store keeps running after a software update.
+//! The store accepts the fake, because it never inspects its descriptors.
 
 use std::{
     io,

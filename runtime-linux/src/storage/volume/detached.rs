@@ -47,8 +47,9 @@ pub(super) fn scan(
     others.filter_map(|it| user(it, places, located, &devices, outside.as_deref_mut())).collect()
 }
 
-/// Returns the hidden write access that `process` has, if any. If a file system has no handles,
-/// `without_handles` holds the locations of the replicated directories. Otherwise it is `None`.
+/// Returns the hidden write access that `process` has, if any. `without_handles` is set only if a
+/// file system has no file handles. It holds the locations of the replicated directories, for the
+/// search by inode number.
 fn user(
     process: PathBuf,
     places: &ReplicatedDirectories,

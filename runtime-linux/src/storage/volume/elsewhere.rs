@@ -3,8 +3,8 @@
 //!
 //! Without these clones, some processes would write directly to the backing directory, and their
 //! writes would not be replicated. Examples are a container that started before the module, and a
-//! process that uses a bind mount. Clones are found by comparing each mount with the original
-//! mount. A daemon can therefore also remove the clones that an earlier daemon left behind.
+//! process that uses a bind mount. No list of the clones is kept. To remove them, a daemon searches
+//! the mount tables, so it also finds the clones of an earlier daemon.
 
 use std::{
     fs::File,

@@ -93,8 +93,8 @@ impl KernelHandle {
             let file = self.open(descriptor(root)).ok()?;
             let path = path_of(&file)?;
             let inside = path.strip_prefix(path_of(descriptor(root))?).ok()?;
-            // If a file lies outside a detached mount, the kernel wrongly reports the mount's root
-            // as the file's path. So check that the path leads to the same file.
+            // Check that the path leads to the same file. For a file outside a detached mount, the
+            // kernel wrongly reports the mount's root as the path.
             let place = Location::new(number, inside.as_os_str().as_bytes());
             let there = places.open(&place, OpenFor::Status).ok()?;
             (identity(descriptor(&*there)) == identity(&file))

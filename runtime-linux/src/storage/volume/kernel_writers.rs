@@ -76,15 +76,16 @@ fn describe(point: &Path, process: &Path) -> String {
     }
 }
 
-/// Remembers the results that needed a walk of the replicated directories.
+/// The search for kernel writers. It caches the results that need a walk of the replicated
+/// directories, because a walk is slow.
 #[derive(Debug, Default)]
 pub(super) struct KernelWriterSearch {
     /// Whether each loop device leads to a replicated file. The key is the device's name, plus its
     /// `backing_file` and `diskseq` from sysfs. The key thus changes when the device is attached
     /// again.
     loops: BTreeMap<(PathBuf, Vec<u8>), bool>,
-    /// The upper layers that were given as relative paths. The key is the overlay's device number
-    /// and that path.
+    /// Where each overlay's upper layer was found, if the mount table gives only a relative path.
+    /// The key is the overlay's device number and the relative path.
     layers: BTreeMap<(String, PathBuf), Option<Location>>,
 }
 
@@ -129,8 +130,8 @@ impl KernelWriterSearch {
                             .map(|it| Location::new(root, it.as_os_str().as_bytes())),
                         None => relative.clone().flatten().filter(|layer| layer.root == root),
                     };
-                    // The table lists mounts in the order of their creation. So the overlay is
-                    // replicated if Havre's mount precedes it.
+                    // An overlay writes through Havre's mount only if that mount is the older one.
+                    // The mount table lists older mounts first.
                     !way.read_only
                         && layer.is_some_and(|layer| !places.excludes(&layer))
                         && mounts[..position].iter().all(|mount| !mount.hides(way))
@@ -235,9 +236,9 @@ fn is_replicated(device: &Path, places: &ReplicatedDirectories) -> Option<bool> 
     Some(false)
 }
 
-/// Searches the replicated directories for the upper layer of the overlay at `top`. A directory
-/// matches if it has the same name as `upper` and the same birth time as `top`, because an
-/// overlay's root reports the birth time of its upper layer.
+/// Searches the replicated directories for the upper layer of the overlay at `top`. An overlay's
+/// root reports the birth time of its upper layer. The search therefore looks for a directory with
+/// the name of `upper` and the birth time of `top`.
 fn find_layer(upper: &Path, top: &Path, places: &ReplicatedDirectories) -> Option<Location> {
     let born = |path: &Path| fs::metadata(path).and_then(|it| it.created().or(it.modified())).ok();
     let wanted = born(top)?;

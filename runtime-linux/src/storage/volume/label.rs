@@ -46,8 +46,8 @@ mod tests;
 const THREAD: &str = "havre-label";
 /// The interval between two editions while data is being written.
 const EDITION_PERIOD: Duration = Duration::from_secs(5);
-/// A data path that was killed may have kept writing for this many seconds after its last edition.
-/// A file that changed in that time may therefore have been changed by the data path itself.
+/// A killed data path may have kept writing for this many seconds after it last updated the labels.
+/// A change in that period need not come from another process.
 const OWN_CHANGES: i64 = 10;
 
 /// The result of comparing a directory's label with its note.
@@ -128,8 +128,7 @@ impl CopyLabels {
     /// directory, and after [`settle`](Self::settle).
     pub(super) fn inspect(&self, dir: &Path) -> DirectoryFinding {
         if let Some(error) = &self.read_error {
-            // Refuse the directory, because without its note any copy would be accepted as the
-            // correct one.
+            // Refuse the directory. Without the note, a wrong copy could not be recognised.
             let path = self.path.display();
             return DirectoryFinding::Unavailable(format!("{path} cannot be read: {error}"));
         }

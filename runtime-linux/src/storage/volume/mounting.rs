@@ -92,9 +92,8 @@ fn resume(
     Ok(session)
 }
 
-/// Unmounts this daemon's mount over `directory`, if there is one. Pending requests fail. The mount
-/// may be active, or the descriptor store may be keeping it. It may also be left over from a daemon
-/// that had no store when it died.
+/// Unmounts this daemon's mount over `directory`, if there is one. Pending requests fail. This also
+/// works for a dead daemon's mount, whether or not the descriptor store has kept it.
 pub(super) fn close(settings: &VolumeSettings, directory: &Path) {
     if is_ours(settings, directory)
         && let Err(error) = elsewhere::unmount(directory)

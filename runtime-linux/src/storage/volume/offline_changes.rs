@@ -2,7 +2,7 @@
 //! running.
 //!
 //! On shutdown, the data path writes a timestamp to the write-intent log. The next data path scans
-//! the directories once, whether it is a source or a target. Everything that changed after the
+//! the directories once, on a primary as on a secondary. Everything that changed after the
 //! timestamp is marked as dirty. The scan uses each file's status change time (`ctime`), because
 //! programs cannot choose its value. The timestamp is removed only after the dirty regions are
 //! durable, so an interrupted scan is repeated.
@@ -39,10 +39,9 @@ const SLICE: Duration = Duration::from_millis(200);
 /// The maximum number of items that are marked as dirty individually. If the scan finds more,
 /// everything is marked as dirty.
 const FOUND_MAX: usize = 16_384;
-/// The scan is split into parts (see [`DuePart`]). The threads get at most this many parts in one
-/// batch.
+/// The maximum number of work units ([`DuePart`]) that the scanning threads get in one batch.
 const PARTS_MAX: usize = 1_024;
-/// The longest wait for the next tick of the coarse clock.
+/// The longest wait for the next tick of the kernel's coarse clock, from which file times come.
 const TICK_MAX: Duration = Duration::from_millis(100);
 
 /// What was known about the directories when a data path stopped.

@@ -54,8 +54,9 @@ use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreCli
 const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// How often out-of-band writes are collected.
 const PERIOD: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
-/// How often the other mount namespaces are scanned. The processes are scanned just as often, but
-/// only while a process, mount or outside hard link is known that can bypass replication.
+/// How often the other mount namespaces are scanned. While a way to bypass replication is known,
+/// the processes are scanned at this interval too. That way may be a process, a mount, or a hard
+/// link outside the replicated directories.
 const SCAN_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// The maximum number of files that are reported individually. If more were written, everything is
 /// reported as changed.
@@ -108,8 +109,8 @@ pub(super) struct ForeignWriters {
 }
 
 impl ForeignWriters {
-    /// Starts detection. Call this after the directories have been mounted over. Without a
-    /// descriptor store, the data path does not belong to a daemon, and detection is disabled.
+    /// Starts detection. Call this after the directories have been mounted over. Detection runs
+    /// only inside a daemon, so it is disabled if `settings` names no descriptor store.
     pub(super) fn begin(
         settings: &VolumeSettings,
         places: &ReplicatedDirectories,
@@ -311,8 +312,8 @@ impl ForeignWriterSearch {
         });
         self.begin_link_walk();
         if self.names.is_none() {
-            // The file system is not watched, so any outside hard link that the walk finds forbids
-            // comparing the copies. Wait for the walk's result before the first report.
+            // The file system is not watched, so writes through outside hard links would go
+            // unnoticed. Delay the first report until the search for such links has finished.
             self.wait_for_link_walk();
         }
         self.scan_processes();
@@ -366,8 +367,8 @@ impl ForeignWriterSearch {
             self.bare.retain(|bare| bare.process.exists());
             self.scan_processes();
             self.check_other_modules();
-            // Collect the writes before `is_exposed` is cleared, because fewer events count as
-            // writes afterwards.
+            // Collect the writes first. Once `is_exposed` is cleared, the watch ignores close
+            // events that may come from the daemon's own children.
             self.report_writes();
             self.is_exposed &= self.has_foreign_writers()
                 || self.is_busy()
@@ -457,8 +458,8 @@ impl ForeignWriterSearch {
         for user in &mut self.users {
             user.files.retain(|(number, path)| !self.places.excludes(&location(*number, path)));
         }
-        // Treat an open file as written in two cases: the previous scan did not find it open, or
-        // its process has since become able to write without causing a fanotify event.
+        // A newly found open file may have been written unobserved, so treat it as written. Do the
+        // same if the file's process has just become able to write without a fanotify event.
         let is_known = |user: &ForeignProcess, file| {
             earlier.iter().any(|known| {
                 known.files.contains(file)

@@ -109,9 +109,9 @@ impl ProbedDirectories {
     }
 }
 
-/// Opens the probe file in the `.havre` folder. Fails if the replicated directory has never been
-/// used, because that folder is then missing. The failure is harmless, because such a directory has
-/// no data to lose.
+/// Opens the probe file in the `.havre` folder. Fails for a replicated directory that has never
+/// been used, which lacks the folder. That failure is harmless, because an unused directory has no
+/// data to lose.
 fn open_probe(root: &OwnedFd) -> io::Result<File> {
     let folder = rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
     let flags =

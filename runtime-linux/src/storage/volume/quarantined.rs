@@ -24,7 +24,8 @@ use havre_replication::files::{
 
 use super::settings::VolumeSettings;
 
-/// The name of the file that lists the replicated files. It is in the volume's state directory.
+/// The name of a list in the volume's state directory. The listed files are known to hold only
+/// replicated data, so a resync need not quarantine them.
 const LIST: &str = "quarantine-replicated";
 /// The time limit for measuring all directories before a resync. Each directory still gets at least
 /// `SIZING_SHARE_MIN`.

@@ -2,9 +2,9 @@
 //! over itself. That mount is called the cover.
 //!
 //! Readers immediately see changes to the backing directory, and writers get `EROFS`. The cover
-//! keeps the restrictions of the underlying mount. It is made read-only before it is attached. It
-//! is therefore also read-only in the mount namespaces that it propagates to, such as the
-//! namespaces of services. The cover outlives this process, so that nothing can write while the
+//! keeps the restrictions of the underlying mount. The cover propagates to other mount namespaces,
+//! such as those of services. To be read-only in those namespaces too, the cover is made read-only
+//! before it is attached. The cover outlives this process, so that nothing can write while the
 //! daemon restarts.
 //!
 //! A mount is recognised as a cover if its own flags are read-only and it lies directly over the

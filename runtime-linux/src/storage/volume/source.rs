@@ -94,8 +94,8 @@ pub(super) enum SourceReport {
 pub(super) struct SourceDataPath {
     pub(super) state: SourceDriverState,
     pub(super) files: FileSource,
-    /// The background scan for offline changes. While it runs, any command that admits a target is
-    /// queued in `admissions`.
+    /// The background scan for changes that were made while no data path ran. Until it ends,
+    /// commands that let a target connect wait in `admissions`.
     offline_scan: Option<BackgroundSearch>,
     admissions: Vec<(OpId, SourceCommand)>,
     out_of_band_writers: ForeignWriters,

@@ -277,9 +277,9 @@ impl TargetDataPath {
                 }
             }
         }
-        // Save the dirty regions before acknowledging, so that no disk write separates the
-        // acknowledgement from applying the changes. A change thus becomes visible on this node
-        // right after its barrier returns on the source.
+        // A change should be visible here right after the application's `fsync` returns on the
+        // source. Nothing slow may come between acknowledging and applying, so save the dirty
+        // regions first.
         let saved = self.files.save_dirty_regions();
         self.input(TargetInput::BatchEnd);
         if let Err(error) = self.peer.flush() {

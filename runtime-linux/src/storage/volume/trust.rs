@@ -2,8 +2,8 @@
 //!
 //! After a failed sync, Linux marks the affected pages as clean. Later syncs then succeed, and
 //! reads return the written data, although the disk may never have received it. From then on,
-//! reading local data proves nothing. A source therefore clears no dirty regions. A target gets
-//! every dirty block rewritten instead of comparing it.
+//! reading local data proves nothing. A primary therefore keeps all its dirty regions. On a
+//! secondary, a resync rewrites every dirty block instead of comparing it first.
 //!
 //! The failure is recorded in a file called the note, which outlives the daemon. A note from an
 //! earlier boot is ignored, because a reboot empties the page cache.

@@ -100,8 +100,8 @@ impl OwnProcesses {
 
     /// Returns whether writes by `pid` are the data path's own writes.
     pub(super) fn writes_as(&self, pid: u32) -> bool {
-        // Recognise these writes by PID, not by mount. If the data path was inherited from a daemon
-        // of an earlier release, it writes through a mount that other processes use too.
+        // Recognise these writes by PID, because the mount does not always identify them. A mount
+        // that was inherited from an earlier release's daemon is used by other processes too.
         pid == std::process::id() || self.descriptor_store == Some(pid)
     }
 

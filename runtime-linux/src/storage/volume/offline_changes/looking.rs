@@ -199,8 +199,8 @@ impl Scanner<'_> {
                 }
             }
             let large = u64::try_from(stat.st_size).unwrap_or(0) > REGION_BYTES;
-            // Skip the content of a large file if its last change may have come from the killed
-            // data path, because that data path has already marked the written regions as dirty.
+            // A data path that was killed has already marked its own writes as dirty. So skip the
+            // content of a large file if the last change may be one of those writes.
             let unknown = !large || !self.known.may_be_own(&stat);
             let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
             if is_file && (large || !changed) && unknown {

@@ -118,9 +118,9 @@ impl ForeignWriterSearch {
         self.links.shared = self.links.served.as_ref().and_then(ServedLinks::shared);
     }
 
-    /// Checks whether any file is shared with another module, because that module may have started
-    /// since the last check. If a file is shared, requests a new walk, because only a walk can show
-    /// that the shared link has been removed.
+    /// Checks again whether another module replicates one of these files. That module may have
+    /// started only recently. While a file is shared, keeps requesting walks to notice when the
+    /// link is removed.
     pub(super) fn check_other_modules(&mut self) {
         self.links.shared = self.links.served.as_ref().and_then(ServedLinks::shared);
         self.links.is_outdated |= self.links.shared.is_some();
@@ -220,8 +220,8 @@ impl ForeignWriterSearch {
     fn stamp(&self, (number, path): &FileAt) -> io::Result<Stamp> {
         let file = self.places.open(&location(*number, path), OpenFor::Reading)?;
         let file = descriptor(&*file);
-        // A write through a mapping updates mtime only if the page was clean. So flush the dirty
-        // pages, which makes the next write visible.
+        // Flush the dirty pages, so that the next write through a mapping updates mtime. A write to
+        // a page that is already dirty does not.
         rustix::fs::fdatasync(file)?;
         let stat = rustix::fs::fstat(file)?;
         Ok((stat.st_mtime, stat.st_mtime_nsec, stat.st_size))

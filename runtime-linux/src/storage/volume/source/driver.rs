@@ -143,9 +143,9 @@ impl SourceDriver for SourceDataPath {
 
     fn step_answered(&mut self, _: &ItemKey, body: &[u8]) -> Result<(), ReplicationError> {
         self.copying.answer(StepAnswer::decode(body)?);
-        // The reply shows that the target has applied every step sent before the request. Those
-        // steps include the hints (the renames and links that the target had missed), so discard
-        // the hints before they can be replayed.
+        // Hints are the renames and links that the target had missed, and a resync sends them
+        // first. Any reply therefore proves that the target has applied them. Discard the hints, so
+        // that they are never applied twice.
         self.files.dirty.void_hints();
         Ok(())
     }

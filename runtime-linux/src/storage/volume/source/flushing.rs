@@ -4,9 +4,9 @@
 //! If only one barrier is waiting and the disk is fast ([`SyncPace`]), this thread syncs directly.
 //! Otherwise the flushes go to the `io_uring`.
 //!
-//! If each recent write to a file was followed by a barrier, the next write is expected to be
-//! followed by one too. That write is sent to the disk immediately, before the application issues
-//! the barrier. The target also syncs as soon as it receives the write.
+//! Some applications issue a barrier after every write to a file. Once Havre sees this pattern, it
+//! sends each write to the disk immediately, without waiting for the barrier. The target also syncs
+//! as soon as it receives the write.
 
 use std::{
     collections::HashMap,

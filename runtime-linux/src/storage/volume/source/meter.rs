@@ -1,8 +1,8 @@
 //! Computes the resync progress that is shown to users.
 //!
-//! The state machine counts only finished items, but in a full resync one item is a whole directory
-//! tree. This file therefore counts the bytes processed within unfinished items, and relates them
-//! to the total size of the data.
+//! A resync works through a list of items, and the state machine counts only the finished ones. In
+//! a full resync, one item is a whole directory tree. This file therefore counts the bytes
+//! processed within unfinished items, and relates them to the total size of the data.
 
 use std::sync::{Arc, OnceLock};
 

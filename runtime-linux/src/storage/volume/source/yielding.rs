@@ -16,8 +16,8 @@ const STRETCH: Duration = Duration::from_millis(250);
 /// At the start of a pause, the resync still affects the application, so nothing is measured for
 /// this long. The measurement then lasts at least this long too.
 const SETTLING: Duration = Duration::from_millis(25);
-/// The longest pause. It must be shorter than any `locktimeout`, because a stream that is idle for
-/// `locktimeout` is dropped.
+/// The longest pause. It must be shorter than any value of the setting `locktimeout`, after which
+/// an idle connection to the target is dropped.
 const PAUSE_MAX: Duration = Duration::from_millis(800);
 /// After this long without a request, the application counts as idle and the resync does not pause.
 const IDLE_AFTER: Duration = Duration::from_millis(10);

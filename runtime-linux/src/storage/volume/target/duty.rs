@@ -1,5 +1,5 @@
-//! Decides where the next resync must quarantine files instead of overwriting or deleting them.
-//! This obligation is called the duty, and it applies to some or all of the replicated directories.
+//! Decides in which replicated directories the next resync must quarantine files. To quarantine a
+//! file means to save it instead of overwriting or deleting it. This obligation is called the duty.
 //! The duty is made durable before the target changes anything.
 //!
 //! | reason | directories |
@@ -107,8 +107,9 @@ pub(in crate::storage::volume) fn before_following(
     if is_widened {
         duty.covers_history |= applies_to_all;
         (duty.is_cleared, duty.question) = (false, None);
-        // Withdraw the administrator's consent only if a duty already existed. Otherwise the
-        // consent was given in advance for the initial sync, and it stays valid.
+        // The administrator may have consented to replacing this copy. Consent to an earlier duty
+        // does not cover the wider one, so withdraw it. Without an earlier duty, the consent was
+        // given in advance for the initial sync, and stays valid.
         let withdrawn = if pending.is_some() { records.withdraw_consent() } else { Ok(()) };
         withdrawn
             .and_then(|()| forget_replicated_files(&settings.state_dir))

@@ -13,8 +13,9 @@ use crate::storage::volume::{
 };
 
 impl TargetDataPath {
-    /// Returns `true` if the target must not connect yet. The target waits until the offline scan
-    /// has finished, out-of-band writes have stopped, and the quarantine allows the resync.
+    /// Returns `true` if the target must not connect yet. It waits for the scan for offline
+    /// changes, and for out-of-band writes to stop. It also waits while the quarantine measures
+    /// this copy or needs the administrator's consent.
     pub(super) fn waits(&self) -> bool {
         let connects = self.state.machine.state() == TargetState::Connecting;
         self.offline_scan.is_some()

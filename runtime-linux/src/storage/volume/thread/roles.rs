@@ -129,9 +129,9 @@ impl VolumeThread {
         Ok((!foreign.is_empty()).then(|| foreign.join("; ")))
     }
 
-    /// Closes the mounts that an earlier daemon left, when this daemon is not going to resume them.
-    /// Such a mount is either still held by the descriptor store, or was aborted by the watchdog
-    /// after [`prepare`](Self::prepare) had left it in place.
+    /// Closes the mounts that an earlier daemon left. Call this if they will not be resumed. The
+    /// descriptor store may still hold them, or the watchdog may have aborted them since
+    /// [`prepare`](Self::prepare).
     pub(super) fn end_left_mounts(&self) {
         for config in &self.settings.rfs.directories {
             if mounting::is_ours(&self.settings, &config.dir) {

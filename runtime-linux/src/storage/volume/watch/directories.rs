@@ -59,9 +59,9 @@ impl DirectoryWatch {
         Ok(Self { trees: places.tops().map(watch).collect::<io::Result<_>>()? })
     }
 
-    /// Returns the changes since the last call, except those of the processes that `is_own`
-    /// accepts. Each change names a whole replicated directory, because the recorded path of a
-    /// subdirectory may be out of date.
+    /// Returns the changes since the last call. Omits a change if `is_own` returns `true` for its
+    /// process. A change is reported for the whole replicated directory, because the recorded paths
+    /// of subdirectories may be out of date.
     pub(in crate::storage::volume) fn take(
         &mut self,
         places: &ReplicatedDirectories,

@@ -1,9 +1,9 @@
 //! Detects changes that are made to replicated files through outside hard links. These are links
 //! outside the replicated directories, such as those that `cp -al` creates.
 //!
-//! A walk of the directories finds the files that have such links. A new hard link cannot cross
-//! Havre's mount over a directory. A walk is therefore needed only at the start, and again after an
-//! out-of-band writer has created names.
+//! A walk of the directories finds the files that have such links. Applications cannot create more
+//! of them, because a hard link cannot cross Havre's mount. A walk is therefore needed only at the
+//! start, and again after an out-of-band writer has created names.
 
 use std::{
     collections::{HashMap, HashSet},

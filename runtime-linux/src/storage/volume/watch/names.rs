@@ -40,10 +40,10 @@ impl WatchedChange {
 /// Selects the events that count as out-of-band writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::storage::volume) enum Vigilance {
-    /// No other way into the directories is known, so an event that may come from one of the
-    /// daemon's children does not count.
+    /// No way to bypass replication is known. Close events are ignored if the daemon's own children
+    /// may have caused them.
     Routine,
-    /// Another way into the directories is known, so every event counts.
+    /// A way to bypass replication is known, so every event counts.
     Raised,
 }
 

@@ -1,10 +1,9 @@
 //! Finds replicated files that another process has written to under a name outside the replicated
-//! directories. That name is a hard link, which may have been deleted by the time that the event is
-//! read. A search that compares each file's link count with its replicated names would then miss
-//! the file.
+//! directories. That name is a hard link. Link counts cannot always reveal it, because the link may
+//! be deleted before Havre reads the fanotify event.
 //!
-//! A written file is *cleared*, which means known not to be replicated, if it has been deleted or
-//! if an outside name is its only hard link. Every other file is a *suspect*, which the next walk
+//! A written file is *cleared* if it cannot be a replicated file. Either the file has been deleted,
+//! or an outside name is its only hard link. Every other file is a *suspect*, which the next walk
 //! of the replicated directories looks for.
 
 use std::{
