@@ -76,9 +76,9 @@ use crate::{
 const EXPANDED: &str = "conf/safeconf.xml";
 /// The highest module id. It is limited because port numbers are derived from the id.
 const MODULE_ID_MAX: u16 = 512;
-/// A value that is mixed into every signature, and that differs between Linux and Windows. Nodes of
-/// the two systems therefore never work together in one module, even if each was configured
-/// separately. It is zero on Linux, so that Linux signatures match those of earlier releases.
+/// Keeps Linux and Windows nodes from working together in one module, even if each was configured
+/// separately. The value is mixed into the module's *signature*, a digest that must be equal on all
+/// nodes. It is zero on Linux, so that Linux signatures match those of earlier releases.
 const SYSTEM_TAG: u64 = host::either(0, u64::from_be_bytes(*b"Windows "));
 
 /// The reason why a module cannot be installed, applied or run.

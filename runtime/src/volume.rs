@@ -15,9 +15,9 @@ pub mod stream;
 pub(crate) mod testkit;
 pub mod verification;
 
-/// Returns whether `sync` and `syncfs` act as barriers in a replicated directory on this machine. A
-/// barrier returns only when the data is safe. Since version 6.18, Linux passes these calls on to
-/// FUSE mounts that are backed by a block device (docs/adr/0021-fuseblk.md).
+/// Returns whether `sync` and `syncfs` wait until the data in a replicated directory is safe. Since
+/// version 6.18, Linux passes these calls on to FUSE mounts that are backed by a block device
+/// (docs/adr/0021-fuseblk.md).
 pub fn syncfs_is_barrier() -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);

@@ -69,8 +69,8 @@ pub struct StageQuery {
     trial: bool,
 }
 
-/// Runs `work` on a blocking thread, because file access on the calling thread would stall the
-/// agent (the node's event loop).
+/// Runs `work` on a blocking thread, because file access on the calling thread would stall all
+/// other API requests.
 async fn with_modules<T, W>(state_dir: PathBuf, work: W) -> Result<T, RefusedRequest>
 where
     T: Send + 'static,

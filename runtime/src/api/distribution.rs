@@ -128,9 +128,8 @@ impl<'a> PackageDistribution<'a> {
     /// Fails if a node does not reply, or refuses for a reason other than the module's state.
     pub async fn check(self) -> Result<(), DistributionRefused> {
         let tried = self.stage(StagePurpose::Trial).await;
-        // Daemons of earlier releases ignore the trial flag. Such a daemon may keep the package
-        // staged, so unstage the package. The daemon may also ask for a stop, which is not an
-        // objection here.
+        // Daemons of earlier releases treat a trial as a real staging. They may keep the package,
+        // so remove it. They may also ask for the module to be stopped, so ignore that objection.
         self.unstage().await;
         let mut objections = tried.err().map_or(Vec::new(), |refused| refused.0);
         objections.retain(|objection| !objection.is_resolved_by_a_stop());

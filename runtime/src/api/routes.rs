@@ -459,7 +459,7 @@ async fn print(
 }
 
 /// Reads a log on a blocking thread, because reading megabytes on the calling thread would stall
-/// the agent (the node's event loop).
+/// all other API requests.
 async fn read_log(
     api: &Api,
     name: &str,

@@ -106,8 +106,8 @@ impl<S: Read + Write> IscsiInitiator<S> {
         let start = first_block(offset, len)?;
         let end = start + len / BLOCK;
         let (mut cdb, mut list) = ([0; 16], [0; 24]);
-        // Set the operation code and three lengths. These are the length of the parameter list, the
-        // length of that list without its first field, and the length of its single descriptor.
+        // The parameter list has 24 bytes. Of those, 22 follow its length field, and 16 are its
+        // single descriptor.
         (cdb[0], cdb[8], list[1], list[3]) = (scsi::UNMAP, 24, 22, 16);
         for first in (start..end).step_by(FREED_BLOCKS_MAX as usize) {
             put(&mut list[8..16], first);

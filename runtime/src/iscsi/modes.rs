@@ -8,8 +8,7 @@ const TAKES_FUA: u8 = 0x10;
 const WITHOUT_DESCRIPTOR: u8 = 0x08;
 const ALL_PAGES: u8 = 0x3f;
 const ALL_SUBPAGES: u8 = 0xff;
-/// The page control values that ask for changeable or saved values, instead of the current or
-/// default values.
+/// Codes in the command's page control field. They ask for the changeable or the saved settings.
 const CHANGEABLE: u8 = 1;
 const SAVED: u8 = 3;
 

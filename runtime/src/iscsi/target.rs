@@ -59,8 +59,8 @@ impl IscsiTarget {
         }
     }
 
-    /// If the connection limit has been reached, returns the earliest time at which a new
-    /// connection should be opened.
+    /// If the connection limit has been reached, a new connection must evict an old one. Returns
+    /// the earliest time at which that is allowed (see `GRACE`).
     pub fn crowded_until(&self) -> Option<Instant> {
         self.displaced()?.1.waits_since.map(|since| since + GRACE)
     }
@@ -171,8 +171,8 @@ impl IscsiTarget {
     fn expire(&mut self, id: IscsiConnectionId, now: Instant) -> Option<()> {
         let connection = self.connections.get_mut(&id)?;
         let is_unauthenticated = connection.session().is_none();
-        // The timeout runs only while the target waits for the initiator. It does not run if the
-        // initiator's data is queued behind a command that is waiting for a buffer.
+        // The timeout runs only while the target waits for the initiator. The initiator is not at
+        // fault if its data has arrived but is stuck behind a command that waits for a buffer.
         let awaits_initiator = is_unauthenticated
             || connection.has_partial_pdu()
             || !connection.output.queue.bytes().is_empty()

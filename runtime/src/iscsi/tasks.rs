@@ -1,9 +1,8 @@
 //! The SCSI commands in progress in all sessions, and the buffers that they share.
 //!
 //! A change that the disk has started cannot be cancelled. While an aborted change is still
-//! running, no other request starts. The aborted change therefore cannot overwrite data that an
-//! initiator writes later, even in its next session. Nor can the change appear unexpectedly between
-//! two reads.
+//! running, no other request starts. Otherwise the aborted change could overwrite newer data, even
+//! data from a later session. It could also make two successive reads return different data.
 
 use super::{
     connection::NumberedOutput,
@@ -48,9 +47,9 @@ impl TaskSet {
         self.units.get((header.get(field::LUN) & !FLAT_ADDRESSING) as usize)
     }
 
-    /// Returns whether the connection's next command should wait for a free buffer. The command
-    /// does not wait if all tasks are waiting for data and one of them belongs to this connection.
-    /// That task's data is queued behind the command, so waiting could deadlock.
+    /// Returns whether the connection's next command should wait for a free buffer. It should,
+    /// unless waiting could deadlock. That danger exists when every task is waiting for data. If
+    /// one of those tasks belongs to this connection, its data is queued behind the command.
     pub(super) fn must_wait(&self, id: IscsiConnectionId) -> bool {
         let is_receiving = |task: &ScsiTask| matches!(task.stage, TaskStage::Receiving { .. });
         self.free.is_empty() && !(self.awaits_data(id) && self.open.iter().all(is_receiving))

@@ -226,9 +226,9 @@ impl ClusterMembership {
     }
 
     /// Returns the lowest run number that this member may use. A run lasts from one start of the
-    /// daemon to its exit. The floor is the time at which the bundle was created, in milliseconds
-    /// since 1970. New runs therefore get higher numbers than runs before that time, even if this
-    /// machine's clock is wrong.
+    /// daemon to its exit. Run numbers must increase, and normally come from the clock. The floor
+    /// is the bundle's creation time in milliseconds since 1970, so it does not depend on this
+    /// machine's clock.
     pub fn run_floor(&self) -> u64 {
         self.bundle.run_floor
     }

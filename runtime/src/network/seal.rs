@@ -3,8 +3,9 @@
 //!
 //! A *run* is the lifetime of one daemon process, and runs have increasing numbers. Each run seals
 //! with its own key, which is derived from the cluster's key, the sender's node id and the run
-//! number. A counter is therefore sufficient as the nonce (ChaCha20-Poly1305, RFC 8439). Traffic
-//! with the witness uses a second key, so that the witness cannot impersonate a node.
+//! number. Because each run has its own key, a counter is sufficient as the nonce
+//! (ChaCha20-Poly1305, RFC 8439). Traffic with the witness uses a second key, so that the witness
+//! cannot impersonate a node.
 //!
 //! A receiver keeps one anti-replay window of counters for each sender (RFC 4303, section 3.4.3).
 //! It also rejects runs that are older than the newest run it has accepted. Nodes and the witness
@@ -15,9 +16,10 @@
 //! old key until that peer has used the new key. From then on, it accepts only the new key from
 //! that peer.
 //!
-//! One kind of replay passes the seal: a receiver that has just restarted accepts datagrams of an
-//! old run if the real sender is silent. The attack still fails, because each message names the
-//! receiver's run, and a replayed message names a run that has ended.
+//! One kind of replay passes these checks. A receiver that has just restarted does not know the
+//! sender's current run. Until that sender speaks, the receiver accepts recordings of the sender's
+//! old runs. They do no harm, because each message also names the receiver's run. A recorded
+//! message names a run that has ended.
 
 pub(crate) mod gate;
 pub(crate) mod notice;
@@ -51,15 +53,15 @@ use crate::{
 /// The length of a key, in bytes.
 pub const KEY_BYTES: usize = 32;
 
-/// During a key change, one datagram in this many to the witness is sealed with the new key. This
-/// lasts until the witness has used the new key itself.
+/// During a key change, every third datagram to the witness is sealed with the new key. This lasts
+/// until the witness has used the new key itself.
 const WITNESS_TRIED_EVERY: u64 = 3;
 
 /// This many accepted datagrams are remembered for each sender. They serve to recognise a datagram
 /// that the network delivers twice.
 const RECENT_MAX: usize = 64;
-/// No run seals this many datagrams. If two counters differ by more than this, they come from
-/// different processes.
+/// An upper bound on the number of datagrams that one process seals. Each process starts at a
+/// random counter, so two counters that are further apart come from different processes.
 const COUNTERS_PER_RUN_MAX: u64 = 1 << 40;
 
 /// A secret shared by the members of a cluster.
@@ -188,8 +190,8 @@ pub struct Sealer {
     counter: u64,
     /// The number of datagrams sealed for the witness.
     to_witness: u64,
-    /// The keys of this run. The map is indexed by the pair (is for the witness, is derived from
-    /// the old cluster key).
+    /// The keys of this run. The first flag of the index is true for traffic with the witness. The
+    /// second flag is true for a key that is derived from the old cluster key.
     own_keys: BTreeMap<(bool, bool), LessSafeKey>,
     heard: BTreeMap<NodeId, SenderSession>,
 }
@@ -271,9 +273,8 @@ impl Sealer {
         };
         let earlier = self.identity.earlier_between(from, to).filter(|_| !self.has_renewed(to));
         self.to_witness += u64::from(to == NodeId::WITNESS);
-        // Try the new key periodically instead of waiting for the witness to use it. The witness
-        // only replies, so it never uses the new key first, and it may no longer accept the old
-        // key.
+        // Try the new key on the witness from time to time. The witness only replies, so it would
+        // never use the new key first. It may also have stopped accepting the old key.
         let tried = to == NodeId::WITNESS && self.to_witness.is_multiple_of(WITNESS_TRIED_EVERY);
         let earlier = earlier.filter(|_| !tried);
         let kind = (to == NodeId::WITNESS, earlier.is_some());

@@ -215,9 +215,9 @@ where
             if let Some(ended) = self.commands.try_join_next() {
                 continues &= self.ended(now, ended);
             } else if let Some(datagram) = self.net.try_receive() {
-                // Read the clock again, because the datagram may have arrived after `now`. A
-                // heartbeat can make this node promise not to take over for a while, and the
-                // promised period must not start before the heartbeat arrived.
+                // Read the clock again, because the datagram may have arrived after `now`. On
+                // receiving a heartbeat, this node may promise not to take over for a while. With
+                // an earlier time, that promise would end too soon.
                 let before = std::mem::replace(&mut now, self.os.now());
                 continues &= self.received(now, &datagram);
                 if continues && now.since(before) > SUSPENSION_MIN {
@@ -239,8 +239,8 @@ where
         self.perform(now);
     }
 
-    /// Writes an input to the journal. This happens before the machine handles the input. If the
-    /// input makes the daemon panic, the journal therefore contains it.
+    /// Writes an input to the journal. This happens before the machine handles the input, so that
+    /// even an input that causes a panic is recorded.
     fn note(&mut self, now: Instant, input: Option<&NodeInput>) {
         if let Some(journal) = &mut self.journal {
             journal.record(now, input, || self.machine.image());

@@ -99,8 +99,8 @@ pub trait Platform {
     /// dropped and created again, and a request that arrived earlier must not be lost.
     async fn stop_requested(&self);
 
-    /// Returns whether another daemon will start immediately, so that applications may keep
-    /// running. Called after a request to stop.
+    /// Returns whether another daemon will start immediately. If so, applications may keep running.
+    /// Called after a request to stop.
     async fn is_replaced(&self) -> bool {
         false
     }
@@ -243,8 +243,8 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     inbox.stop();
     let ended = agent.await;
     drop(serving);
-    // This must run after the agent has exited. The agent recorded the modules that it stopped as
-    // not started. This call marks them as started again, so that a restarted daemon resumes them.
+    // Mark the stopped modules as started, so that a restarted daemon resumes them. Stopping a
+    // module clears that mark, so this must run after the agent has exited.
     end::note(platform, state_dir, &end).await;
     agent_ended(ended)
 }

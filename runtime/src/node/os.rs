@@ -121,8 +121,8 @@ pub trait Os: 'static {
     }
 
     /// Updates the variables that scripts receive. Called after the configuration of a running
-    /// module has changed. Other settings can also change while a module runs, but they do not
-    /// concern the operating system.
+    /// module has changed. Of the settings that may change while a module runs, only these
+    /// variables concern the operating system.
     fn configure(&self, module: &InstalledModule) {
         let _ = module;
     }

@@ -204,8 +204,9 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
             Ok(Some((cluster, from, message))) => {
                 self.addresses.insert((cluster, from), (datagram.link, datagram.from));
                 let Message::Witness { module, request } = message else { return };
-                // A witness that cannot write cannot grant a failover, so it must look unreachable
-                // to the secondaries that test it. It still renews a primary's lease.
+                // Secondaries send `TEST` to learn whether the witness could grant a failover.
+                // Without a working disk it could not, so it does not reply. It still renews a
+                // primary's lease.
                 if request.verb == WitnessVerb::TEST && !self.os.can_record() {
                     return;
                 }

@@ -25,8 +25,8 @@ use crate::packages::{
     fit::ConfigText,
 };
 
-/// Lets only one preview run at a time. All previews share one temporary folder, so that crashes
-/// leave at most one folder behind.
+/// Lets only one preview run at a time. The lock is needed because all previews use the same
+/// temporary folder. With a single folder, crashes cannot fill the disk with leftovers.
 static PREVIEW: Mutex<()> = Mutex::new(());
 
 impl ModuleFolders {

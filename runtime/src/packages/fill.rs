@@ -22,9 +22,9 @@ pub fn filled(text: &str, values: &[(String, String)]) -> Result<String, ModuleE
     Ok(text)
 }
 
-/// Expands a template line into one line for each entry of the comma-separated `list`. The template
-/// is the line that contains both `element` and `sample`. In each copy, an entry takes the place of
-/// `sample`. Other lines that contain `element` are removed.
+/// Repeats one line of `text` for each value in the comma-separated `list`. The repeated line is
+/// the one that contains both `element` and `sample`. In each copy, `sample` is replaced by the
+/// value. Other lines that contain `element` are removed.
 pub fn repeated(text: &str, element: &str, sample: &str, list: &str) -> String {
     let lines = |line: &str| match (line.contains(element), line.contains(sample)) {
         (false, _) => line.to_owned(),

@@ -172,8 +172,8 @@ fn share(a: IpAddr, b: IpAddr, bits: u8) -> bool {
 }
 
 /// Warns about virtual IP addresses that are probably unreachable. On a node, the address must be
-/// in a subnet of one of the network interfaces. If the check runs on a machine that is not a node,
-/// an address is reported only if it shares no site prefix with the nodes' addresses.
+/// in a subnet of one of the network interfaces. Other machines cannot see the nodes' subnets. They
+/// report an address only if it is not at the same site as any node (see [`SITE_BITS_V4`]).
 fn far_addresses(
     file: &Path,
     text: &str,

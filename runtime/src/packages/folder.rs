@@ -112,8 +112,8 @@ fn copy(from: &Path, to: &Path, depth: usize, budget: &mut usize) -> Result<(), 
 }
 
 /// Copies a file durably, with its permissions. The copy is flushed through the handle that wrote
-/// it. Windows can flush only a writable handle, and a read-only copy could not be opened for
-/// writing again.
+/// it. Reopening it would fail on Windows if the file is read-only, because a flush needs write
+/// access there.
 fn copy_file(source: &Path, target: &Path) -> io::Result<()> {
     let mut from = plain::open(source)?;
     let metadata = from.metadata()?;

@@ -325,9 +325,9 @@ impl ModuleFolders {
         // needed.
         let needs_stop =
             !same_id || before.map_or(true, |before| needs_stop(&before.config, &module.config));
-        // The heartbeat timeout can usually change while the module runs. With a witness it needs a
-        // stop, because the timeout is also the length of the lease and of the secondary's promise
-        // not to take over.
+        // The heartbeat timeout can usually change while the module runs. With a witness, the
+        // change needs a stop. The timeout then also sets how long a lease lasts, and how long the
+        // secondary promises not to take over.
         if needs_stop && changes.iter().all(|change| change.live) {
             let times = changes.iter_mut().filter(|change| change.place.ends_with(" timeout"));
             times.for_each(|change| change.live = false);

@@ -18,14 +18,14 @@ pub struct FilterStatus {
 }
 
 /// Counts the packets sent to virtual IP addresses since the filter was attached. There is one
-/// count for each verdict (the filter's decision about a packet).
+/// count for each decision that the filter can make about a packet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupPackets {
     /// The load-balancing group. If it is absent, the counts cover the packets that no rule assigns
     /// to a group. Those counts are summed over all modules on this network interface.
     pub group: Option<String>,
-    /// The number of packets for each verdict (`accepted`, `foreign`, `denied` and so on). Verdicts
-    /// with a count of 0 are included.
+    /// The number of packets for each decision (`accepted`, `foreign`, `denied` and so on). Counts
+    /// of 0 are included.
     pub packets: BTreeMap<String, u64>,
 }
 

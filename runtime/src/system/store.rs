@@ -148,9 +148,9 @@ impl Store {
         written.map_err(StoreError::io(&path))
     }
 
-    /// Overwrites the spare file with a record, and then exchanges it with the record's file. No
-    /// block or inode is freed, so another program cannot take the space. The exchange can
-    /// therefore be repeated indefinitely on a full disk.
+    /// Overwrites the spare file with a record, and then exchanges it with the record's file. This
+    /// works any number of times on a full disk, because it frees no block or inode that another
+    /// program could take.
     #[cfg(target_os = "linux")]
     fn exchange_with_spare(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         use std::{
@@ -164,9 +164,8 @@ impl Store {
         let _lock = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
         // A new record has no file to exchange, so fail. The caller then uses the reserve file.
         fs::metadata(path)?;
-        // Make the previous exchange durable first. The spare file was a record's file before that
-        // exchange. If a power cut undid the exchange, the write below would have overwritten that
-        // record.
+        // Make the previous exchange durable first. Otherwise a power cut could turn the spare file
+        // back into a record's file, after the write below has overwritten it.
         sync_dir(&self.dir)?;
         let mut file = File::options().write(true).open(self.spare())?;
         file.write_all(bytes)?;

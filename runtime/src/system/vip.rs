@@ -43,9 +43,9 @@ pub trait AddressSet: Send + Sync + 'static {
 /// Every announcement is repeated after each of these delays.
 ///
 /// The early repetitions replace lost frames. The late ones are for a switch port that does not
-/// forward traffic at first: spanning tree takes 30 s to open a port, or 50 s if it must elect a
-/// new root (IEEE 802.1D-2004, table 17-1). Without the late repetitions, a host would keep sending
-/// to the previous holder of the address until its ARP entry expires, which takes hours on routers.
+/// forward traffic at first. Spanning tree takes 30 s to open a port, or 50 s if it must elect a
+/// new root (IEEE 802.1D-2004, table 17-1). A host that misses every announcement keeps sending to
+/// the previous holder until its ARP entry expires. On routers, that takes hours.
 pub const REPETITIONS: [Duration; 8] = [
     Duration::from_millis(20),
     Duration::from_millis(100),

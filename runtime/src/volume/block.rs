@@ -5,9 +5,9 @@
 //! initiator - crate::iscsi - source - workers - image    image - workers - target
 //!                              '----------- frames, under TLS -------------'
 //! ```
-//! Each module has one thread (`thread`) that owns the sockets and the role. A few worker threads
-//! do the blocking disk I/O. Each operating system only has to implement [`ImageFile`]. See
-//! docs/internals/block.md.
+//! Each module has one thread (`thread`) that owns the sockets. That thread acts as the *source* on
+//! the primary, and as the *target* on the secondary. A few worker threads do the blocking disk
+//! I/O. Each operating system only has to implement [`ImageFile`]. See docs/internals/block.md.
 
 mod access;
 mod disks;

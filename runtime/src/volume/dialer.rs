@@ -20,8 +20,8 @@ use super::{
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 /// How long a closing connection is kept open so that its last messages reach the source.
 const LEAVE_LIMIT: Duration = Duration::from_secs(2);
-/// The timeout for the target's state machine. It is longer than a connection attempt, so that the
-/// reason for a failed attempt is known before the timeout expires.
+/// How long the target's state machine waits for the source to answer. It exceeds `CONNECT_LIMIT`,
+/// so that a failed connection is reported with its real cause instead of as a timeout.
 pub const ANSWER_LIMIT: Duration = CONNECT_LIMIT.saturating_add(LEAVE_LIMIT);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,9 @@
 //! Decides when an idle event loop goes to sleep.
 //!
 //! Waking a thread takes 5 to 20 microseconds or more, so an idle loop polls briefly before it
-//! sleeps. The loop always polls for a short time. It polls for longer if the next event usually
-//! arrives within that longer time, as it does when an application sends one request after another.
+//! sleeps. Normally it polls for 15 microseconds. If its recent pauses averaged less than 80
+//! microseconds, it polls for 80 instead. Pauses are that short when an application sends one
+//! request after another.
 
 use std::time::Duration;
 

@@ -85,9 +85,9 @@ impl PeerLinks {
         Ok(PeerLink { listen, peer: SocketAddr::new(expected, port), security })
     }
 
-    /// Locates a peer that `cluster.xml` specifies by host name. Returns the peer's current
-    /// address, and a [`PeerAddresses`] that supplies later addresses. Each later address combines
-    /// an IP address of the peer's daemon with `port`, the port of the data path.
+    /// Locates a peer that `cluster.xml` specifies by host name. Returns the peer's current IP
+    /// address. That address may change, so the function also returns a [`PeerAddresses`], which
+    /// looks it up again for each connection. `port` is the port of the data path.
     fn whereabouts(&self, peer: NodeId, link: LinkId, port: u16) -> (IpAddr, PeerAddresses) {
         let peers = self.peers.clone();
         let now = peers.on(peer, link).first().map_or([0; 4].into(), SocketAddr::ip);

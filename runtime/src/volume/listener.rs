@@ -1,4 +1,4 @@
-//! The end of the replication connection on the source (the primary). Any host can connect to the
+//! Accepts the replication connection on the source (the primary). Any host can connect to the
 //! port, so the code here must tell the target (the secondary) apart from unauthenticated clients.
 
 use std::{
@@ -29,9 +29,9 @@ use crate::network::transport::{
 const HELLO_LIMIT: Duration = Duration::from_secs(10);
 /// A busy loop checks at this interval for new connections and for their `Hello` messages.
 const CHECK_PERIOD: Duration = Duration::from_millis(10);
-/// The maximum number of connections that one check accepts. It is less than the limit on
-/// unidentified connections, so that each connection gets a chance to identify itself before it can
-/// be evicted.
+/// The maximum number of connections that one check accepts. It is less than the number of
+/// unidentified connections that may stay open. Otherwise, a connection could be evicted in the
+/// same check that accepted it.
 const ACCEPTED_MAX: usize = 16;
 /// The maximum number of connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 /// The loop performs syncs itself if their average duration is at most this.
 const SHORT: Duration = Duration::from_millis(1);
-/// On a slow disk, the loop still performs one sync in this many itself, to measure the disk's
-/// speed.
+/// On a slow disk, the loop still performs every 64th sync itself, to measure the disk's speed.
 const PROBE_EVERY: u32 = 64;
 
 /// Tracks the average duration of a disk's syncs.

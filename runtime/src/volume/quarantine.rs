@@ -38,14 +38,15 @@ const FOLDERS: &str = "quarantine-folders";
 /// modify.
 static FOLDERS_LOCK: Mutex<()> = Mutex::new(());
 
-/// The folders of the modules for which [`QuarantineRecords::has_question`] is true.
+/// The modules whose resync waits for an administrator's answer, each identified by the folder of
+/// its records. See [`QuarantineRecords::has_question`].
 static WITH_QUESTION: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// The obligation to quarantine the files that a resync overwrites or deletes. It survives
 /// interruptions and restarts, and ends when the resync is complete or this node becomes primary.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineDuty {
-    /// The name of the quarantine folder, which is the name of a generation.
+    /// The name of the quarantine folder. The folder is named after a generation of the data.
     pub name: String,
     /// The replicated directories to which the duty applies, each with the known sizes of both
     /// nodes' copies.
@@ -203,8 +204,8 @@ impl QuarantineRecords {
         self.store()?.write(name, &serde_json::to_vec(value)?).map_err(io::Error::other)
     }
 
-    /// Removes a record. Nothing is written to the disk if the record does not exist, which is the
-    /// case in most failovers.
+    /// Removes a record. In most failovers the record does not exist. The disk is then only read,
+    /// so the failover does not wait for a write.
     pub fn remove(&self, name: &str) -> io::Result<()> {
         let store = self.store()?;
         if matches!(store.read(name), Ok(None)) {

@@ -3,8 +3,8 @@
 //! The poll loop of the module's thread drives the connection. [`StreamConnection::fill`] reads
 //! from the socket, and [`StreamConnection::flush`] writes the queued data to it. Everything that
 //! is queued between two flushes is sent in one write, and the socket adds no delay
-//! (`TCP_NODELAY`). `havre_core::replication::stream` defines the frames. The source's window
-//! limits how much data can be queued.
+//! (`TCP_NODELAY`). `havre_core::replication::stream` defines the frames. The queue has no limit of
+//! its own, because the source (the primary) limits how much data is in transit.
 //!
 //! Both sides authenticate. A certificate must be signed by the cluster's CA (certificate
 //! authority) *and* name the expected node, so that another node of the cluster cannot pose as the
@@ -47,9 +47,9 @@ const FILL_BYTES_MAX: usize = 64 << 10;
 /// written that data to the socket.
 const TLS_CHUNK: usize = 128 << 10;
 /// The length of the source's TLS records. It is deliberately not a multiple of the page size. With
-/// records of 16 KiB, data is copied between two buffers whose distance is a few bytes above a
-/// multiple of the page size. On AMD's Zen 3, the C library's `memcpy` is 25 times slower at that
-/// distance (measured: 1.6 GB/s instead of 40 GB/s).
+/// records of 16 KiB, the C library's `memcpy` is 25 times slower on AMD's Zen 3 (measured: 1.6
+/// GB/s instead of 40 GB/s). The slowdown occurs when the two buffers of a copy lie a whole number
+/// of pages plus a few bytes apart.
 const RECORD_BYTES: usize = 15_000;
 /// The kernel closes the connection if the peer does not respond for this long.
 #[cfg(target_os = "linux")]

@@ -8,8 +8,8 @@ use super::{NodeObjection, ObjectionCause};
 /// Compares each value with the value from the first node that reported it. Returns an objection
 /// for each difference.
 ///
-/// A node that does not report a value is skipped, for two reasons. Daemons of earlier releases
-/// return no lines, and a node without data cannot report the version of its data.
+/// A missing value is not a difference. For example, a node that has no data yet cannot report the
+/// data's version. Daemons of earlier releases report no values at all.
 pub(super) fn differences<'a>(
     nodes: impl IntoIterator<Item = (&'a str, &'a [String])>,
 ) -> Vec<NodeObjection> {

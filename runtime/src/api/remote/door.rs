@@ -35,9 +35,8 @@ use crate::{
     },
 };
 
-/// The maximum number of concurrent requests from members. Further requests wait. There can be 63
-/// other nodes, and each always keeps one request open to watch this node. The limit must leave
-/// enough slots for commands on top of those requests.
+/// The maximum number of concurrent requests from members. Further requests wait. Each of up to 63
+/// other nodes keeps one request open to watch this node. The remaining slots are for commands.
 const REQUESTS_MAX: usize = 96;
 
 /// The progress of a connection's authentication.

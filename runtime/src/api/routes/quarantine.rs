@@ -36,7 +36,7 @@ async fn status_of(api: &Api, name: &str) -> Result<ModuleStatus, RefusedRequest
 }
 
 /// Calls `work` with the quarantine records. The call runs on a blocking thread, so that a slow
-/// disk does not stall the agent (the node's event loop).
+/// disk does not stall other API requests.
 async fn with_records<T: Send + 'static>(
     api: &Api,
     module: &ModuleStatus,

@@ -91,8 +91,8 @@ fn named(name: &str) -> DistinguishedName {
     distinguished
 }
 
-/// Returns a unique name for a CA. Any client that connects can see this name in the certificates.
-/// The name is therefore a hash, which does not reveal the cluster id that datagrams carry.
+/// Returns a unique name for a CA. The name is a hash, so that it does not reveal the cluster id.
+/// Any client that connects can read the name in the certificates.
 fn authority_name(cluster: ClusterId, public_key: &[u8]) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&cluster.0.to_be_bytes()).update(public_key);

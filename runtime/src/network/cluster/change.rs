@@ -62,8 +62,7 @@ impl KeyChange {
 }
 
 /// Polls the membership file until the key change is finished or the [`KeyChange`] is dropped.
-/// Polling has its own thread, because the caller is the node's event loop and a slow disk must not
-/// delay the heartbeats.
+/// Polling has its own thread, so that a slow disk cannot delay the node's heartbeats.
 fn watch(file: PathBuf, finished: Weak<AtomicBool>) {
     let look = move || {
         while let Some(finished) = finished.upgrade() {

@@ -34,8 +34,8 @@ const SHOWN_FOR: Duration = Duration::from_secs(12);
 const REPORT_PERIOD: Duration = Duration::from_secs(600);
 /// The maximum number of duplicate machines that are shown at the same time.
 const CONFLICTS_MAX: usize = 16;
-/// The witness can ask a node to raise its run number, but only up to this value. The limit leaves
-/// enough numbers for all later runs.
+/// The witness can ask a node to raise its run number, but only up to this value. Without a limit,
+/// a faulty witness could use up all run numbers.
 const WITNESS_RUN_MAX: u64 = 1 << 62;
 
 /// Looks up the names and addresses of members in `cluster.xml`.
@@ -74,12 +74,12 @@ pub(crate) enum GateOutcome {
     Message { from: NodeId, message: Message, is_new_run: bool },
     /// A member rejects this run, because it trusts another machine with the same identity.
     Duplicate { says: NodeId, addresses: RivalAddresses, is_outranked: bool },
-    /// Another process has this member's keys, and has sent a probe to find out which machine has
-    /// `address`.
+    /// A process with this member's identity has sent a probe. It lacks `address`, and wants to
+    /// know whether this machine has it.
     Probed { run: u64, incarnation: u64, address: IpAddr },
-    /// Another member has received datagrams of this run with counters that this process has not
-    /// reached yet. This machine's memory was therefore restored from a snapshot. The sealer has
-    /// switched to a new run.
+    /// This machine's memory was restored from a snapshot. The member in the field `says` has
+    /// received datagram counters that this run has not reached yet. The sealer has switched to a
+    /// new run number.
     RolledBack { says: NodeId },
     /// The gate has handled the datagram, and the caller has nothing to do.
     Handled,

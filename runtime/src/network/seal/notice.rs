@@ -8,11 +8,10 @@
 //! 32  holder's address (16)                   48  duplicate's address (16)          64  MAC (32)
 //! ```
 //! A notice is authenticated (keyed BLAKE3) but not encrypted, because it contains only addresses
-//! and what datagram headers already show. Without encryption, a notice needs no nonce, so it is
-//! safe even from a sender that was restored from a snapshot and could repeat a nonce. A notice
-//! names the run that it is about, so replaying it to any other run has no effect. Older releases
-//! do not know notices. They reject a notice as another program's datagram, because byte 3 is not
-//! zero.
+//! and what datagram headers already show. Encryption would also need a nonce, and a machine could
+//! repeat a nonce after being restored from a snapshot. A notice names the run that it is about, so
+//! replaying it to any other run has no effect. Older releases do not know notices. They reject a
+//! notice as another program's datagram, because byte 3 is not zero.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -38,14 +37,14 @@ pub(crate) enum RunNotice {
     /// The receiver's run number is too low. The receiver must switch to a number greater than
     /// `above`.
     Renumber { above: u64 },
-    /// The receiver has sent a datagram counter that it had already used since it started.
-    /// `highest` is the highest counter seen from that run.
+    /// The receiver of this notice has used a datagram counter twice in one run. `highest` is the
+    /// highest counter seen from that run.
     Repeated { highest: u64 },
     /// The receiver's run is rejected, because another machine is accepted as that member.
     Duplicate { addresses: RivalAddresses, is_outranked: bool },
-    /// `cluster.xml` assigns `address` to the sender, but the sender's machine does not have that
-    /// address. The sender asks whether the machine at that address has the same identity.
-    /// `incarnation` lets the sender recognise its own probe if the probe comes back.
+    /// Asks whether the machine at `address` is the same member as the sender. A node sends this if
+    /// it lacks an address that `cluster.xml` assigns to it. `incarnation` identifies the sending
+    /// process, which can thus ignore its own probes.
     Probe { incarnation: u64, address: IpAddr },
     /// The sender's run is a duplicate, and has stopped acting as the member.
     Withdrawn { addresses: RivalAddresses },

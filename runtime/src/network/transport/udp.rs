@@ -96,9 +96,9 @@ struct Socket {
     local: SocketAddr,
     /// The tokio handle, which wakes the node when a datagram arrives.
     waking: UdpSocket,
-    /// The handle that sends and receives with plain system calls. Tokio's methods do nothing until
-    /// tokio's event loop has seen that the socket is ready. After a node was starved of CPU time,
-    /// it must read its waiting datagrams without that delay.
+    /// The handle that sends and receives with plain system calls. Tokio's handle reports no
+    /// datagram until tokio has polled the socket. A node that was starved of CPU time could thus
+    /// miss heartbeats that are already waiting.
     direct: std::net::UdpSocket,
 }
 
@@ -218,8 +218,8 @@ impl UdpNet {
                 link.local.set(local);
             }
         }
-        // Close outdated sockets first, because another network may need the address of such a
-        // socket.
+        // Close the outdated sockets first, because another network may now need one of their
+        // addresses.
         self.links.iter().for_each(NetworkSocket::close_if_elsewhere);
         let mut failed = None;
         for link in &self.links {

@@ -48,9 +48,9 @@ const FIRST_PROBES: u32 = 3;
 const WAITING_MAX: usize = 256;
 /// The minimum interval between two commands that stop a clone's modules.
 const STOP_PAUSE: Duration = Duration::from_millis(100);
-/// Another node can report that a rival machine outranks this one: the rival sends from an address
-/// in `cluster.xml`, and this machine does not. After such a report, this machine does not reply to
-/// probes for this long.
+/// How long this machine ignores probes after another node has reported it as *outranked*. A
+/// machine is outranked if its rival sends from an address in `cluster.xml` and it does not. It may
+/// then be the clone, and must not tell the rival to withdraw.
 const DOUBT: Duration = Duration::from_secs(15);
 
 const RESTORED: &str = "this machine was restored from a snapshot of its memory, or copied while \
@@ -118,9 +118,9 @@ impl IdentityCheck {
     }
 
     /// Returns an error if the daemon must exit because its memory was restored from a snapshot.
-    /// The restored daemon would reuse the sequence numbers of its heartbeats and requests, so the
-    /// other members would reject them until a new daemon starts. A notice from the witness is not
-    /// trusted enough to cause an exit.
+    /// The restored daemon repeats old sequence numbers, so the other members reject its heartbeats
+    /// and requests. Only a new daemon is accepted again. A notice from the witness is not trusted
+    /// enough to cause an exit.
     pub(super) fn outcome(&self) -> anyhow::Result<()> {
         match self.restore_reported_by {
             Some(member) if member != NodeId::WITNESS => Err(anyhow::anyhow!(
@@ -246,10 +246,10 @@ where
         );
     }
 
-    /// Handles a notice from a member that accepts a rival machine as this node. This machine
-    /// withdraws only if two conditions hold: the member reports that the rival outranks this
-    /// machine (see [`DOUBT`]), and this machine really lacks a configured address. One member's
-    /// mistake therefore cannot stop the real node.
+    /// Handles a notice from a member that accepts a rival machine as this node. The notice may say
+    /// that the rival outranks this machine (see [`DOUBT`]). Even then, this machine withdraws only
+    /// if it really lacks a configured address. One member's mistake therefore cannot stop the real
+    /// node.
     fn refused_as_duplicate(&mut self, now: Instant, addresses: RivalAddresses, is_proven: bool) {
         if is_proven {
             self.identity.doubted_until = now + DOUBT;

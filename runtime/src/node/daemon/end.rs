@@ -8,8 +8,8 @@
 //! | the daemon or machine is stopped | are stopped | the modules in `boot=` |
 //!
 //! Only a module that runs its application is left running for the next daemon. A secondary is
-//! stopped and started again. If it simply stopped responding, its primary would have to wait for
-//! it.
+//! stopped cleanly, and the next daemon starts it again. Otherwise its primary would be left
+//! waiting for replies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -93,8 +93,8 @@ pub(super) fn begin(state_dir: &Path, machine: &str) {
     }
 }
 
-/// Starts the modules in `left`. A module is skipped if it is still running or if it starts
-/// automatically.
+/// Starts the modules that ran under the previous daemon (`left`). A module is skipped if it is
+/// still running or if it starts automatically.
 pub(super) async fn go_on(inbox: Inbox, mut left: BTreeSet<ModuleId>) {
     let begun = tokio::time::Instant::now();
     while !left.is_empty()

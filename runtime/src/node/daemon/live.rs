@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Before a stopped module is removed, it gets this long to make its records durable. A newly added
-/// module gets the same time to clean up after an earlier run.
+/// module gets the same time to remove anything left from when it last ran.
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 const SETTLE_POLL: Duration = Duration::from_millis(20);
 
@@ -165,8 +165,8 @@ impl<O: Os> RunningModules<O> {
         Ok(())
     }
 
-    /// Waits until a new module has cleaned up after an earlier run. The module accepts no commands
-    /// before then.
+    /// Waits until a newly added module has removed anything left from when it last ran. The module
+    /// accepts no commands before then.
     async fn wait_until_settled(&self, id: ModuleId) -> Result<(), ReloadError> {
         let end = tokio::time::Instant::now() + SETTLE_LIMIT;
         loop {

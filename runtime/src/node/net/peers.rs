@@ -108,9 +108,9 @@ impl Peers {
     }
 
     /// Records the source address of an authentic datagram. Datagrams for the sender then go to
-    /// that address in addition to the configured addresses. The configured addresses stay in use,
-    /// because an attacker could otherwise capture all replies by copying a datagram and delivering
-    /// the copy first.
+    /// that address in addition to the configured addresses. The source address alone cannot be
+    /// trusted. An attacker could copy a datagram, deliver the copy first, and so attract all
+    /// replies.
     pub fn heard(&self, from: NodeId, link: LinkId, address: SocketAddr) {
         if let Some(peer_link) = self.table().get_mut(&(from, link)) {
             (peer_link.heard, peer_link.is_heard) = (Some(address), true);
@@ -138,8 +138,8 @@ impl Peers {
             }
             peer_link.is_spoken_to = true;
             found.extend(peer_link.addresses.iter().map(|address| (*link, *address)));
-            // For the witness, do not add the address from which it was heard. It may reply from
-            // another address, but it listens on all of them, including the configured one.
+            // The witness may reply from an address other than its configured one. It listens on
+            // all its addresses, so the configured one is enough.
             let heard = peer_link.heard.filter(|heard| !peer_link.addresses.contains(heard));
             if to != NodeId::WITNESS || peer_link.addresses.is_empty() {
                 found.extend(heard.map(|heard| (*link, heard)));
@@ -174,9 +174,9 @@ impl Peers {
         first.into_iter().chain(others).chain(elsewhere).collect()
     }
 
-    /// Returns the addresses at which a connection to a member is worth trying. These are the
-    /// addresses from [`on`](Self::on), with two exceptions: the addresses of rejected machines,
-    /// and addresses of an IP family that the member does not use.
+    /// Returns the addresses at which a connection to a member is worth trying. The list is that of
+    /// [`on`](Self::on), without the addresses of rejected machines. If the member uses only one IP
+    /// family, the other family is omitted too.
     pub fn dialable(&self, node: NodeId, link: LinkId) -> Vec<SocketAddr> {
         let families =
             self.table().get(&(node, link)).map_or([false; 2], |peer_link| peer_link.families);

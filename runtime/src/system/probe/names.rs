@@ -2,8 +2,8 @@
 //!
 //! A failing name server says nothing about the application, so the last known addresses of a name
 //! stay in use until a lookup succeeds again. Each name has at most one lookup in progress, on a
-//! dedicated thread. Hung lookups therefore cannot exhaust the thread pool, which is needed for
-//! fencing and for writing records.
+//! dedicated thread. The shared thread pool is not used, because hung lookups could exhaust it.
+//! Fencing and the writing of records need that pool.
 
 use std::{
     collections::BTreeMap,

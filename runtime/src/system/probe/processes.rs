@@ -22,10 +22,10 @@ const WAITED_MAX: usize = 1024;
 /// The longest interval between scans while there is no process to wait for.
 const EMPTY_PERIOD: Duration = Duration::from_millis(500);
 /// The first interval between scans while there is no process to wait for. The interval doubles
-/// with each scan. It starts short, because a process that is being started appears within
-/// milliseconds, and its exit can be watched only after a scan has found it.
+/// with each scan. It starts short, so that a starting process is found quickly. Until then, its
+/// exit would go unnoticed.
 const EMPTY_FIRST: Duration = Duration::from_millis(10);
-/// Scans take at most 1/`SHARE` of the time, even if many processes start and exit.
+/// Limits scanning to a quarter of the time, even if many processes start and exit.
 const SHARE: u32 = 4;
 
 /// A search for the processes that one checker monitors.

@@ -66,8 +66,9 @@ impl ModuleRecords {
         })
     }
 
-    /// Checks that the records of a module can be written. If the last write failed or the reserve
-    /// file is missing, the check rewrites a record with its current content.
+    /// Checks that the records of a module can be written. Normally the check writes nothing. If
+    /// the last write failed or the store looks unwritable, it rewrites a record with its current
+    /// content.
     ///
     /// # Errors
     /// The records cannot be written.

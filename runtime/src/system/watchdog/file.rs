@@ -28,9 +28,9 @@ const MAGIC: u64 = 0x4755_4152_4456_0001;
 /// For each module, the time until which it may run its application.
 pub type Deadlines = BTreeMap<ModuleId, Instant>;
 
-/// A view of the deadlines in the watchdog's file. Some daemon threads consult it, because they
-/// must not act if the watchdog may already have fenced a module. The value is `None` until the
-/// first write, because the file still contains an earlier run's deadlines.
+/// A view of the deadlines in the watchdog's file. A daemon thread consults it before acting for a
+/// module, because the watchdog may already have fenced that module. The value is `None` until this
+/// daemon first writes the file.
 #[derive(Debug, Clone, Default)]
 pub struct PublishedDeadlines(Arc<Mutex<Option<Deadlines>>>);
 
@@ -106,8 +106,8 @@ impl WatchdogFile {
     }
 }
 
-/// Returns whether the written deadlines can be kept. They must cover the same modules. In
-/// addition, each must equal the new deadline or precede it by less than a `STEP`.
+/// Returns whether the new `deadlines` are too similar to need a write. That is the case if no
+/// module was added or removed, and no deadline was shortened or was extended by a whole `STEP`.
 fn is_close(written: &Deadlines, deadlines: &Deadlines) -> bool {
     written.len() == deadlines.len()
         && deadlines.iter().all(|(module, until)| {
@@ -204,9 +204,9 @@ pub(super) fn presence(state_dir: &Path) -> io::Result<File> {
     if cfg!(windows) { open_private(&path.with_extension("lock")) } else { File::open(path) }
 }
 
-/// Returns the unexpired deadlines that an earlier run's watchdog still enforces. If no such
-/// watchdog is running, for example after a reboot, the result is empty, because the applications
-/// of that run have stopped too.
+/// Returns the unexpired deadlines that an earlier run's watchdog still enforces. The result is
+/// empty if that watchdog has gone, for example after a reboot. In that case, the applications of
+/// the earlier run have stopped too.
 pub(super) fn left_by_earlier_run(
     state_dir: &Path,
     clock: fn() -> Instant,

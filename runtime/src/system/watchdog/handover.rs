@@ -108,8 +108,8 @@ impl HandoverReader {
         let Some((writer, written)) = answer else { return false };
         if writer == owner && allows_more(&written, supervised) {
             // The daemon shortened or removed a deadline, but died before the change reached the
-            // disk. Release the lock, so that the next daemon cleans up instead of resuming the
-            // modules.
+            // disk. The file now allows too much. Release the lock, so that the next daemon ignores
+            // the file and cleans up instead of resuming the modules.
             let _ = self.presence.unlock();
         }
         writer != owner

@@ -1,10 +1,10 @@
 //! The address and credentials with which an iSCSI initiator reaches a module's disks while this
 //! node serves them.
 //!
-//! A new secret is generated whenever the node becomes primary. An initiator may be left over from
-//! an earlier period as primary. It cannot log in with the old secret, so it cannot write its stale
-//! cache over the other node's newer data. The secret is reused only when a daemon resumes serving
-//! after a crash.
+//! A new secret is generated whenever the node becomes primary. This locks out any initiator that
+//! is left over from the node's last time as primary. That initiator would otherwise write its
+//! stale cache over newer data. The secret is reused only when a daemon resumes serving after a
+//! crash.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},

@@ -1,5 +1,6 @@
-//! Opens the disk images of a module for a role. It checks that each image is the copy that this
-//! node used last, and presents the dirty regions of all images as one set.
+//! Opens the disk images of a module, on the primary (the source) or on the secondary (the target).
+//! Each image is checked against this node's record of the copy that it used last. The dirty
+//! regions of all images are presented as one set.
 
 use std::{io, path::Path};
 
@@ -90,15 +91,16 @@ impl ModuleDisks {
         path: &Path,
         quarantine: &ImageQuarantine,
     ) -> Result<bool> {
-        // Test these reasons before opening the image, because they apply even to a damaged image.
+        // Make these two tests before opening the image, because even a damaged image may have to
+        // be quarantined.
         if self.notes.was_left_out(path)? || quarantine.is_due(path, false) {
             return Ok(path.try_exists()?);
         }
         let FoundImage { image, foreign } = self.find(settings, path)?;
         let Some(image) = image.filter(|image| image.size() > 0) else { return Ok(false) };
         let marked = image.marked();
-        // An image that never had a peer needs no quarantine. It was created separately from the
-        // primary's disk, so `DiskImage::take_shape` refuses to overwrite it.
+        // An image that never had a peer needs no quarantine. It is unrelated to the primary's
+        // disk, and `DiskImage::take_shape` stops a resync from overwriting an unrelated disk.
         let is_apart = marked.contains(&None)
             && self.notes.judge(path, Some(&image))? == CopyIdentity::Unlabelled;
         let has_changes = !marked.is_empty() && !is_apart && self.notes.has_own_dirty_regions();

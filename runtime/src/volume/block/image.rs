@@ -6,9 +6,10 @@
 //! 4 KiB  one bit for the whole disk, then one for each region, lowest bit first; 0 means dirty
 //! 1 MiB  the disk
 //! ```
-//! A torn write does no harm, because the label fits in one sector and the bits are independent of
-//! each other. A lost sector reads as zeros, so its regions count as dirty. The header has no
-//! holes, so regions can be marked as dirty even when the file system is full.
+//! The label's *edition* is a counter that reveals an image restored from a backup. A torn write
+//! does no harm, because the label fits in one sector and the bits are independent of each other. A
+//! lost sector reads as zeros, so its regions count as dirty. The header has no holes, so regions
+//! can be marked as dirty even when the file system is full.
 
 use std::{
     fs, io,
@@ -41,9 +42,9 @@ pub struct DiskImage {
     file: Box<dyn ImageFile>,
     size: AtomicU64,
     origin: AtomicU64,
-    /// Whether a flush has failed. If cached data is lost, the operating system reports the error
-    /// only to one flush. The lock is held during each flush, so that no other flush can succeed
-    /// before the failure is recorded.
+    /// Whether a flush has failed. The operating system reports lost data to only one flush, so
+    /// later flushes would seem to succeed. The lock is held during each flush. This keeps a
+    /// concurrent flush from succeeding before the failure is recorded.
     flush_failed: Mutex<bool>,
     label: Mutex<(CopyLabel, BlockBuffer)>,
     dirty_regions: Mutex<BlockBuffer>,

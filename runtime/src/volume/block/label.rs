@@ -14,8 +14,8 @@ use super::DiskImage;
 use crate::system::store::Store;
 
 const PREFIX: &str = "image-";
-/// The name of a marker record. While it exists, the dirty regions in the images are copies of the
-/// primary's, and do not describe this node's own changes.
+/// The name of an empty record that marks this node as a secondary. While the record exists, a
+/// dirty region in an image stands for a change on the primary, not on this node.
 const FOLLOWER: &str = "marks-of-primary";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,8 +23,8 @@ pub(super) enum ImageUse {
     InUse,
     /// The image was closed cleanly, so it may be moved to another disk.
     AtRest,
-    /// The module has run without this image. The module's record therefore does not say how recent
-    /// the image is.
+    /// The module has run without this image, so the image may be out of date even if the module's
+    /// other data is current.
     LeftOut,
 }
 
@@ -77,8 +77,9 @@ impl ImageNotes {
     pub(super) fn own_dirty_regions_begin(&self) -> io::Result<()> {
         match self.0.read(FOLLOWER) {
             Ok(None) => Ok(()),
-            // Remove the record even if it cannot be read now. It may become readable again, and
-            // would then mislead the decision whether to quarantine the images.
+            // Remove the record even if it cannot be read now. If it became readable again, it
+            // would hide this node's own changes, and a resync could overwrite them without a
+            // quarantine.
             _ => self.0.remove(FOLLOWER).map_err(io::Error::other),
         }
     }
@@ -107,9 +108,8 @@ impl ImageNotes {
         Ok(())
     }
 
-    /// Writes the next edition of the label, and then the note. Only a failure to write the label
-    /// is an error. An outdated note does no harm, and a failover must not fail when the system
-    /// disk is full.
+    /// Increments the counter in the label (its *edition*), and then updates the note. If the note
+    /// cannot be written, only a warning is logged. A full system disk must not prevent a failover.
     pub(super) fn renew(&self, image: &DiskImage, state: ImageUse) -> io::Result<()> {
         let CopyLabel { copy, edition } = image.next_edition()?;
         let note = serde_json::to_vec(&ImageNote {
@@ -134,8 +134,8 @@ fn mount_point(path: &Path) -> Option<PathBuf> {
     folder.ancestors().take_while(|at| device(at) == device(&folder)).last().map(Path::to_owned)
 }
 
-/// Returns `None`. On Unix, the mount point tells an unmounted disk from a deleted image. Windows
-/// does not need it, because the image's folder is missing whenever its drive is missing.
+/// Returns `None`, because only Unix needs the mount point to distinguish an unmounted disk from a
+/// deleted image. On Windows, a missing drive is obvious: the image's folder is missing too.
 #[cfg(windows)]
 fn mount_point(_: &Path) -> Option<PathBuf> {
     None

@@ -3,8 +3,8 @@
 //! Any local user may listen on a port above 1023. If a user took the port, the next failover would
 //! fail, or a running initiator would connect to that user's program. Both nodes therefore open the
 //! port when the module starts, and hold it through every change of role until the volume ends.
-//! While the disks are served, a [`PortKeeper`] also holds the port, so that it stays reserved
-//! while the daemon restarts.
+//! On the primary, a second process (the [`PortKeeper`]) holds the port too. This keeps the port
+//! reserved while the daemon restarts.
 
 use std::{
     fmt::Debug,
@@ -62,8 +62,8 @@ impl IscsiPort {
         Ok(self.listener.insert(listener))
     }
 
-    /// Returns the listening socket for a source. The keeper holds the socket until
-    /// [`withdraw`](Self::withdraw) is called, even if this daemon exits.
+    /// Returns the listening socket, so that this node can serve the disks. The keeper holds the
+    /// socket until [`withdraw`](Self::withdraw) is called, even if this daemon exits.
     pub(super) fn serve(&mut self) -> Result<TcpListener> {
         let listener = self.open()?.try_clone()?;
         self.keeper.iter().for_each(|keeper| keeper.keep(&listener));

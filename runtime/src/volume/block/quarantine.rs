@@ -1,7 +1,7 @@
-//! Quarantines the image of a virtual disk before a resync overwrites data that Havre did not
-//! replicate. The whole image is renamed, because individual blocks are of little use. There is one
-//! exception: if a verification has found a difference in a region, that region is saved on its
-//! own.
+//! Quarantines (sets aside) the image of a virtual disk, if a resync would otherwise overwrite data
+//! that only this image has. The whole image is renamed, because individual blocks are of little
+//! use. There is one exception: if a verification has found a difference in a region, that region
+//! is saved on its own.
 
 use std::{
     fs, io,
@@ -60,12 +60,12 @@ impl ImageQuarantine {
         }
     }
 
-    /// Returns whether the history of the two copies requires this image to be quarantined.
-    /// `has_changes` says whether the image has changes that the primary never received.
+    /// Returns whether this image must be quarantined before the resync. `has_changes` says whether
+    /// the image has changes that the primary never received.
     pub(super) fn is_due(&self, path: &Path, has_changes: bool) -> bool {
-        // After a split brain, the folder is named after the generation that this node gave up.
-        // If that folder already holds the image, the split brain is no reason to quarantine it
-        // again.
+        // Each split brain has its own quarantine folder, named after the generation that this node
+        // gave up. If the image is already in that folder, an earlier resync attempt has dealt with
+        // this split brain.
         self.is_split && !kept_at(path, &self.name).exists()
             || self.is_forced && has_changes
             || self.is_damaged

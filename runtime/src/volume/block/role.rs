@@ -103,9 +103,9 @@ impl BlockRoles {
     }
 
     fn change(&mut self, request: &VolumeRequest) -> Result<Outcome> {
-        // Discard the secret with which iSCSI initiators log in. The exception is a change from
-        // idle to source, because this daemon may be resuming the disks that an earlier daemon
-        // served.
+        // End the current role, and discard the secret with which iSCSI initiators log in. A change
+        // from idle to source keeps the secret. This daemon may be taking over from an earlier
+        // daemon, whose initiators still use it.
         if !matches!((request, &self.roles.role), (VolumeRequest::Serve { .. }, DataPathRole::Idle))
         {
             self.end_role();

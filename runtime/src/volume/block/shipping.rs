@@ -14,8 +14,8 @@ use havre_core::{
 use crate::volume::{block::TRANSFER_BYTES_MAX, stream::StreamConnection};
 
 /// The size of the buffer. It must hold the window, which is the data that may be in transit to the
-/// target. It also holds the headers of those frames, and the data of resync reads that began
-/// before the window was full.
+/// target. The extra 3 MiB are for frame headers, and for resync reads that finish when the window
+/// is already full.
 const KEPT_BYTES_MAX: usize = WINDOW_BYTES_MAX as usize + (3 << 20);
 
 pub(super) struct KeptFrames {

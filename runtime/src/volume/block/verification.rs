@@ -19,8 +19,8 @@ use super::{
 };
 use crate::volume::verification::{RequestedRepair, VerificationSetup, known_results};
 
-/// The quarantine folder that is used if a resync overwrites known differences although no repair
-/// was requested.
+/// An ordinary resync may overwrite regions in which a verification has found differences. Those
+/// regions are first saved in this quarantine folder. A requested repair has its own folder.
 const KNOWN_FOLDER: &str = "known-differences";
 /// The maximum size of one read.
 const READ_BYTES: u64 = 1 << 20;
@@ -39,8 +39,8 @@ pub(super) fn setup(
     }
 }
 
-/// Returns the block that an exact request compares. For such a request, both nodes read the block
-/// at the same position in the replication stream.
+/// Returns the block that an *exact* request compares. Both nodes read that block after the same
+/// write in the replication stream, so that writes in transit cause no false difference.
 pub(super) fn block_of(item: &VerifiedItem) -> DiskExtent {
     let offset = if let VerifiedItem::Content { range, .. } = item { range.start } else { 0 };
     DiskExtent { disk: item.place().root, offset, len: DIGEST_BLOCK_BYTES as u32 }
@@ -117,7 +117,7 @@ fn save(disks: &ModuleDisks, region: DiskExtent, repair: Option<&str>) -> io::Re
         return Ok(());
     }
     disks.mark(&[BlockGeometry::SERVER.dirty_region_at(region)])?;
-    // Zero the unreadable pieces. The resync reads before it writes, so it would otherwise always
-    // fail on them.
+    // Zero the unreadable pieces. The resync reads a region before it overwrites it, and that read
+    // would otherwise fail every time.
     unreadable.into_iter().try_for_each(|piece| image.zero(piece, &mut buffer))
 }

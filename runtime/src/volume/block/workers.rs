@@ -22,8 +22,9 @@ const WORKERS: usize = 8;
 /// The initial capacity of the queues. It is enough for the jobs of all requests, resync reads and
 /// updates of dirty regions together.
 const JOBS_MAX: usize = 128;
-/// The interval at which the labels of changed images are renewed. A restored image is recognised
-/// by its outdated label, so only backups older than this interval are sure to be detected.
+/// The interval at which the labels of changed images are renewed. An outdated label reveals that
+/// an image was restored from a backup. A backup that is younger than this interval may still have
+/// the current label, and then goes unnoticed.
 pub(super) const EDITION_PERIOD: Duration = Duration::from_secs(5);
 
 type EndedJob = (DiskJob, Result<(), DiskFailure>);

@@ -42,8 +42,8 @@ pub struct QuarantinedFile {
 }
 
 impl QuarantineRecords {
-    /// Lists the quarantined files. A data path's thread must not call this, because the folders
-    /// are read through the mount that this thread serves. The thread would wait for itself.
+    /// Lists the quarantined files. Calling this on a data path's thread would deadlock. The
+    /// folders are read through the mount that the data path serves.
     pub fn report(&self) -> QuarantineReport {
         let folders = self.folders().into_iter().filter(|folder| folder.entries > 0);
         let folders = folders.map(|folder| QuarantineFolder {

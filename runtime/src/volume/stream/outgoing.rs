@@ -1,9 +1,9 @@
 //! The queue of data that waits to be sent on a connection. Small messages are copied into the
 //! queue. Frames are only referenced, because their owner keeps them too.
 //!
-//! The data of an application's write stays in the buffer in which the kernel delivered it, and
-//! goes directly from that buffer to the socket or the cipher. It is never copied to join it to the
-//! frame's header.
+//! A frame has two parts, so that an application's data need not be copied next to the frame's
+//! header. The data goes straight from the buffer that the kernel filled to the socket or the
+//! cipher.
 
 use std::{collections::VecDeque, io::IoSlice, ops::Range, sync::Arc};
 

@@ -19,8 +19,8 @@ use tokio::sync::oneshot;
 
 use super::VerificationReport;
 
-/// The desks of the data paths that are currently source or target. Each desk is listed with its
-/// data path's folder in the state directory.
+/// The desks of the modules that are currently primary or secondary. Each desk is identified by its
+/// module's folder in the state directory.
 static DESKS: Mutex<Vec<(PathBuf, Weak<VerificationDesk>)>> = Mutex::new(Vec::new());
 
 fn not_primary() -> Refusal {

@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct VerificationRecord {
-    /// Whether a run is due regardless of the schedule. That is the case if no run has ever ended,
-    /// or if an older release of Havre has written to a copy after the last run.
+    /// Whether a verification run is due regardless of the schedule. This is true at first, and
+    /// from the start of each run until its end. It also becomes true when the secondary has a
+    /// release that is too old to verify.
     pub(super) is_owed: bool,
     /// Whether the run reads at full speed, because an administrator is waiting for it.
     pub(super) is_urgent: bool,

@@ -35,8 +35,8 @@ pub struct VerificationSetup {
 }
 
 pub(super) struct VerifyingNode {
-    /// A token that queued jobs check before they read. It is dropped before the reader threads
-    /// are, so that the threads skip the remaining jobs.
+    /// A queued job reads only while this token exists. The field is declared before `readers`, so
+    /// that it is dropped first. The reader threads then skip their remaining jobs.
     wanted: Arc<()>,
     /// There are two readers, so that one can hash while the other waits for the disk.
     readers: [HelperThread<(u64, ItemDescription)>; 2],
@@ -54,9 +54,9 @@ fn stored(folder: &Path) -> VerificationRecord {
     QuarantineRecords::at(folder).read(RECORD).ok().flatten().unwrap_or_default()
 }
 
-/// Returns the verification results that this node has stored. While any differences are known,
-/// this copy may hold the only good version, so a resync must quarantine files before it overwrites
-/// them.
+/// Returns the verification results that this node has stored. If they list differences, this copy
+/// may hold the only good version of a file. A resync must then quarantine files before it
+/// overwrites them.
 pub fn known_results(folder: &Path) -> VerifyProgress {
     stored(folder).progress
 }
@@ -123,7 +123,7 @@ impl VerifyingNode {
     }
 
     /// Returns the event for the control loop, if the number of differences has changed or there is
-    /// a note.
+    /// a `note` (a message for the log).
     pub(super) fn event(
         &mut self,
         differences: usize,

@@ -1,5 +1,6 @@
-//! The primary's half of a verification. It decides when a run starts and how fast it reads, and it
-//! drives the steps of a repair:
+//! The primary's half of a verification. A *run* is one comparison of the two copies of a module's
+//! data. This file decides when a run starts and how fast it reads. It also drives the steps of a
+//! repair:
 //!
 //! ```text
 //!   the secondary stores the differences -> the stream ends -> resync -> a complete run
@@ -51,8 +52,9 @@ const SAVE_PERIOD: Duration = Duration::from_secs(10);
 pub enum VerificationStep {
     /// Send this message body in the replication stream.
     Ship(Vec<u8>),
-    /// Call [`SourceVerification::describe_now`] when every started change to the item has been
-    /// sent. Send the result before any further change to the item starts.
+    /// Compare `item` while no change to it is in progress. First wait until every started change
+    /// to the item has been sent. Then call [`SourceVerification::describe_now`], and send its
+    /// result before the next change starts.
     Exact {
         number: u64,
         item: VerifiedItem,
@@ -65,8 +67,8 @@ pub enum VerificationStep {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RepairStage {
     Sent,
-    /// The secondary performs the repair when it starts to follow a generation that is later than
-    /// this variant's value.
+    /// The secondary has stored the request, and repairs its copy in the next resync. The value is
+    /// the generation before that resync, so a new generation shows that the repair is over.
     Resyncing(Generation),
 }
 
@@ -168,7 +170,7 @@ impl SourceVerification {
         }
     }
 
-    /// Records that the application has renamed an entry or created a hard link.
+    /// Records that the application has renamed a file or directory, or created a hard link.
     pub const fn names_moved(&mut self) {
         self.verifier.names_moved();
     }
@@ -184,9 +186,9 @@ impl SourceVerification {
         (rests && self.can_ask()).then_some(self.rest_until)
     }
 
-    /// Handles an exact request, for which both nodes read the item at the same position in the
-    /// stream. Reads the item on the caller's thread, and returns the body of the request for the
-    /// secondary. Returns `None` if the request is no longer pending.
+    /// Performs a [`VerificationStep::Exact`]. Reads the item on the caller's thread, and returns
+    /// the body of the request for the secondary. Returns `None` if the request is no longer
+    /// pending.
     pub fn describe_now(&mut self, number: u64) -> Option<Vec<u8>> {
         let question = self.verifier.question(number)?.clone();
         let description = self.node.setup.reader.describe(&question.item);

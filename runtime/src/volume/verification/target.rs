@@ -1,5 +1,7 @@
-//! The secondary's half of a verification. It describes the items that the primary asks about, and
-//! stores the results.
+//! The secondary's half of a verification. A verification compares the two copies of a module's
+//! data. The primary asks about one *item* at a time, such as a range of a file. The secondary
+//! replies with a description of its own version. It also stores the results that the primary
+//! sends.
 
 use std::{
     fmt::Display,
@@ -104,8 +106,9 @@ impl TargetVerification {
     }
 }
 
-/// The differences that an administrator has asked to repair. A data path takes them only when it
-/// starts to follow the primary. By then, the module's record marks the copy as inconsistent.
+/// The differences that an administrator has asked to repair. The secondary stores them at once,
+/// but begins the repair only at its next resync. By that time its copy is recorded as
+/// inconsistent, so a half-repaired copy cannot pass for a good one.
 #[derive(Debug)]
 pub struct RequestedRepair {
     pub differences: Vec<CopyDifference>,
@@ -115,7 +118,8 @@ pub struct RequestedRepair {
 
 impl RequestedRepair {
     /// Removes the stored repair request and returns it, so that the repair is attempted only once.
-    /// If the attempt is interrupted, the run after the resync reports the remaining differences.
+    /// An interrupted repair is not resumed. A new verification follows the resync, and reports any
+    /// differences that remain.
     pub fn take(folder: &Path) -> Option<Self> {
         let records = QuarantineRecords::at(folder);
         let differences = records.read(REPAIR).ok()??;

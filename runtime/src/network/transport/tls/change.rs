@@ -3,8 +3,8 @@
 //! other, and each peer is sent the certificate that it can verify.
 //!
 //! A server lists the CAs that it trusts in the handshake (RFC 8446, section 4.2.4). A client lists
-//! its CAs in the form of ALPN protocol names (RFC 7301). The server only reads those names, and
-//! selects no protocol.
+//! its CAs in the form of ALPN protocol names (RFC 7301). These names are only hints for the choice
+//! of certificate, and the server negotiates no protocol from them.
 
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 //!
 //! A name may resolve to addresses in several networks. It may also resolve to an address that only
 //! the machine itself can reach: Debian and Ubuntu map the machine's own name to 127.0.1.1 in
-//! /etc/hosts. If two nodes resolve each other's names to the same addresses, they independently
-//! choose the same network.
+//! /etc/hosts. Two nodes choose the same network without consulting each other, provided that both
+//! get the same answers from name resolution.
 
 use std::{cmp::Reverse, net::IpAddr};
 

@@ -243,8 +243,8 @@ impl LocalNetworks {
     }
 
     /// Returns the networks with their indices, sorted by the number of addresses to which this
-    /// node's name resolves. Networks with fewer addresses choose first, so that another network
-    /// cannot take their only address.
+    /// node's name resolves. Each network needs an address of its own. A network with few
+    /// candidates therefore comes first, before another network can take them.
     fn in_order(&self) -> Vec<(usize, &LocalNetwork)> {
         let mut lans: Vec<(usize, &LocalNetwork)> = self.lans.iter().enumerate().collect();
         lans.sort_by_key(|(_, lan)| match lan.own.as_ref().and_then(Host::name) {
@@ -317,9 +317,9 @@ impl LocalNetworks {
         heard.get(&(node, link)).is_some_and(|looks| *looks < UNANSWERED_CHECKS_MAX)
     }
 
-    /// Chooses a single address for the witness, because its name may resolve to two machines,
-    /// which must not both grant a lease. All nodes choose the same address as long as the witness
-    /// replies at that address.
+    /// Chooses a single address for the witness. Its name may resolve to two machines, and they
+    /// must not both grant a lease. All nodes start with the lowest address, and move to the next
+    /// only if the witness does not reply.
     fn one_witness(&self, mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
         // Skip unreachable addresses, such as IPv6 addresses on a node without IPv6.
         if addresses.len() > 1 && addresses.iter().any(|addr| towards(*addr).is_some()) {
@@ -370,9 +370,9 @@ impl LocalNetworks {
         if known.asked && !lan.members.iter().any(is_heard) {
             plan.problems.push(own_name_problem(lan, name, &known));
         }
-        // No member's address is known either, but the members may know this node's address, so
-        // listen on all addresses. This works only with a single network, because all networks
-        // share the port.
+        // As a last resort, listen on all addresses, because the members may still know how to
+        // reach this node. This works only with a single network, because all networks share the
+        // port.
         let is_alone = self.lans.iter().filter(|lan| lan.own.is_some()).count() == 1;
         is_alone.then(|| unspecified(true)).into_iter().collect()
     }
