@@ -16,7 +16,10 @@ use std::{
 
 use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{demo, machines::pair::LaboratoryPair};
-use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use rustix::{
+    mm::{MapFlags, ProtFlags, mmap},
+    process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open},
+};
 
 use crate::{
     console_support::{Browser, add_account, comes_true, url},
@@ -64,7 +67,9 @@ fn hide_changes(pair: &LaboratoryPair) {
 
 fn corrupt_byte(file: &Path, offset: u64) {
     let file = fs::File::options().write(true).open(file).expect("it exists");
+    let modified = file.metadata().and_then(|it| it.modified()).expect("it has a time");
     file.write_all_at(b"?", offset).expect("the file can be written");
+    file.set_modified(modified).expect("the time can be set");
 }
 
 fn is_intact(db: &Path) -> bool {
@@ -90,6 +95,7 @@ fn every_kind_of_difference_is_named_changes_the_verdict_and_is_repaired() {
     assert!(pair.cluster.havre(1, &["rfsverify"]).expect("equal").contains("are equal"));
     hide_changes(&pair);
     let at = |name: &str| pair.disk(1).join(name);
+    let modified = at("link").metadata().and_then(|it| it.modified()).expect("it has a time");
     corrupt_byte(&at("db"), 17 << 20);
     corrupt_byte(&at("many/599"), 0);
     fs::remove_file(at("many/300")).expect("it exists");
@@ -98,6 +104,10 @@ fn every_kind_of_difference_is_named_changes_the_verdict_and_is_repaired() {
     fs::remove_file(at("link"))
         .and_then(|()| fs::copy(at("many/1"), at("link")))
         .expect("the file can be written");
+    for name in ["many/extra", "link"] {
+        let file = fs::File::open(at(name)).expect("it exists");
+        file.set_modified(modified).expect("the time can be set");
+    }
     let output = pair.cluster.havre(0, &["verify"]).expect_err("they differ").to_string();
     for expected in [
         "exit status: 1",
@@ -132,6 +142,29 @@ fn a_write_by_the_host_of_a_container_needs_no_verification() {
     pair.wait_until_whole(LIMIT).expect("both serve");
     corrupt_byte(&pair.disk(0).join("db"), 5);
     assert!(comes_true(|| !is_intact(&pair.disk(1).join("db"))));
+}
+
+#[test]
+fn a_write_through_a_mapping_that_the_host_keeps_needs_no_verification() {
+    need::root();
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut pair = pair_with_files(directory.path());
+    let mappings = [0, 1].map(|node| {
+        let path = pair.disk(node).join("db");
+        fs::write(&path, vec![7; 20 << 20]).expect("the file can be written");
+        let file = fs::File::options().read(true).write(true).open(path).expect("it exists");
+        // SAFETY: the kernel chooses the address, so no memory of this process is replaced.
+        unsafe { mmap(std::ptr::null_mut(), 1, ProtFlags::WRITE, MapFlags::SHARED, file, 0) }
+            .expect("it can be mapped")
+    });
+    pair.start_all().expect("both serve");
+    let first_byte = |node| fs::read(pair.disk(node).join("db")).expect("it exists")[0];
+    for (node, written, kept) in [(1, 1, 7), (0, 2, 2), (0, 3, 3)] {
+        // SAFETY: the mapping is never removed, and its file is longer than one byte.
+        unsafe { mappings[node].cast::<u8>().write_volatile(written) };
+        assert!(comes_true(|| [0, 1].map(first_byte) == [kept; 2]), "write {written}");
+        pair.wait_until_whole(LIMIT).expect("both serve");
+    }
 }
 
 #[test]

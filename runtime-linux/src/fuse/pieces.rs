@@ -3,7 +3,7 @@
 //!
 //! Since Linux 6.16, ext4 caches the data of one write call in one large folio (a group of pages).
 //! A later small write into that folio is slow, because it iterates over all the folio's blocks.
-//! Small pieces keep the folios small. docs/performance.md has the measurements.
+//! Small pieces keep the folios small. docs/internals/replication.md has the measurements.
 
 use std::{
     ops::Range,

@@ -109,7 +109,7 @@ fn open(link: &Path, flags: OFlags) -> io::Result<OwnedFd> {
 }
 
 /// Returns whether the file behind a `/proc` link is open for writing. The link's mode shows that.
-fn is_open_for_writing(link: &Path) -> bool {
+pub(super) fn is_open_for_writing(link: &Path) -> bool {
     link.symlink_metadata().is_ok_and(|about| about.permissions().mode() & 0o200 != 0)
 }
 

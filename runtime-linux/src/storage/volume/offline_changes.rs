@@ -133,7 +133,7 @@ fn is_later(stat: &Stat, than: FileTime) -> bool {
     changed > than || nanoseconds == 0 && changed.seconds >= than.seconds
 }
 
-fn time(clock: ClockId) -> FileTime {
+pub(super) fn time(clock: ClockId) -> FileTime {
     let now = clock_gettime(clock);
     FileTime { seconds: now.tv_sec, nanoseconds: u32::try_from(now.tv_nsec).unwrap_or(0) }
 }

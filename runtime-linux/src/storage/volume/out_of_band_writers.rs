@@ -225,6 +225,8 @@ struct ForeignWriterSearch {
     /// field is cleared when a scan finds no such process.
     is_exposed: bool,
     kernel: KernelScan,
+    /// Delivers the files that a container's host has written to without causing an event.
+    audit: Option<Receiver<FileAt>>,
     links: OutsideLinks,
     stamps: BTreeMap<FileAt, Stamp>,
     /// Set after an out-of-band write. The copies are not compared until the writes have stopped.
@@ -282,6 +284,7 @@ impl ForeignWriterSearch {
             open_elsewhere: Vec::new(),
             is_exposed: false,
             kernel: KernelScan::default(),
+            audit: None,
             names: None,
             directory_watch: None,
             links: OutsideLinks::default(),
@@ -303,6 +306,7 @@ impl ForeignWriterSearch {
         let all = || self.directories.iter().enumerate().filter_map(anchor).collect();
         let mut anchors: Vec<&DirectoryAnchor> = anchors.get_or_init(all).iter().collect();
         self.begin_watch();
+        self.begin_audit();
         let open = self.cover().unwrap_or_else(|error| {
             tracing::warn!(
                 %error,
@@ -476,6 +480,7 @@ impl ForeignWriterSearch {
 
     fn report_writes(&mut self) {
         let mut writes = self.written();
+        self.audited(&mut writes);
         self.modified(&mut writes);
         self.send_writes(&writes);
     }
@@ -575,6 +580,7 @@ fn name(process: &Path) -> String {
 }
 
 mod anchor;
+mod auditing;
 mod kernel_scan;
 mod observing;
 mod other_modules;

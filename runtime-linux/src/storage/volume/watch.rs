@@ -26,10 +26,12 @@ mod directories;
 mod links;
 mod names;
 mod outside;
+mod unreported;
 
 pub(super) use directories::DirectoryWatch;
 pub(super) use links::{LinkWatch, LinkWatchError};
 pub(super) use names::{NameWatch, Vigilance, WatchedChange};
+pub(super) use unreported::{TimestampAudit, is_in_container};
 
 /// The size of the buffer for one read of events.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -40,6 +42,13 @@ const BACKLOG_MAX: usize = 4 << 20;
 /// The kernel's `fsid`, by which an event names its file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct FileSystemId(u64);
+
+/// Whether a group gets events for the writes of the data path itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnWrites {
+    Ignored,
+    Reported,
+}
 
 #[derive(Debug)]
 struct FanotifyGroup {
@@ -73,6 +82,7 @@ impl FanotifyGroup {
         places: &ReplicatedDirectories,
         reports: libc::c_uint,
         more: u64,
+        own_writes: OwnWrites,
     ) -> io::Result<Self> {
         let mut group = Self::new(reports)?;
         // `FAN_CLOSE_WRITE` is the only event that a writable shared mapping causes.
@@ -96,7 +106,8 @@ impl FanotifyGroup {
             let own = mount_of(root)?;
             let ignore = libc::FAN_MARK_IGNORED_MASK | libc::FAN_MARK_IGNORED_SURV_MODIFY;
             let writes = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
-            group.ignores_own_mounts &= listed.iter().all(|mount| mount.id != own)
+            group.ignores_own_mounts &= own_writes == OwnWrites::Ignored
+                && listed.iter().all(|mount| mount.id != own)
                 && group.mark(libc::FAN_MARK_MOUNT | ignore, writes, &top).is_ok();
         }
         Ok(group)

@@ -17,7 +17,7 @@ use havre_replication::{
     fs::{FileIdentity, InodeStatus, OpenFor, found},
 };
 
-use super::{EventRecord, FanotifyGroup, FileSystemId, parse, record};
+use super::{EventRecord, FanotifyGroup, FileSystemId, OwnWrites, parse, record};
 use crate::storage::volume::{fs::descriptor, handles::KernelHandle, users::OwnProcesses};
 
 /// During the walk, pending events are read each time this many entries have been visited.
@@ -67,7 +67,7 @@ impl LinkWatch {
         go_on: impl Fn() -> bool,
     ) -> Result<Option<Self>, LinkWatchError> {
         // Start the watch first, so that no change is missed during the walk.
-        let group = FanotifyGroup::of_file_systems(places, REPORTS, 0);
+        let group = FanotifyGroup::of_file_systems(places, REPORTS, 0, OwnWrites::Ignored);
         let (files, met, changed) = Default::default();
         let mut watch = group.map(|group| Self { group, own, files, met, changed });
         let mut entries = 0;
