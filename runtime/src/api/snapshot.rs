@@ -7,7 +7,7 @@
 //! ([`anonymous`]).
 
 pub mod anonymous;
-mod secrets;
+pub(crate) mod secrets;
 
 use std::{
     collections::BTreeMap,
@@ -116,12 +116,17 @@ pub fn collect(
         }
         !left_out
     });
-    secrets::mask(&mut files);
+    let secret = secrets::mask(&mut files);
     if wanted.anonymous {
         files = Replacer::of(state_dir).replace(files);
     } else if wanted.journal {
         for name in [JOURNAL_NAME.to_owned(), format!("{JOURNAL_NAME}.1")] {
             match fs::read(state_dir.join(&name)) {
+                // The journal holds the checkers' arguments, and cannot be replayed once changed.
+                Ok(bytes) if secret.occur_in(&bytes) => {
+                    missing +=
+                        &format!("{JOURNAL_FOLDER}/{name}: left out because it has a secret\n");
+                }
                 Ok(bytes) => drop(files.insert(format!("{JOURNAL_FOLDER}/{name}"), bytes)),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => missing += &format!("{JOURNAL_FOLDER}/{name}: {error}\n"),

@@ -30,6 +30,7 @@ use tokio::task::spawn_blocking;
 
 pub use self::system::ServerSystem;
 use crate::{
+    api::snapshot::secrets::SecretValues,
     events::report::Reporter,
     node::{daemon::DaemonContext, os::Os},
     packages::InstalledModule,
@@ -130,7 +131,11 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
     fn scripts_of(&self, module: &InstalledModule) -> io::Result<Option<Arc<S::Scripts>>> {
         let Some(place) = ScriptPlace::of(&self.state_dir, module) else { return Ok(None) };
         let (reporter, id) = (Arc::clone(&self.reporter), module.id);
+        // Every role of the console may read the log, so it must not show passwords.
+        let secret = SecretValues::among(&place.variables);
         let sink = ScriptLineSink::new(move |script, line| {
+            let line = secret.mask(line.as_bytes());
+            let line = String::from_utf8_lossy(&line);
             reporter.script_line(id, &format!("{script}: {line}"))
         });
         self.system.scripts(place, sink).map(Arc::new).map(Some)

@@ -70,6 +70,37 @@ fn secret_files_are_omitted_and_passwords_are_masked() {
 }
 
 #[test]
+fn the_usual_forms_of_a_password_are_masked_and_a_journal_with_one_is_omitted() {
+    let dir = node();
+    let files = [
+        (
+            "modules/db/conf/userconfig.xml",
+            r#"<macro name="M" value="HID1"/><var name="A_PWD" value="%M%&amp;100%&quot;HID2"/>
+               <var name="LICENCE" value="HID3-key"/><var name="DATA" value="/srv/data"/>"#,
+        ),
+        ("log/db.output.jsonl", r#"{"text":"HID1&100%\"HID2 HID3-key /srv/data pwd=\"a HID4\""}"#),
+        (
+            "modules/db/bin/start_prim",
+            "PASSWORD=\"a HID5\" PGPASSWORD='a;HID6'\nmysqladmin -u a -pHID7 ping\n\
+             curl -s -u a:HID8 http://a\ntool --password HID9\nmkdir -p kept\n",
+        ),
+        ("modules/db/conf/other", "requirepass HID10\n<password>HID11</password>\n"),
+        ("modules/db/conf/pgpass", "*:*:*:a:HID12"),
+        ("inputs.journal", "\0HID1&100%\"HID2\0"),
+    ];
+    files.iter().for_each(|(name, text)| fs::write(dir.path().join(name), text).expect("a file"));
+    let wanted = SnapshotOptions { journal: true, ..SnapshotOptions::default() };
+    let files = collect(dir.path(), &wanted, Vec::new());
+    for (name, content) in &files {
+        let content = String::from_utf8_lossy(content);
+        assert!(name.starts_with("system/") || !content.contains("HID"), "{name}: {content}");
+    }
+    assert_eq!(text(&files, "log/db.output.jsonl"), r#"{"text":"*** *** /srv/data pwd=\"***\""}"#);
+    assert!(text(&files, "modules/db/bin/start_prim").contains("mkdir -p kept"));
+    assert!(text(&files, "missing.txt").contains("inputs.journal: left out"));
+}
+
+#[test]
 fn a_snapshot_of_one_module_leaves_the_others_out() {
     let dir = node();
     let wanted = SnapshotOptions { module: Some("db".to_owned()), ..SnapshotOptions::default() };
