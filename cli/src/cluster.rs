@@ -4,6 +4,7 @@
 mod renew;
 
 use std::{
+    collections::BTreeSet,
     net::SocketAddr,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -115,13 +116,25 @@ fn init(dir: &Path, config: &Path, node: &str, out: &Path, replace: bool) -> Res
     // Write the bundles before installing this node's part. Otherwise a failed write would leave
     // this node in a cluster that no other member can join.
     let lines = write_bundles(&made.others, out)?;
+    let note = match ClusterMembership::load(dir) {
+        Ok(old) if names(&old) == names(&made.own) => {
+            havre_console::carry_over(dir, &old, &made.own)?;
+            "the console's accounts and alarm receivers are kept, but its CA is new\n"
+        }
+        Ok(_) => "the nodes have changed, so the console's accounts and alarms are not kept\n",
+        Err(_) => "",
+    };
     made.own.install(dir, replace)?;
     let id = made.own.cluster();
     print(&format!(
         "cluster {:016x} created; this machine is {node}\n{lines}bundles hold secrets: delete \
-         them once they are installed\n",
+         them once they are installed\n{note}",
         id.0
     ))
+}
+
+fn names(membership: &ClusterMembership) -> BTreeSet<&String> {
+    membership.config().nodes.iter().collect()
 }
 
 /// Writes the bundles of the other members, and returns the instructions to print.

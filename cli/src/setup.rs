@@ -8,12 +8,13 @@ mod application;
 mod servers;
 
 use std::{
-    io::{self, IsTerminal},
+    fs::File,
+    io::{self, IsTerminal, Read as _},
     path::{Path, PathBuf},
     process::ExitCode,
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use clap::{Args, builder::PossibleValuesParser};
 use havre_console::{
     setup::{applications::APPLICATIONS, joining::has_joined, site::SetupSite},
@@ -30,15 +31,16 @@ const EN: Language = Language::En;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  havre setup\n  \
-    havre setup --server 192.0.2.12=K7QF-93MD-XT2A-8HWP\n  \
+    havre setup --server 192.0.2.12=@srv-b.code\n  \
     havre setup --application postgresql --set VIRTUAL_IP=192.0.2.100 --repair --keep srv-a")]
 pub(crate) struct SetupCommand {
     /// Another server to connect: its address, and the code that `havre setup` prints there. Repeat
-    /// the option for a farm.
-    #[arg(long, value_name = "ADDRESS=CODE", value_parser = pair)]
+    /// the option for a farm. `ADDRESS=@FILE` reads the code from a file, which keeps it out of the
+    /// process list.
+    #[arg(long, value_name = "ADDRESS=CODE", value_parser = machine)]
     server: Vec<(String, String)>,
     /// The address and setup code of a third machine, which becomes the witness.
-    #[arg(long, value_name = "ADDRESS=CODE", value_parser = pair, requires = "server")]
+    #[arg(long, value_name = "ADDRESS=CODE", value_parser = machine, requires = "server")]
     witness: Option<(String, String)>,
     /// The name of the console's first account. Its password is generated and printed.
     #[arg(long, value_name = "NAME", default_value = "admin")]
@@ -81,6 +83,18 @@ fn applications() -> PossibleValuesParser {
 fn pair(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("separate the two parts with =")?;
     Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Parses `ADDRESS=CODE` or `ADDRESS=@FILE`.
+fn machine(text: &str) -> Result<(String, String)> {
+    const FILE_BYTES_MAX: u64 = 256;
+    let (address, mut code) = pair(text).map_err(anyhow::Error::msg)?;
+    if let Some(path) = code.strip_prefix('@') {
+        let read = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
+        let read = read.map_err(|error| anyhow!("cannot read {path}: {error}"))?;
+        code = read.trim_start_matches('\u{feff}').trim().to_owned();
+    }
+    Ok((address, code))
 }
 
 impl SetupCommand {

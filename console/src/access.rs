@@ -54,12 +54,16 @@ use crate::{
 pub(crate) struct AccessState {
     sessions: sessions::OpenSessions,
     passwords: passwords::PasswordChecks,
-    refusals: Mutex<refusals::RefusalBudget>,
+    refusals: Mutex<refusals::LineBudget>,
+    sign_ins: Mutex<refusals::LineBudget>,
     certificate: certificate::CertificateState,
     /// Locked while an account or an access setting is changed, so that two admins cannot remove
     /// each other at the same time.
     changing: tokio::sync::Mutex<()>,
 }
+
+/// The size limit for a package that is uploaded.
+pub(crate) const UPLOAD_BYTES_MAX: usize = 16 << 20;
 
 /// The session state that is sent to an open page.
 #[derive(Serialize)]

@@ -17,6 +17,7 @@ pub mod mail;
 pub mod message;
 mod outbox;
 pub mod page;
+mod proxy;
 pub mod trap;
 mod watcher;
 pub mod webhook;

@@ -7,14 +7,15 @@
 //!
 //! # Map
 //!
-//! The modules form layers, lowest first. A module uses only modules of lower layers, which `cargo
-//! xtask tidy` checks.
+//! This crate's Rust modules form layers, listed lowest first. A module uses only modules of lower
+//! layers, which `cargo xtask tidy` checks.
 //!
 //! | layer | module | purpose |
 //! |---|---|---|
 //! | 1 | `words` | texts in English, French, German and Spanish |
 //! | | `shared` | settings that all nodes share: accounts, alarm receivers, the CA |
 //! | | `machine` | what the set-up needs from the operating system |
+//! | | `outgoing_tls` | which certificates of other servers are trusted |
 //! | 2 | `cluster_status` | the last report of every node, and the verdicts in words |
 //! | 3 | `context` | the `Console` value that every handler and task receives |
 //! | 4 | `visit` | the signed-in user of a request, and the roles |
@@ -39,8 +40,9 @@
 //! | | `setup` | the wizard that creates a cluster and protects an application |
 //! | 11 | `service` | collects all routes, and starts the thread and its tasks |
 //!
-//! A module with pages has a function `routes`, and keeps its texts in its own `words.rs`. The head
-//! of `assets/console.js` lists the HTML attributes with which pages select script behaviour.
+//! A module with pages has a function `routes`, and keeps its texts in its own `words.rs`. Pages
+//! enable JavaScript features through HTML attributes, which are listed at the top of
+//! `assets/console.js`.
 
 pub mod access;
 pub mod alarms;
@@ -55,6 +57,7 @@ mod history;
 mod live;
 pub(crate) mod machine;
 mod metrics;
+mod outgoing_tls;
 mod overview;
 pub mod page;
 mod quarantine;
@@ -74,3 +77,5 @@ pub use self::{
     service::{openapi, start},
     setup::joining::await_cluster,
 };
+
+pub use shared::carry_over;

@@ -27,6 +27,7 @@ use axum::{
     extract::DefaultBodyLimit,
     routing::{get, post},
 };
+pub(crate) use editor::withheld;
 use havre_core::config::text::TEXT_BYTES_MAX;
 use maud::{Markup, html};
 

@@ -1,8 +1,8 @@
 //! The settings that all nodes share: accounts, alarm receivers and the console's CA.
 //!
 //! Every node has a full copy, so the settings can be read and changed on a node that is alone. If
-//! a key is changed twice, the later change wins. [`crate::exchange`] replicates the settings to
-//! the other nodes.
+//! a key is changed twice, the later change wins, except for [amendments](SharedSettings::amend).
+//! [`crate::exchange`] replicates the settings to the other nodes.
 //!
 //! The settings contain secrets, and are stored as one record with mode 0600 in `STATE/console`.
 //! The record is named after the cluster, so a machine that joins another cluster keeps no
@@ -74,7 +74,7 @@ impl SharedSettings {
 
     pub(crate) fn open_as(state_dir: &Path, cluster: u64, node: &str) -> Result<Self, SharedError> {
         let store = Store::open(state_dir.join("console"))?;
-        let record = format!("shared-{cluster:016x}");
+        let record = record_of(cluster);
         let entries = store.read(&record)?.map(|bytes| serde_json::from_slice(&bytes));
         let entries = watch::Sender::new(entries.transpose()?.unwrap_or_default());
         let (store, changes) = (Arc::new(Mutex::new(store)), watch::Sender::default());
@@ -106,11 +106,38 @@ impl SharedSettings {
 
     /// Sets a value, and returns when it is durable on this node.
     pub(crate) async fn set(&self, key: &str, value: &impl Serialize) -> Result<(), SharedError> {
+        self.write(key, value, |old| {
+            Some(now_ms().max(old.map_or(0, |old| old.version.saturating_add(1))))
+        })
+        .await
+    }
+
+    /// Changes a value that exists, and raises its version by `weight`. If two nodes amend a value
+    /// at the same time, the heavier change wins instead of the later one.
+    pub(crate) async fn amend(
+        &self,
+        key: &str,
+        value: &impl Serialize,
+        weight: u64,
+    ) -> Result<(), SharedError> {
+        self.write(key, value, move |old| {
+            old.filter(|old| !old.value.is_null()).map(|old| old.version.saturating_add(weight))
+        })
+        .await
+    }
+
+    /// Stores the value, unless `version` returns `None` for the old entry.
+    async fn write(
+        &self,
+        key: &str,
+        value: &impl Serialize,
+        version: impl FnOnce(Option<&SharedEntry>) -> Option<u64> + Send + 'static,
+    ) -> Result<(), SharedError> {
         let (key, node, value) = (key.to_owned(), self.node.clone(), serde_json::to_value(value)?);
         self.change(move |entries| {
-            let after = entries.get(&key).map_or(0, |entry| entry.version.saturating_add(1));
+            let Some(version) = version(entries.get(&key)) else { return Ok(()) };
             let grows = !value.is_null();
-            entries.insert(key, SharedEntry { version: now_ms().max(after), node, value });
+            entries.insert(key, SharedEntry { version, node, value });
             let is_full = grows && serde_json::to_vec(entries)?.len() > BYTES_MAX;
             if is_full { Err(SharedError::Full) } else { Ok(()) }
         })
@@ -159,6 +186,25 @@ impl SharedSettings {
         })
         .await?
     }
+}
+
+/// Copies the settings of the cluster `old` to the cluster `new`, which replaces it on this
+/// machine. The console's CA cannot be opened with the new key, so the new cluster creates its own.
+///
+/// # Errors
+/// The record cannot be read or written.
+pub fn carry_over(
+    state_dir: &Path,
+    old: &ClusterMembership,
+    new: &ClusterMembership,
+) -> Result<(), StoreError> {
+    let store = Store::open(state_dir.join("console"))?;
+    let settings = store.read(&record_of(old.cluster().0))?;
+    settings.map_or(Ok(()), |bytes| store.write(&record_of(new.cluster().0), &bytes))
+}
+
+fn record_of(cluster: u64) -> String {
+    format!("shared-{cluster:016x}")
 }
 
 #[cfg(test)]

@@ -1,8 +1,13 @@
 //! The cluster's local accounts. They are stored in the shared settings, so every node has a copy.
+//!
+//! Two nodes that are cut off from each other may change the same account. A removal then wins over
+//! a change of role, and a lower role wins over a higher one. A change of password never decides
+//! the role, and never brings an account back.
 
 use std::{collections::BTreeMap, num::NonZeroU32};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use havre_runtime::events::time::now_ms;
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA512};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
@@ -11,6 +16,12 @@ use super::{AccessError, directory, secrets};
 use crate::{shared::SharedSettings, visit::AccountRole};
 
 const PREFIX: &str = "people/";
+const PASSWORD_PREFIX: &str = "passwords/";
+/// The weights of the changes of an account. See [`SharedSettings::amend`].
+const PASSWORD_WEIGHT: u64 = 1;
+const ROLE_WEIGHT: u64 = 10_000;
+const REMOVAL_WEIGHT: u64 = 100_000_000;
+const REPLACED_MAX: usize = 8;
 pub(super) const NAME_CHARS_MAX: usize = 40;
 pub(crate) const PASSWORD_CHARS_MIN: usize = 10;
 pub(super) const PASSWORD_CHARS_MAX: usize = 200;
@@ -31,6 +42,15 @@ pub(super) struct PasswordHash {
     hash: String,
 }
 
+/// An account's latest password. It is stored apart from the account too, because a concurrent
+/// change of role would otherwise bring an earlier password back.
+#[derive(Serialize, Deserialize)]
+struct LatestPassword {
+    password: PasswordHash,
+    /// The salts of the earlier passwords, newest first.
+    replaced: Vec<String>,
+}
+
 /// A user who has entered the correct password.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct KnownPerson {
@@ -44,7 +64,13 @@ pub(super) enum PersonProof {
     /// new password gets a new salt, and so ends the sign-in.
     Local { salt: String },
     /// An LDAP account. The sign-in stays valid as long as the LDAP settings have this version.
-    Directory { role: AccountRole, version: u64 },
+    Directory {
+        role: AccountRole,
+        version: u64,
+        /// The name as the user typed it. Sessions of release 0.2.0 have none.
+        #[serde(default)]
+        login: Option<String>,
+    },
 }
 
 impl AccountRole {
@@ -55,6 +81,14 @@ impl AccountRole {
 }
 
 impl KnownPerson {
+    /// Returns the name under which the user's password is checked.
+    pub(super) fn login(&self) -> &str {
+        match &self.proof {
+            PersonProof::Directory { login: Some(login), .. } => login,
+            _ => &self.name,
+        }
+    }
+
     /// Returns the user's current role, or `None` if the authentication is no longer valid.
     pub(super) fn role(&self, shared: &SharedSettings) -> Option<AccountRole> {
         match &self.proof {
@@ -62,7 +96,7 @@ impl KnownPerson {
                 let account = named(shared, &self.name).ok()?;
                 (account.password.salt == *salt).then_some(account.role)
             }
-            PersonProof::Directory { role, version } => {
+            PersonProof::Directory { role, version, .. } => {
                 (shared.version(directory::KEY) == *version).then_some(*role)
             }
         }
@@ -116,7 +150,20 @@ pub(super) fn all(shared: &SharedSettings) -> BTreeMap<String, LocalAccount> {
 }
 
 pub(super) fn named(shared: &SharedSettings, name: &str) -> Result<LocalAccount, AccessError> {
-    shared.get(&key(name)).ok_or_else(|| AccessError::NoAccount(name.to_owned()))
+    let account: LocalAccount =
+        shared.get(&key(name)).ok_or_else(|| AccessError::NoAccount(name.to_owned()))?;
+    Ok(match shared.get(&password_key(name)) {
+        Some(LatestPassword { password, replaced })
+            if replaced.contains(&account.password.salt) =>
+        {
+            LocalAccount { password, ..account }
+        }
+        _ => account,
+    })
+}
+
+fn password_key(name: &str) -> String {
+    format!("{PASSWORD_PREFIX}{}", normal(name))
 }
 
 /// Checks that the name and the password are acceptable for an account.
@@ -153,8 +200,13 @@ pub(super) async fn set_password(
 ) -> Result<(), AccessError> {
     check(name, password)?;
     let password = PasswordHash::of(password).await?;
-    let account = LocalAccount { password, ..named(shared, name)? };
-    Ok(shared.set(&key(name), &account).await?)
+    let LocalAccount { role, password: old } = named(shared, name)?;
+    let earlier = shared.get(&password_key(name)).map(|it: LatestPassword| it.replaced);
+    let replaced = [old.salt].into_iter().chain(earlier.into_iter().flatten());
+    let latest = LatestPassword { password, replaced: replaced.take(REPLACED_MAX).collect() };
+    shared.set(&password_key(name), &latest).await?;
+    let account = LocalAccount { role, password: latest.password };
+    Ok(shared.amend(&key(name), &account, PASSWORD_WEIGHT).await?)
 }
 
 pub(super) async fn set_role(
@@ -166,12 +218,16 @@ pub(super) async fn set_role(
         check_not_last_admin(shared, name)?;
     }
     let account = LocalAccount { role, ..named(shared, name)? };
-    Ok(shared.set(&key(name), &account).await?)
+    let weight = ROLE_WEIGHT * (1 + AccountRole::Admin as u64 - role as u64);
+    Ok(shared.amend(&key(name), &account, weight).await?)
 }
 
 pub(super) async fn remove(shared: &SharedSettings, name: &str) -> Result<(), AccessError> {
     check_not_last_admin(shared, name)?;
-    Ok(shared.remove(&key(name)).await?)
+    // Release 0.2.0 uses the time as the version of every change, so exceed the time too.
+    let age_ms = now_ms().saturating_sub(shared.version(&key(name)));
+    shared.amend(&key(name), &(), REMOVAL_WEIGHT.max(age_ms)).await?;
+    Ok(shared.remove(&password_key(name)).await?)
 }
 
 fn check_not_last_admin(shared: &SharedSettings, name: &str) -> Result<(), AccessError> {
@@ -190,4 +246,38 @@ pub fn generate_password() -> String {
     const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let character = |byte: u8| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()]);
     [(); 4].map(|()| String::from_iter(secrets::random::<4>().map(character))).join("-")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_is_cut_off_cannot_undo_a_removal_a_lower_role_or_a_new_password() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let open = |at: usize| SharedSettings::open_as(dirs[at].path(), 1, ["a", "b"][at]);
+        let [a, b] = [0, 1].map(|at| open(at).expect("opens"));
+        let meet = async || {
+            a.merge(b.all()).await.expect("merges");
+            b.merge(a.all()).await.expect("merges");
+        };
+        for name in ["anna", "eve"] {
+            create(&a, name, AccountRole::Admin, "the first one").await.expect("creates");
+        }
+        meet().await;
+        set_role(&a, "eve", AccountRole::Monitor).await.expect("changes");
+        set_role(&b, "eve", AccountRole::Admin).await.expect("changes");
+        set_password(&b, "eve", "the second one").await.expect("changes");
+        meet().await;
+        let eve = named(&a, "eve").expect("she exists");
+        assert!(eve.role == AccountRole::Monitor && eve.password.matches("the second one").await);
+        remove(&a, "eve").await.expect("removes");
+        set_password(&b, "eve", "the third one").await.expect("changes");
+        set_role(&b, "eve", AccountRole::Control).await.expect("changes");
+        meet().await;
+        assert!(named(&a, "eve").is_err() && named(&b, "eve").is_err());
+        create(&b, "eve", AccountRole::Control, "the fourth one").await.expect("creates");
+        meet().await;
+        assert!(named(&a, "eve").expect("she exists").password.matches("the fourth one").await);
+    }
 }

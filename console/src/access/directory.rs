@@ -17,7 +17,6 @@ use rustls::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::task::spawn_blocking;
 
 use super::{
     AccessError,
@@ -25,6 +24,7 @@ use super::{
 };
 use crate::{
     context::ConsoleState,
+    outgoing_tls::{self, SystemCas},
     routes::{ApiOperation, RouteTable},
     shared::SharedSettings,
     visit::AccountRole,
@@ -125,18 +125,13 @@ impl DirectorySettings {
         if !self.reader.is_empty() && self.reader_password.is_empty() {
             return Err(DirectoryError::ReaderRefused.into());
         }
-        let (mut roots, pem) = (RootCertStore::empty(), self.authority.trim().as_bytes());
+        let pem = self.authority.trim().as_bytes();
         if pem.is_empty() {
-            let of_system = spawn_blocking(rustls_native_certs::load_native_certs).await?;
-            roots.add_parsable_certificates(of_system.certs);
-        } else {
-            roots.add(CertificateDer::from_pem_slice(pem)?)?;
-            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).skip(1).flatten());
+            return Ok(outgoing_tls::config(Vec::new(), SystemCas::Trusted).await?);
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = ClientConfig::builder_with_provider(provider);
-        let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots);
-        Ok(Arc::new(tls.with_no_client_auth()))
+        RootCertStore::empty().add(CertificateDer::from_pem_slice(pem)?)?;
+        let own = CertificateDer::pem_slice_iter(pem).flatten().collect();
+        Ok(outgoing_tls::config(own, SystemCas::Ignored).await?)
     }
 }
 
@@ -151,7 +146,7 @@ async fn test(
     Json(trial): Json<DirectoryTrial>,
 ) -> Result<Json<AccountRole>, RefusedRequest> {
     let settings = console.shared.get(KEY).unwrap_or_default();
-    Ok(Json(lookup::role_of(&settings, &trial.name, &trial.password).await?))
+    Ok(Json(lookup::person(&settings, &trial.name, &trial.password).await?.role))
 }
 
 /// Stores the settings. Any change ends the sessions of company accounts. `seen` is the version of
@@ -179,10 +174,12 @@ pub(super) async fn identify(
 ) -> Result<KnownPerson, AccessError> {
     let version = shared.version(KEY);
     let settings = shared.get(KEY).ok_or(AccessError::WrongPassword)?;
-    let role = lookup::role_of(&settings, name, password).await.map_err(|error| match error {
+    let found = lookup::person(&settings, name, password).await.map_err(|error| match error {
         AccessError::WrongPassword | AccessError::Directory(DirectoryError::NoRole) => error,
         AccessError::Directory(DirectoryError::NotFound) => AccessError::WrongPassword,
         _ => DirectoryError::Unavailable.into(),
     })?;
-    Ok(KnownPerson { name: name.to_owned(), proof: PersonProof::Directory { role, version } })
+    let proof = PersonProof::Directory { role: found.role, version, login: Some(name.to_owned()) };
+    // The suffix keeps a company account apart from `root` and from a local account.
+    Ok(KnownPerson { name: format!("{} (LDAP)", found.name), proof })
 }

@@ -11,7 +11,7 @@ use axum::{
     extract::{Request, State},
     http::{
         HeaderMap, HeaderValue, StatusCode,
-        header::{SET_COOKIE, WWW_AUTHENTICATE},
+        header::{CONTENT_DISPOSITION, SET_COOKIE, WWW_AUTHENTICATE},
         request::Parts,
     },
     middleware::Next,
@@ -22,7 +22,7 @@ use havre_runtime::api::routes::{Caller, RefusedRequest};
 use maud::html;
 
 use super::{
-    AccessError,
+    AccessError, hosts,
     listener::places::{ConnectionPlace, ConnectionStanding},
     passwords, refusals,
     sessions::{self, FoundSession},
@@ -31,7 +31,7 @@ use super::{
 use crate::{
     context::Console,
     page,
-    page::Screen,
+    page::{Screen, answer::ZIP},
     routes::RouteAudience,
     visit::{AccountRole, OtherConsole, Visit},
     words::Language,
@@ -45,6 +45,13 @@ pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 pub(crate) fn is_own_origin(headers: &HeaderMap) -> bool {
     let origin = header(headers, "origin").and_then(|origin| origin.strip_prefix("https://"));
     origin.is_some() && origin == header(headers, "host")
+}
+
+/// Returns whether the request comes from a page of this console. A reverse proxy may have changed
+/// the header `Host`, so the address from `havre console address` counts too.
+fn is_from_console(console: &Console, headers: &HeaderMap) -> bool {
+    is_own_origin(headers)
+        || header(headers, "origin").is_some_and(|origin| hosts::is_chosen(console, origin))
 }
 
 /// Returns whether a browser sent the request. A page cannot suppress these headers, and browsers
@@ -73,14 +80,21 @@ pub(super) async fn check(
     match (audience, found) {
         (RouteAudience::Open, _) => {
             let is_free = head.method.is_safe() || head.uri.path() == tickets::PATH;
-            if !is_free && !is_own_origin(&head.headers) {
+            if !is_free && !is_from_console(&console, &head.headers) {
                 return AccessError::OtherOrigin.in_form(language).into_response();
             }
         }
-        (RouteAudience::Page(_), None) => return without_session(&head, language),
+        (RouteAudience::Page(_), None) => return without_session(&console, &head, language),
         (RouteAudience::Program(role), None) => {
             match program(&console, &place, &head, role).await {
-                Ok(caller) => drop(head.extensions.insert(caller)),
+                Ok((caller, role)) => {
+                    head.extensions.insert(caller.clone());
+                    head.extensions.insert(role);
+                    let path = head.uri.path().to_owned();
+                    let response = next.run(Request::from_parts(head, body)).await;
+                    note_download(&console, &caller, &path, &response);
+                    return response;
+                }
                 Err(error) => return refuse_program(&head, error),
             }
         }
@@ -97,9 +111,17 @@ pub(super) async fn check(
     next.run(Request::from_parts(head, body)).await
 }
 
-fn without_session(head: &Parts, language: Language) -> Response {
+/// Logs the download of a file, because settings and packages may contain passwords.
+fn note_download(console: &Console, caller: &Caller, path: &str, response: &Response) {
+    let is_archive = header(response.headers(), "content-type") == Some(ZIP);
+    if is_archive || response.headers().contains_key(CONTENT_DISPOSITION) {
+        console.note(caller, &format!("download {path}"), "done");
+    }
+}
+
+fn without_session(console: &Console, head: &Parts, language: Language) -> Response {
     let to = signin::path_of(&head.uri);
-    if !head.method.is_safe() && !is_own_origin(&head.headers) {
+    if !head.method.is_safe() && !is_from_console(console, &head.headers) {
         AccessError::OtherOrigin.in_form(language).into_response()
     } else if !head.method.is_safe() || is_background(head) {
         AccessError::NoSession.in_form(language).into_response()
@@ -155,13 +177,21 @@ async fn with_session(
     let cookie = HeaderValue::try_from(sessions::cookie_line(&console.membership, secret));
     head.extensions.insert(visit.caller());
     head.extensions.insert(with_other_consoles(visit.clone()));
+    head.extensions.insert(visit.role);
+    let path = head.uri.path().to_owned();
     let mut response = next.run(Request::from_parts(head, body)).await;
+    if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
+        return AccessError::TooLarge.in_form(visit.language).into_response();
+    }
     let kind = header(response.headers(), "content-type");
     let is_file = kind.is_some_and(|kind| !kind.starts_with("text/html"));
     // Pages keep updating while a session is locked, but downloads that need more than the monitor
     // role are refused.
     if found.is_locked && needed > AccountRole::Monitor && is_file {
         return refuse_page(&visit, &AccessError::Locked);
+    }
+    if needed > AccountRole::Monitor {
+        note_download(console, &visit.caller(), &path, &response);
     }
     if !is_command && let Ok(cookie) = cookie {
         response.headers_mut().append(SET_COOKIE, cookie);
@@ -179,7 +209,7 @@ fn check_command(
     // Compare hashes instead of the tokens themselves. `blake3::Hash` compares in constant time, so
     // the timing reveals nothing about the token.
     let hash = |token: &str| blake3::hash(token.as_bytes());
-    if !is_own_origin(&head.headers) {
+    if !is_from_console(&visit.console, &head.headers) {
         Err(AccessError::OtherOrigin)
     } else if token.map(hash) != Some(hash(&visit.token)) || once.is_none() {
         Err(AccessError::WrongToken)
@@ -205,7 +235,7 @@ async fn program(
     place: &ConnectionPlace,
     head: &Parts,
     needed: AccountRole,
-) -> Result<Caller, AccessError> {
+) -> Result<(Caller, AccountRole), AccessError> {
     // Refuse browsers. If a browser has cached a password, it also sends that password with
     // requests that other sites trigger.
     if !head.method.is_safe() && is_from_browser(&head.headers) {
@@ -214,13 +244,13 @@ async fn program(
     let (name, password) = basic(&head.headers).ok_or(AccessError::WrongPassword)?;
     let person = passwords::check_program(console, place, &name, &password).await?;
     place.raise(ConnectionStanding::Known);
-    if person.role(&console.shared) < Some(needed) {
+    let Some(role) = person.role(&console.shared).filter(|role| *role >= needed) else {
         let what = format!("{} {}", head.method, head.uri.path());
         let error = AccessError::NeedsRole(needed);
         refusals::note(console, &person.name, place.address, &what, &error);
         return Err(error);
-    }
-    Ok(refusals::caller(&person.name, place.address))
+    };
+    Ok((refusals::caller(&person.name, place.address), role))
 }
 
 /// Returns the name and password of HTTP Basic authentication (RFC 7617).

@@ -76,6 +76,13 @@ fn chosen(shared: &SharedSettings, node: &str) -> Option<WebOrigin> {
     WebOrigin::parse(&shared.get::<String>(&format!("{PREFIX}{node}"))?)
 }
 
+/// Returns whether an `Origin` header names the address that `havre console address` has set for
+/// this node.
+pub(super) fn is_chosen(console: &Console, origin: &str) -> bool {
+    WebOrigin::parse(origin)
+        .is_some_and(|it| chosen(&console.shared, console.own_name()) == Some(it))
+}
+
 /// Returns the URL at which browsers reach a node: `https://HOST:PORT`.
 pub(crate) fn url_of(console: &Console, node: &str) -> String {
     WebOrigin::of(console, node).url()

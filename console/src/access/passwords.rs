@@ -1,7 +1,8 @@
 //! Checks passwords, and slows down guessing.
 //!
 //! Each client address gets one check at a time, with a growing pause after wrong passwords.
-//! Failures are never counted against an account, so an attacker cannot lock a user out.
+//! Failures are never counted against an account, so an attacker cannot lock a user out. An
+//! address that has given a correct password before waits for at most one check of another address.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -39,24 +40,31 @@ type AddressTurn = Arc<tokio::sync::Mutex<Failures>>;
 struct Failures {
     count: u32,
     last: Instant,
+    has_succeeded: bool,
 }
 
 pub(super) struct PasswordChecks {
     addresses: Mutex<BTreeMap<IpAddr, AddressTurn>>,
     /// Allows one hash at a time, which leaves the other CPU cores to the application.
-    hashing: tokio::sync::Mutex<()>,
+    hashing: Arc<tokio::sync::Mutex<()>>,
+    /// Other addresses wait here first, so that only one of them at a time is queued for `hashing`.
+    newcomers: tokio::sync::Mutex<()>,
     remembered: Mutex<VecDeque<(blake3::Hash, Instant, KnownPerson)>>,
     key: [u8; 32],
 }
 
 impl Default for PasswordChecks {
     fn default() -> Self {
-        let (addresses, hashing, remembered) = Default::default();
-        Self { addresses, hashing, remembered, key: secrets::random() }
+        let (addresses, hashing, newcomers, remembered) = Default::default();
+        Self { addresses, hashing, newcomers, remembered, key: secrets::random() }
     }
 }
 
 impl Failures {
+    const fn new(now: Instant) -> Self {
+        Self { count: 0, last: now, has_succeeded: false }
+    }
+
     fn pause(&self) -> Duration {
         let doubled = |times: u32| PAUSE_MAX.min(Duration::from_secs(2u64.saturating_pow(times)));
         self.count.checked_sub(FREE_FAILURES).map_or(Duration::ZERO, doubled)
@@ -66,7 +74,7 @@ impl Failures {
     /// account could keep guessing the password of another account.
     fn add(&mut self, now: Instant) {
         let earlier = if now - self.last < FAILURES_EXPIRE_AFTER { self.count } else { 0 };
-        *self = Self { count: earlier.saturating_add(1), last: now };
+        (self.count, self.last) = (earlier.saturating_add(1), now);
     }
 }
 
@@ -78,7 +86,7 @@ impl PasswordChecks {
             let (_, oldest) = idle.min()?;
             all.remove(&oldest);
         }
-        let fresh = || AddressTurn::new(Failures { count: 0, last: Instant::now() }.into());
+        let fresh = || AddressTurn::new(Failures::new(Instant::now()).into());
         let turn = all.entry(address).or_insert_with(fresh);
         (Arc::strong_count(turn) <= WAITING_OF_ADDRESS_MAX).then(|| Arc::clone(turn))
     }
@@ -90,7 +98,7 @@ pub(super) async fn check(
     name: &str,
     password: &str,
 ) -> Result<KnownPerson, AccessError> {
-    check_in_turn(console, place.address, await_turn(console, place).await?, name, password).await
+    check_in_turn(console, place, await_turn(console, place).await?, name, password).await
 }
 
 async fn await_turn(
@@ -107,16 +115,25 @@ async fn await_turn(
 
 async fn check_in_turn(
     console: &Arc<Console>,
-    address: IpAddr,
+    place: &ConnectionPlace,
     mut failures: OwnedMutexGuard<Failures>,
     name: &str,
     password: &str,
 ) -> Result<KnownPerson, AccessError> {
+    // If the client disconnects while it waits here, its check is dropped.
+    let checks = &console.state::<AccessState>().passwords;
+    let is_known = failures.has_succeeded || place.standing() == ConnectionStanding::Known;
+    let newcomer = if is_known { None } else { Some(checks.newcomers.lock().await) };
+    let hashing = Arc::clone(&checks.hashing).lock_owned().await;
+    drop(newcomer);
     let (console, name, text) = (Arc::clone(console), accounts::normal(name), password.to_owned());
+    let address = place.address;
     // Use a separate task. Even if the client disconnects, its check then runs to the end and a
     // failure is counted.
     let checked = tokio::spawn(async move {
-        identify(&console, &name, &text).await.inspect_err(|error| {
+        let person = identify(&console, hashing, &name, &text).await;
+        failures.has_succeeded |= person.is_ok();
+        person.inspect_err(|error| {
             failures.add(Instant::now());
             // Do not log an unknown name, because it may be a password typed into the wrong field.
             let known = accounts::named(&console.shared, &name).map(|_| format!(" as {name}"));
@@ -127,13 +144,16 @@ async fn check_in_turn(
     checked.await?
 }
 
-async fn identify(console: &Console, name: &str, text: &str) -> Result<KnownPerson, AccessError> {
+async fn identify(
+    console: &Console,
+    hashing: OwnedMutexGuard<()>,
+    name: &str,
+    text: &str,
+) -> Result<KnownPerson, AccessError> {
     let account = accounts::named(&console.shared, name).ok();
     let hash = account.as_ref().map_or_else(PasswordHash::of_nobody, |one| one.password.clone());
-    let matches = {
-        let _turn = console.state::<AccessState>().passwords.hashing.lock().await;
-        hash.matches(text).await
-    };
+    let matches = hash.matches(text).await;
+    drop(hashing);
     match account {
         Some(account) if matches => Ok(account.person(name)),
         Some(_) => Err(AccessError::WrongPassword),
@@ -161,7 +181,7 @@ pub(super) async fn check_program(
     {
         return Ok(person);
     }
-    let person = check_in_turn(console, place.address, turn, name, password).await?;
+    let person = check_in_turn(console, place, turn, name, password).await?;
     let mut remembered = held(&checks.remembered);
     remembered.truncate(REMEMBERED_MAX - 1);
     remembered.push_front((key, Instant::now(), person.clone()));
@@ -175,7 +195,7 @@ mod tests {
     #[test]
     fn the_pause_grows_to_a_limit_and_resets_after_a_while() {
         let now = Instant::now();
-        let mut failures = Failures { count: 0, last: now };
+        let mut failures = Failures::new(now);
         let mut pause_after = |at| {
             failures.add(at);
             failures.pause().as_secs()

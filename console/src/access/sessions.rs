@@ -67,6 +67,10 @@ pub(super) struct BrowserSession {
     pub(super) active_ms: u64,
     /// When a page of the session last sent a request.
     pub(super) seen_ms: u64,
+    /// The shortest lock time since the user was last active. Raising the setting therefore does
+    /// not unlock the session.
+    #[serde(default)]
+    lock_seconds: Option<u32>,
 }
 
 /// A session that has not ended.
@@ -114,7 +118,7 @@ impl SessionTimes {
 impl BrowserSession {
     pub(super) fn new(person: KnownPerson) -> Self {
         let now = now_ms();
-        Self { person, proven_ms: now, active_ms: now, seen_ms: now }
+        Self { person, proven_ms: now, active_ms: now, seen_ms: now, lock_seconds: None }
     }
 
     /// Returns the user's role, or `None` if the session has ended.
@@ -137,6 +141,7 @@ impl FoundSession {
         let mut table = held(&console.state::<AccessState>().sessions.table);
         if let Some(session) = table.sessions.get_mut(&self.id).filter(|_| !self.is_locked) {
             session.active_ms = now_ms();
+            session.lock_seconds = Some(SessionTimes::of(&console.shared).lock_seconds);
         }
     }
 
@@ -221,7 +226,11 @@ pub(super) fn of_request(console: &Console, headers: &HeaderMap) -> Option<Found
 }
 
 pub(super) fn of_visit(visit: &Visit) -> Option<FoundSession> {
-    find(&visit.console, visit.token.split_once('.')?.0)
+    find(&visit.console, id_of_visit(visit)?)
+}
+
+pub(super) fn id_of_visit(visit: &Visit) -> Option<&str> {
+    Some(visit.token.split_once('.')?.0)
 }
 
 fn find(console: &Console, id: &str) -> Option<FoundSession> {
@@ -231,7 +240,10 @@ fn find(console: &Console, id: &str) -> Option<FoundSession> {
     (session.seen_ms, table.has_changed) = (now, true);
     // Use the absolute difference, so that setting the clock back cannot keep the session unlocked.
     let idle_seconds = now.abs_diff(session.active_ms) / 1_000;
-    let is_idle = idle_seconds >= u64::from(SessionTimes::of(&console.shared).lock_seconds);
+    let setting = SessionTimes::of(&console.shared).lock_seconds;
+    let lock_seconds = session.lock_seconds.map_or(setting, |earlier| earlier.min(setting));
+    session.lock_seconds = Some(lock_seconds);
+    let is_idle = idle_seconds >= u64::from(lock_seconds);
     let is_locked = is_idle && role > AccountRole::Monitor;
     Some(FoundSession { id: id.to_owned(), session: session.clone(), role, is_locked })
 }

@@ -15,7 +15,7 @@ use super::{
     listener::places::ConnectionPlace,
     passwords, refusals,
     sessions::{self, BrowserSession},
-    trust, words,
+    tickets, trust, words,
 };
 use crate::{
     context::ConsoleState,
@@ -41,8 +41,9 @@ struct SignIn {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    table.open("/signin", get(show).post(sign_in).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)));
-    table.page(AccountRole::Monitor, "/unlock", post(unlock));
+    let limit = DefaultBodyLimit::max(BODY_BYTES_MAX);
+    table.open("/signin", get(show).post(sign_in).layer(limit));
+    table.page(AccountRole::Monitor, "/unlock", post(unlock).layer(limit));
     table.page(AccountRole::Monitor, "/signout", post(sign_out));
 }
 
@@ -101,7 +102,9 @@ async fn sign_in(
     if let Some(earlier) = sessions::of_request(&console, &headers) {
         earlier.end(&console).await;
     }
-    console.note(&refusals::caller(&person.name, place.address), "sign in", "done");
+    let caller = refusals::caller(&person.name, place.address);
+    let account = (&*person.name, person.role(&console.shared));
+    refusals::note_session(&console, account, &caller, "sign in");
     let cookie = sessions::open(&console, BrowserSession::new(person)).await;
     Ok(([(SET_COOKIE, cookie)], FormAnswer::GoTo(own_path(&form.to).to_owned())))
 }
@@ -112,7 +115,10 @@ async fn unlock(
     Form(form): Form<SignIn>,
 ) -> FormResult {
     let refused = |error: AccessError| error.in_form(visit.language);
-    let person = passwords::check(&visit.console, &place, &visit.name, &form.password).await;
+    let found = sessions::of_visit(&visit).ok_or(AccessError::NoSession).map_err(refused)?;
+    let login = found.session.person.login();
+    let person = passwords::check(&visit.console, &place, login, &form.password).await;
+    // Look for the session again, because it may have ended during the check.
     let found = sessions::of_visit(&visit).ok_or(AccessError::NoSession).map_err(refused)?;
     found.renew(&visit.console, person.map_err(refused)?).await;
     Ok(FormAnswer::Show(html! {}))
@@ -120,9 +126,11 @@ async fn unlock(
 
 async fn sign_out(visit: Visit) -> impl IntoResponse {
     if let Some(found) = sessions::of_visit(&visit) {
+        tickets::revoke(&visit.console, &found.id).await;
         found.end(&visit.console).await;
     }
-    visit.console.note(&visit.caller(), "sign out", "done");
+    let account = (&*visit.name, Some(visit.role));
+    refusals::note_session(&visit.console, account, &visit.caller(), "sign out");
     let cookie = sessions::cookie_line(&visit.console.membership, "");
     ([(SET_COOKIE, cookie)], FormAnswer::GoTo("/signin".to_owned()))
 }

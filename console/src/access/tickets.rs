@@ -7,6 +7,8 @@
 //! The times in a ticket are converted to the clock of the node that will accept it. They include
 //! the time of the last activity, so a locked session stays locked on the other node.
 
+use std::time::Duration;
+
 use axum::{
     Extension, Form,
     extract::{DefaultBodyLimit, State},
@@ -17,6 +19,8 @@ use axum::{
 use havre_runtime::events::time::now_ms;
 use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use tracing::warn;
 
 use super::{
     guard::header,
@@ -27,10 +31,20 @@ use super::{
     sessions::{self, BrowserSession},
     signin, words,
 };
-use crate::{context::ConsoleState, page, routes::RouteTable, visit::Visit, words::Language};
+use crate::{
+    context::{Console, ConsoleState},
+    page,
+    routes::RouteTable,
+    visit::Visit,
+    words::Language,
+};
 
 pub(super) const PATH: &str = "/continue";
 const PURPOSE: &str = "havre console tickets 1";
+/// The prefix of the shared settings in which each node lists its latest sign-outs.
+const REVOKED_PREFIX: &str = "signed-out/";
+const REVOKED_MAX: usize = 64;
+const REVOKE_WAIT: Duration = Duration::from_secs(2);
 const LIFE_MS: u64 = 300_000;
 /// The size limit for the request body. Most of the body is the draft, that is, the user's unsaved
 /// form input. `access.js` omits a draft that would not fit.
@@ -42,6 +56,9 @@ struct Ticket {
     language: Language,
     /// The session. Its `seen_ms` is the time at which the ticket was issued.
     session: BrowserSession,
+    /// The id of that session on the issuing node. Release 0.2.0 does not send it.
+    #[serde(default)]
+    origin: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -57,7 +74,7 @@ impl Ticket {
         for time in [&mut session.proven_ms, &mut session.active_ms, &mut session.seen_ms] {
             *time = time.saturating_add_signed(ahead_ms);
         }
-        Self { node: node.to_owned(), language, session }
+        Self { node: node.to_owned(), language, session, origin: String::new() }
     }
 
     fn is_good_at(&self, node: &str, now_ms: u64) -> bool {
@@ -73,7 +90,25 @@ pub(super) fn issue(visit: &Visit, session: &BrowserSession, node: &str) -> Stri
     let cluster_status = visit.console.cluster_status();
     let ahead_ms = cluster_status.node(node).and_then(|node| node.answer.as_ref()?.clock_offset_ms);
     let ticket = Ticket::new(node, ahead_ms.unwrap_or(0), visit.language, session.clone());
-    ClusterSeal::new(&visit.console.membership, PURPOSE).close(&ticket)
+    let origin = sessions::id_of_visit(visit).unwrap_or_default().to_owned();
+    ClusterSeal::new(&visit.console.membership, PURPOSE).close(&Ticket { origin, ..ticket })
+}
+
+/// Makes the other nodes refuse the tickets of a session that has signed out. A full or hanging
+/// disk does not prevent the sign-out.
+pub(super) async fn revoke(console: &Console, session: &str) {
+    let key = format!("{REVOKED_PREFIX}{}", console.own_name());
+    let mut revoked: Vec<String> = console.shared.get(&key).unwrap_or_default();
+    revoked.insert(0, session.to_owned());
+    revoked.truncate(REVOKED_MAX);
+    if let Ok(Err(error)) = timeout(REVOKE_WAIT, console.shared.set(&key, &revoked)).await {
+        warn!(%error, "cannot tell the other nodes about a sign-out");
+    }
+}
+
+fn is_revoked(console: &Console, ticket: &Ticket) -> bool {
+    let revoked = console.shared.under::<Vec<String>>(REVOKED_PREFIX);
+    revoked.values().flatten().any(|session| *session == ticket.origin)
 }
 
 /// Accepts a ticket. Without a valid ticket the browser is still forwarded, and arrives at the
@@ -93,13 +128,15 @@ async fn arrive(
     let ticket = ticket.filter(|ticket| {
         ticket.is_good_at(console.own_name(), now)
             && ticket.session.role(&console.shared, now).is_some()
+            && !is_revoked(&console, ticket)
             && sessions::is_new_ticket(&console, &text)
     });
     let Some(Ticket { language, session, .. }) = ticket else {
         return (StatusCode::UNAUTHORIZED, onward(language, &to, &draft)).into_response();
     };
     let caller = refusals::caller(&session.person.name, connection.address);
-    console.note(&caller, "sign in, coming from another server", "done");
+    let account = (&*session.person.name, session.person.role(&console.shared));
+    refusals::note_session(&console, account, &caller, "sign in, coming from another server");
     let chosen = format!("havre-language={}; Path=/; Secure", language.code());
     let cookies = [sessions::open(&console, session).await, chosen].map(|line| (SET_COOKIE, line));
     (AppendHeaders(cookies), onward(language, &to, &draft)).into_response()

@@ -116,13 +116,23 @@ crate::words::words! {
         "Esta acción requiere el rol «{role}». Un administrador puede asignárselo.";
     other_origin()
         "Nothing was done, because the request came from another site. Repeat the action in the \
-         console itself."
+         console itself. If the console is behind a proxy, set its URL with havre console address."
         "Action non effectuée : la requête provenait d’un autre site. Recommencez depuis la \
-         console."
+         console. Si elle est derrière un proxy, indiquez son URL avec havre console address."
         "Die Aktion wurde nicht ausgeführt, weil die Anfrage von einer fremden Website kam. \
-         Wiederholen Sie sie direkt in der Konsole."
+         Wiederholen Sie sie direkt in der Konsole. Liegt die Konsole hinter einem Proxy, legen \
+         Sie ihre URL mit havre console address fest."
         "No se ha realizado la acción porque la petición procedía de otro sitio. Repítala desde \
-         la propia consola.";
+         la propia consola. Si está detrás de un proxy, indique su URL con havre console address.";
+    too_large(mib)
+        "The request is too large. A package may have up to {mib} MiB here. For a larger package, \
+         run havre setup --package FILE on the server."
+        "La requête est trop volumineuse. Un paquet peut faire jusqu’à {mib} Mio ici. Pour un \
+         paquet plus gros, exécutez havre setup --package FILE sur le serveur."
+        "Die Anfrage ist zu groß. Ein Paket darf hier bis zu {mib} MiB haben. Führen Sie für ein \
+         größeres Paket havre setup --package FILE auf dem Server aus."
+        "La petición es demasiado grande. Aquí un paquete puede ocupar hasta {mib} MiB. Para uno \
+         mayor, ejecute havre setup --package FILE en el servidor.";
     wrong_token()
         "Nothing was done, because the page was out of date. Try again, or reload the page."
         "Action non effectuée : la page n’était plus à jour. Réessayez, ou rechargez la page."

@@ -21,7 +21,7 @@ const FLAPPING_MAX: Duration = Duration::from_secs(120);
 /// After this many alarms within an hour, each further alarm is preceded by a pause.
 const BURST_MAX: usize = 10;
 const HOUR: Duration = Duration::from_secs(3_600);
-const PAUSE: Duration = Duration::from_secs(300);
+pub(super) const PAUSE: Duration = Duration::from_secs(300);
 
 /// The part of a verdict that matters for alarms. Only a change of this part raises an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -114,7 +114,8 @@ impl ChangeFilter {
         self.messages.truncate(BURST_MAX);
     }
 
-    fn pauses(&self, now: Duration) -> bool {
+    /// Returns whether alarms are being held back, because there have been too many.
+    pub(super) fn pauses(&self, now: Duration) -> bool {
         let is_within = |place, span| self.messages.get(place).is_some_and(|at| now - *at < span);
         is_within(BURST_MAX - 1, HOUR) && is_within(0, PAUSE)
     }

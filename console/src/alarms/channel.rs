@@ -13,7 +13,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    failure::AlarmFailure, mail::MailTarget, message::AlarmMessage, trap::TrapTarget,
+    failure::AlarmFailure,
+    mail::{MailTarget, RefusedRecipients},
+    message::AlarmMessage,
+    trap::TrapTarget,
     webhook::WebhookTarget,
 };
 use crate::{context::Console, words::Language};
@@ -64,12 +67,14 @@ impl AlarmChannel {
         console: &Console,
         message: &AlarmMessage,
         limit: Duration,
-    ) -> Result<(), AlarmFailure> {
+    ) -> Result<Option<RefusedRecipients>, AlarmFailure> {
         let sent = async {
             match &self.target {
                 AlarmTarget::Mail(mail) => mail.send(message).await,
-                AlarmTarget::Webhook(webhook) => webhook.send(message).await,
-                AlarmTarget::Trap(trap) => trap.send(message, (console.api.clock)()).await,
+                AlarmTarget::Webhook(webhook) => webhook.send(message).await.map(|()| None),
+                AlarmTarget::Trap(trap) => {
+                    trap.send(message, (console.api.clock)()).await.map(|()| None)
+                }
             }
         };
         tokio::time::timeout(limit, Box::pin(sent)).await.unwrap_or(Err(AlarmFailure::Late))

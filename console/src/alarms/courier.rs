@@ -17,8 +17,9 @@ use tracing::warn;
 
 use super::{
     api::DELIVERIES,
-    channel,
+    channel::{self, AlarmTarget},
     failure::AlarmFailure,
+    mail::RefusedRecipients,
     outbox::{AlarmDelivery, DeliveryStage, OutboxEntry},
     watcher::reported_key,
 };
@@ -48,7 +49,10 @@ pub(super) async fn work(console: Arc<Console>, receiver: String) {
         // corrected them.
         let Ok(channel) = channel::named(&console, &receiver) else { return };
         let outcome = channel.send(&console, &alarm.message, ATTEMPT_TIMEOUT).await;
-        record(&console, &mut alarm, outcome.err());
+        record(&console, &mut alarm, outcome.as_ref().err().cloned());
+        if let Ok(Some(refused)) = outcome {
+            tokio::spawn(retry_recipients(Arc::clone(&console), alarm.clone(), refused));
+        }
         match (alarm.delivery.stage, &alarm.delivery.about) {
             (DeliveryStage::Sent, Some(about)) => {
                 pause = PAUSE_MIN;
@@ -65,6 +69,47 @@ pub(super) async fn work(console: Arc<Console>, receiver: String) {
             }
             _ => {}
         }
+    }
+}
+
+/// Keeps sending a mail to the recipients that the server has deferred. This runs apart from the
+/// queue, so that one full mailbox does not delay later alarms for the other recipients.
+async fn retry_recipients(
+    console: Arc<Console>,
+    mut alarm: OutboxEntry,
+    RefusedRecipients { mut deferred, has_rejections, failure }: RefusedRecipients,
+) {
+    let log = |level, text: String| {
+        console.api.log.write(NODE_LOG, LogEntry::of_text(level, "alarm", &text));
+    };
+    let (title, receiver) = (alarm.delivery.title.clone(), alarm.delivery.receiver.clone());
+    let why = failure.describe(Language::En);
+    log(EventLevel::Warning, format!("Alarm \"{title}\" to {receiver}: not sent to all. {why}"));
+    alarm.delivery.failure = Some(failure);
+    store(&console, &alarm);
+    let mut pause = PAUSE_MIN;
+    while !deferred.is_empty() && alarm.raised.elapsed() < AGE_MAX {
+        sleep(pause).await;
+        pause = PAUSE_MAX.min(pause * 2);
+        for address in std::mem::take(&mut deferred) {
+            let Ok(mut channel) = channel::named(&console, &receiver) else { return };
+            let AlarmTarget::Mail(mail) = &mut channel.target else { return };
+            mail.to.retain(|still| *still == address);
+            if mail.to.is_empty() {
+                continue;
+            }
+            match channel.send(&console, &alarm.message, ATTEMPT_TIMEOUT).await {
+                Ok(_) => log(EventLevel::Event, format!("Alarm \"{title}\" to {address}: sent.")),
+                Err(_) => deferred.push(address),
+            }
+        }
+    }
+    if !deferred.is_empty() {
+        let addresses = deferred.join(", ");
+        log(EventLevel::Critical, format!("Alarm \"{title}\" to {addresses}: given up."));
+    } else if !has_rejections {
+        alarm.delivery.failure = None;
+        store(&console, &alarm);
     }
 }
 
@@ -135,6 +180,10 @@ fn record(console: &Console, alarm: &mut OutboxEntry, failure: Option<AlarmFailu
 
 fn advance(console: &Console, alarm: &mut OutboxEntry, stage: DeliveryStage) {
     (alarm.delivery.stage, alarm.delivery.stage_ms) = (stage, now_ms());
+    store(console, alarm);
+}
+
+fn store(console: &Console, alarm: &OutboxEntry) {
     let mut outboxes = console.state::<AlarmState>().outboxes();
     let Some(outbox) = outboxes.get_mut(&alarm.delivery.receiver) else { return };
     if let Some(kept) = outbox.alarms.iter_mut().find(|kept| kept.number == alarm.number) {

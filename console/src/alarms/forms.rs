@@ -112,6 +112,9 @@ pub(super) fn all(l: Language) -> Markup {
             select name="format" {
                 option value="text" { "JSON, Slack, Mattermost" }
                 option value="card" { "Microsoft Teams" }
+                option value="discord" { "Discord" }
+                option value="chat" { "Google Chat" }
+                option value="plain" { "ntfy" }
             }
         }
         (authority)

@@ -1,12 +1,12 @@
 //! Sends alarms by e-mail. If encryption is configured, a mail is never sent in plain text instead.
 
 use lettre::{
-    Address, AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor,
+    Address, Message,
     message::{Mailbox, SinglePart},
     transport::smtp::{
         self,
-        authentication::Credentials,
-        client::{Certificate, Tls, TlsParameters},
+        authentication::{Credentials, DEFAULT_MECHANISMS},
+        client::{AsyncSmtpConnection, Certificate, TlsParameters},
         extension::ClientId,
     },
 };
@@ -62,6 +62,25 @@ pub struct MailTarget {
     pub authority: String,
 }
 
+/// How the mail server proves its identity.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ServerTrust {
+    /// A trusted CA has signed its certificate.
+    Certified,
+    /// Its certificate is one of those in `authority`. The TLS handshake accepts any certificate,
+    /// so the certificate is compared before a password or a mail is sent.
+    Pinned,
+}
+
+/// The recipients that did not get a mail, although other recipients did.
+pub(super) struct RefusedRecipients {
+    /// Those recipients for which another attempt may succeed.
+    pub(super) deferred: Vec<String>,
+    /// Whether the server has refused any recipient permanently.
+    pub(super) has_rejections: bool,
+    pub(super) failure: AlarmFailure,
+}
+
 impl MailTarget {
     pub(super) fn shown(&self, l: Language) -> Result<String, AlarmFailure> {
         let (security, port) = self.security.name_and_port();
@@ -72,31 +91,83 @@ impl MailTarget {
         Ok(words::mail_to(l, self.to.join(", "), &self.server, security))
     }
 
-    pub(super) async fn send(&self, message: &AlarmMessage) -> Result<(), AlarmFailure> {
+    /// Sends the mail. Returns the recipients that the server has refused, if it has accepted
+    /// others.
+    pub(super) async fn send(
+        &self,
+        message: &AlarmMessage,
+    ) -> Result<Option<RefusedRecipients>, AlarmFailure> {
+        let Err(error) = self.send_to(message, &self.to).await? else { return Ok(None) };
+        // Retry each address separately, so that one closed mailbox does not block the alarm for
+        // all recipients. A test is not retried, so that it reveals the bad address.
+        if error.status().is_none() || message.module.is_none() {
+            return Err(failure(error));
+        }
+        let (mut deferred, mut refusals) = (Vec::new(), Vec::new());
+        for one in self.to.chunks(1).filter(|_| self.to.len() > 1) {
+            let (is_final, why) = match self.send_to(message, one).await {
+                Ok(Ok(())) => continue,
+                Ok(Err(error)) => (error.is_permanent(), error.to_string()),
+                Err(failure) => (false, failure.describe(Language::En)),
+            };
+            deferred.extend(one.iter().filter(|_| !is_final).cloned());
+            refusals.push(format!("{}: {why}", one[0]));
+        }
+        if self.to.len() == 1 || refusals.len() == self.to.len() {
+            return Err(failure(error));
+        }
+        let failure = AlarmFailure::refused(refusals.join("; "));
+        let has_rejections = deferred.len() < refusals.len();
+        Ok((!refusals.is_empty()).then_some(RefusedRecipients {
+            deferred,
+            has_rejections,
+            failure,
+        }))
+    }
+
+    /// Sends one mail on a new connection. The inner result is the server's reply to that mail.
+    async fn send_to(
+        &self,
+        message: &AlarmMessage,
+        to: &[String],
+    ) -> Result<Result<(), smtp::Error>, AlarmFailure> {
+        let letter = self.letter(message, to)?;
+        let mut server = match self.connect(ServerTrust::Certified).await {
+            Err(refusal @ AlarmFailure::Encryption(_)) if !self.authority.trim().is_empty() => {
+                self.connect(ServerTrust::Pinned).await.map_err(|_| refusal)?
+            }
+            connected => connected?,
+        };
+        if let Some(account) = self.account()? {
+            server.auth(DEFAULT_MECHANISMS, &account).await.map_err(failure)?;
+        }
+        let sent = server.send(letter.envelope(), &letter.formatted()).await;
+        server.abort().await;
+        Ok(sent.map(drop))
+    }
+
+    async fn connect(&self, trust: ServerTrust) -> Result<AsyncSmtpConnection, AlarmFailure> {
         let (host, port) = host_and_port(&self.server, self.security.name_and_port().1)?;
-        let tls = match self.security {
-            MailSecurity::Starttls => Tls::Required(self.trust(&host).await?),
-            MailSecurity::Tls => Tls::Wrapper(self.trust(&host).await?),
-            MailSecurity::Plain => Tls::None,
+        let (at_once, later) = match self.security {
+            MailSecurity::Tls => (Some(self.parameters(&host, trust).await?), None),
+            MailSecurity::Starttls => (None, Some(self.parameters(&host, trust).await?)),
+            MailSecurity::Plain => (None, None),
         };
         // Many servers refuse a greeting without a fully qualified domain name.
         let own = ClientId::Domain(address(&self.from)?.domain().to_owned());
-        let server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host);
-        let mut server = server.port(port).tls(tls).hello_name(own);
-        if let Some(account) = self.account()? {
-            server = server.credentials(account);
+        let connected =
+            AsyncSmtpConnection::connect_tokio1((host, port), None, &own, at_once, None);
+        let mut server = connected.await.map_err(failure)?;
+        if let Some(parameters) = later {
+            server.starttls(parameters, &own).await.map_err(failure)?;
         }
-        let server = server.build::<Tokio1Executor>();
-        let mut sent = server.send(self.letter(message, &self.to)?).await;
-        // Retry each address separately, so that one closed mailbox does not block the alarm for
-        // all recipients. A test is not retried, so that it reveals the bad address.
-        let is_refused = sent.as_ref().is_err_and(|error| error.status().is_some());
-        if is_refused && message.module.is_some() && self.to.len() > 1 {
-            for one in self.to.chunks(1) {
-                sent = sent.or(server.send(self.letter(message, one)?).await);
+        if trust == ServerTrust::Pinned {
+            let shown = server.peer_certificate().map_err(failure)?;
+            if !authorities(&self.authority)?.contains(&shown.into()) {
+                return Err(AlarmFailure::Authority);
             }
         }
-        sent.map(drop).map_err(failure)
+        Ok(server)
     }
 
     fn account(&self) -> Result<Option<Credentials>, AlarmFailure> {
@@ -108,8 +179,13 @@ impl MailTarget {
         }
     }
 
-    async fn trust(&self, host: &str) -> Result<TlsParameters, AlarmFailure> {
-        let mut trust = TlsParameters::builder(host.to_owned());
+    async fn parameters(
+        &self,
+        host: &str,
+        how: ServerTrust,
+    ) -> Result<TlsParameters, AlarmFailure> {
+        let mut trust = TlsParameters::builder(host.to_owned())
+            .dangerous_accept_invalid_certs(how == ServerTrust::Pinned);
         for own in authorities(&self.authority)? {
             trust =
                 trust.add_root_certificate(Certificate::from_der(own.to_vec()).map_err(failure)?);

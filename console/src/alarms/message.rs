@@ -9,7 +9,7 @@ use havre_runtime::{
 };
 use serde::Serialize;
 
-use super::words;
+use super::{changes::PAUSE, words};
 use crate::{
     access,
     cluster_status::{ClusterStatus, ModuleOverview, sentences},
@@ -52,6 +52,12 @@ impl AlarmMessage {
         let lines = failure.into_iter().chain([texts.cause, texts.remedy]).collect();
         let plain = Self::new(console, l, &title, lines);
         Self { module: Some(module.name.clone()), protection: Some(protection), ..plain }
+    }
+
+    /// Says that a pause follows this alarm, so that it is not taken for the final state.
+    pub(super) fn announce_pause(&mut self, l: Language) {
+        self.title = words::keeps_changing(l, &self.title);
+        self.lines.insert(0, words::held_back(l, PAUSE.as_secs() / 60));
     }
 
     pub(super) fn test(console: &Console, l: Language) -> Self {

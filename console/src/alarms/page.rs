@@ -98,7 +98,10 @@ pub fn outcome(l: Language, delivery: &AlarmDelivery) -> (Tone, String) {
     let alarm_tone =
         delivery.about.as_ref().map_or(Tone::Ok, |about| Tone::of(about.level.protection));
     match (delivery.stage, delivery.failure.as_ref().map(|failure| failure.describe(l))) {
-        (DeliveryStage::Sent, _) => (alarm_tone, words::sent(l, node, receiver)),
+        (DeliveryStage::Sent, None) => (alarm_tone, words::sent(l, node, receiver)),
+        (DeliveryStage::Sent, Some(why)) => {
+            (Tone::Warn, words::sent_to_some(l, node, receiver, why))
+        }
         (_, None) => (Tone::Off, words::sending(l, node, receiver)),
         (DeliveryStage::GivenUp, Some(why)) => (Tone::Bad, words::not_sent(l, node, receiver, why)),
         (DeliveryStage::Needless, Some(why)) => {

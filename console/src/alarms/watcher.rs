@@ -93,7 +93,10 @@ impl Watched {
         for (receiver, channel) in channel::all(console) {
             let l = channel.language;
             let failure = failure.as_ref().map(|(_, texts)| texts[l as usize].clone());
-            let message = AlarmMessage::of(console, l, cluster_status, module, failure);
+            let mut message = AlarmMessage::of(console, l, cluster_status, module, failure);
+            if self.filter.pauses(now) {
+                message.announce_pause(l);
+            }
             let about = AlarmSubject { module: name.clone(), level, incident_ms };
             let delivery = AlarmDelivery::new(&receiver, &message, Some(about));
             console

@@ -1,31 +1,35 @@
-//! Sends alarms as JSON in an HTTP POST.
+//! Sends alarms in an HTTP POST.
 //!
 //! The URL is a secret, because chat services put their key into it. Redirects are not followed, so
 //! that the URL and the alarm are never sent anywhere else.
-
-use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use havre_runtime::api::remote::exchange;
 use http_body_util::Full;
 use hyper::{
-    Request, Uri,
+    Uri,
     header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT},
 };
-use rustls::{ClientConfig, RootCertStore, crypto::ring, pki_types::ServerName};
+use rustls::pki_types::ServerName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{
     channel::{authorities, host_and_port},
     failure::AlarmFailure,
     message::AlarmMessage,
+    proxy::WebhookRoute,
     words,
 };
-use crate::words::Language;
+use crate::{
+    outgoing_tls::{self, SystemCas},
+    words::Language,
+};
+
+/// Source: Discord's documentation of "Execute Webhook".
+const DISCORD_CHARS_MAX: usize = 2_000;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -36,6 +40,12 @@ pub enum WebhookFormat {
     Text,
     /// An Adaptive Card, for Microsoft Teams workflows.
     Card,
+    /// A message for Discord.
+    Discord,
+    /// A message for Google Chat, which refuses any field that it does not know.
+    Chat,
+    /// Plain text, for ntfy and similar services.
+    Plain,
 }
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -82,20 +92,28 @@ impl WebhookTarget {
 
     pub(super) async fn send(&self, message: &AlarmMessage) -> Result<(), AlarmFailure> {
         let url_parts = WebhookUrl::of(&self.url).ok_or(AlarmFailure::Url)?;
-        let mut request = Request::post(url_parts.path)
-            .header(HOST, url_parts.server)
+        let route = WebhookRoute::to(url_parts.scheme, &url_parts.server, &url_parts.socket)?;
+        let (kind, body) = match body(self.format, message) {
+            Value::String(text) => ("text/plain; charset=utf-8", text),
+            object => ("application/json", object.to_string()),
+        };
+        let mut request = route
+            .request(&url_parts.path)
+            .header(HOST, &url_parts.server)
             .header(USER_AGENT, "Havre")
-            .header(CONTENT_TYPE, "application/json");
+            .header(CONTENT_TYPE, kind);
         if let Some(account) = url_parts.account.map(|account| BASE64_STANDARD.encode(account)) {
             request = request.header(AUTHORIZATION, format!("Basic {account}"));
         }
-        let request = request.body(Full::from(body(self.format, message).to_string()));
+        let request = request.body(Full::from(body));
         let request = request.map_err(|_| AlarmFailure::Url)?;
-        let stream =
-            TcpStream::connect(&url_parts.socket).await.map_err(AlarmFailure::unreachable)?;
+        let stream = route.connect().await?;
         let answer = if url_parts.scheme == "https" {
+            let tls = outgoing_tls::config(authorities(&self.authority)?, SystemCas::Trusted);
             let name = ServerName::try_from(url_parts.socket.0).map_err(|_| AlarmFailure::Url)?;
-            let stream = self.connector().await?.connect(name, stream).await;
+            let stream = TlsConnector::from(tls.await.map_err(AlarmFailure::encryption)?)
+                .connect(name, stream)
+                .await;
             exchange(stream.map_err(AlarmFailure::encryption)?, request).await
         } else {
             exchange(stream, request).await
@@ -105,26 +123,23 @@ impl WebhookTarget {
         let status = answer.map_err(AlarmFailure::unreachable)?.status;
         if status.is_success() { Ok(()) } else { Err(AlarmFailure::refused(status)) }
     }
-
-    async fn connector(&self) -> Result<TlsConnector, AlarmFailure> {
-        let system = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(system.map_err(AlarmFailure::encryption)?.certs);
-        roots.add_parsable_certificates(authorities(&self.authority)?);
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(AlarmFailure::encryption)?;
-        Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())
-    }
 }
 
 fn body(format: WebhookFormat, message: &AlarmMessage) -> Value {
     let lines = [&message.title].into_iter().chain(&message.lines).map(String::as_str);
+    let text = lines.clone().collect::<Vec<_>>().join("\n");
     match format {
+        WebhookFormat::Plain => text.into(),
+        // Google Chat has no escapes, so the character that begins a link or mention is replaced.
+        WebhookFormat::Chat => json!({ "text": text.replace('<', "‹") }),
+        WebhookFormat::Discord => {
+            let content: String = text.chars().take(DISCORD_CHARS_MAX).collect();
+            json!({ "content": content, "allowed_mentions": { "parse": [] } })
+        }
         WebhookFormat::Text => {
             // Escape the text, because chat services treat `<...>` as a link or as a mention of the
             // whole channel.
-            let text = lines.collect::<Vec<_>>().join("\n").replace('&', "&amp;");
+            let text = text.replace('&', "&amp;");
             let mut body = json!(message);
             body["text"] = text.replace('<', "&lt;").replace('>', "&gt;").into();
             body
@@ -153,5 +168,8 @@ mod tests {
         assert_eq!(body(WebhookFormat::Text, &message)["text"], "db\n&lt;!channel&gt; &amp;");
         let card = &body(WebhookFormat::Card, &message)["attachments"][0]["content"];
         assert_eq!(card["body"][1]["inlines"][0]["text"], "<!channel> &");
+        assert_eq!(body(WebhookFormat::Chat, &message), json!({ "text": "db\n‹!channel> &" }));
+        let discord = json!({ "content": "db\n<!channel> &", "allowed_mentions": { "parse": [] } });
+        assert_eq!(body(WebhookFormat::Discord, &message), discord);
     }
 }

@@ -126,6 +126,23 @@ crate::words::words! {
     sent(node, to)
         "Sent to “{to}” by {node}." "Envoyée à « {to} » par {node}."
         "Von {node} an „{to}“ gesendet." "Enviada a «{to}» por {node}.";
+    sent_to_some(node, to, why)
+        "{node} has reached only some recipients of “{to}”. {why}"
+        "{node} n’a joint qu’une partie des destinataires de « {to} ». {why}"
+        "{node} hat nur einen Teil der Empfänger von „{to}“ erreicht. {why}"
+        "{node} ha llegado únicamente a algunos destinatarios de «{to}». {why}";
+    keeps_changing(title)
+        "{title} (the state keeps changing)" "{title} (l’état change sans cesse)"
+        "{title} (der Zustand wechselt ständig)" "{title} (el estado cambia continuamente)";
+    held_back(minutes)
+        "There have been many alarms about this application, so further alarms are held back for \
+         {minutes} minutes. The console shows the current state."
+        "Cette application a déclenché de nombreuses alarmes : les suivantes sont retenues pendant \
+         {minutes} minutes. La console affiche l’état actuel."
+        "Zu dieser Anwendung gab es viele Alarme, daher werden weitere Alarme {minutes} Minuten \
+         lang zurückgehalten. Die Konsole zeigt den aktuellen Zustand."
+        "Ha habido muchas alarmas sobre esta aplicación, por lo que las siguientes se retienen \
+         durante {minutes} minutos. La consola muestra el estado actual.";
     sending(node, to)
         "{node} is sending the alarm to “{to}”." "{node} envoie l’alerte à « {to} »."
         "{node} sendet den Alarm an „{to}“." "{node} está enviando la alarma a «{to}».";

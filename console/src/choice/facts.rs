@@ -4,7 +4,7 @@
 //! The times are only displayed. Havre bases no decision on them.
 
 use axum::{
-    Json,
+    Extension, Json,
     extract::{Path, State as Shared},
     http::StatusCode,
     routing::get,
@@ -106,6 +106,7 @@ pub(super) fn routes(table: &mut RouteTable) {
 async fn copy_facts(
     Shared(console): ConsoleState,
     Path(name): Path<String>,
+    role: Option<Extension<AccountRole>>,
 ) -> Result<Json<CopyFacts>, RefusedRequest> {
     let installed =
         console.cluster_status().module(&name).and_then(|module| module.installed.clone());
@@ -126,7 +127,19 @@ async fn copy_facts(
     };
     let content = scan.in_own_process().await;
     let content = content.inspect_err(|error| warn!(%error, "cannot count the files")).ok();
-    Ok(Json(CopyFacts { history, content }))
+    // A caller without a role is root or another node.
+    let role = role.map_or(AccountRole::Admin, |Extension(role)| role);
+    Ok(Json(CopyFacts { history, content }.seen_by(role)))
+}
+
+impl CopyFacts {
+    /// Removes the names of files unless the role may choose a copy, because they can be private.
+    pub(super) fn seen_by(mut self, role: AccountRole) -> Self {
+        if let Some(content) = self.content.as_mut().filter(|_| role < AccountRole::Control) {
+            content.newest.clear();
+        }
+        self
+    }
 }
 
 #[cfg(test)]

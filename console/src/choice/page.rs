@@ -117,6 +117,7 @@ async fn cards(
         let known = match status {
             Some(status) => {
                 let facts = facts::of(&visit.console, node, open.module).await.ok();
+                let facts = facts.map(|facts| facts.seen_by(visit.role));
                 CopyView { l, clock_offset_ms: offset.unwrap_or(0) }.render(status, facts)
             }
             None => fact(Tone::Off, words::silent(l)),

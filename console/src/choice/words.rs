@@ -74,7 +74,8 @@ words! {
         "Ces données seront copiées sur l’autre serveur. Ses fichiers divergents ne sont pas \
          supprimés : ils sont mis en quarantaine dans .havre/diverged, dans son dossier de données."
         "Diese Daten werden auf den anderen Server kopiert. Seine abweichenden Dateien werden \
-         nicht gelöscht, sondern in seinem Datenordner unter .havre/diverged in Quarantäne gestellt."
+         nicht gelöscht, sondern in seinem Datenordner unter .havre/diverged in Quarantäne \
+         gestellt."
         "Estos datos se copiarán al otro servidor. Sus archivos distintos no se eliminan: se ponen \
          en cuarentena en .havre/diverged, dentro de su carpeta de datos.";
     other_quarantined()

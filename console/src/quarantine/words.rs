@@ -7,8 +7,8 @@ words! {
         "Quarantined files of {name}" "Fichiers en quarantaine de {name}"
         "Dateien von {name} in Quarantäne" "Archivos en cuarentena de {name}";
     explanation()
-        "These files differed from the primary’s, so the application does not see them. Havre \
-         kept them instead of overwriting or deleting them. Copy back what you need."
+        "These files differed from the primary’s. Havre quarantined them instead of overwriting or \
+         deleting them. The application does not see them, so copy back what you need."
         "Ces fichiers différaient de ceux du serveur primaire ; l’application ne les voit donc \
          pas. Havre les a conservés au lieu de les écraser ou de les supprimer. Recopiez ce dont \
          vous avez besoin."

@@ -77,6 +77,9 @@ async fn of_this_node(
 }
 
 async fn of_all(visit: Visit) -> Result<Response, RefusedRequest> {
+    if visit.is_locked {
+        return Err(RefusedRequest::new(StatusCode::LOCKED, "the session is locked"));
+    }
     let turn = GATHERING.lock().await;
     let (console, cluster_status) = (&visit.console, visit.console.cluster_status());
     let (mut files, mut missing) = (BTreeMap::new(), String::new());

@@ -54,6 +54,11 @@ pub(super) struct EditorQuery {
     applied: Option<String>,
 }
 
+/// Stands in for settings while the session is locked. The page reloads when it is unlocked.
+pub(crate) fn withheld(l: Language) -> Markup {
+    html! { div #withheld { (note(Tone::Off, words::unlock_first(l))) } }
+}
+
 pub(super) async fn show(
     visit: Visit,
     Path(name): Path<String>,
@@ -65,7 +70,7 @@ pub(super) async fn show(
     let body = if !visit.may(AccountRole::Admin) {
         note(Tone::Off, words::admins_only(l))
     } else if access::is_locked(&visit) {
-        html! { div #withheld { (note(Tone::Off, words::unlock_first(l))) } }
+        withheld(l)
     } else if headers.contains_key("havre-refresh") {
         // An automatic refresh replaces only the live regions (the elements marked `data-region`),
         // which need nothing from disk.

@@ -52,6 +52,18 @@ pub(super) fn save(site: &SetupSite, plan: SetupPlan) -> SetupResult<u64> {
     write().map_err(|error| SetupRefusal::quoting(error.context(folder.display().to_string())))
 }
 
+/// Deletes the drafts of a module that has been set up.
+pub(super) fn discard(site: &SetupSite, name: &str) {
+    for file in fs::read_dir(folder(site)).into_iter().flatten().flatten() {
+        let number = file.file_name().to_string_lossy().parse().ok();
+        if number.is_some_and(|number| load(site, number).is_ok_and(|plan| plan.name == name))
+            && let Err(error) = fs::remove_file(file.path())
+        {
+            tracing::warn!(%error, "cannot delete a draft of the set-up");
+        }
+    }
+}
+
 pub(super) fn load(site: &SetupSite, number: u64) -> SetupResult<SetupPlan> {
     let read = || {
         let bytes = fs::read(folder(site).join(number.to_string())).ok()?;

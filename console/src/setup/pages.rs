@@ -24,6 +24,7 @@ use crate::{
         parts::{Tone, note},
     },
     routes::{RouteHandler, RouteTable},
+    settings::withheld,
     visit::{AccountRole, Visit},
     words::Language,
 };
@@ -60,10 +61,14 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 /// Replies to an automatic refresh with the page frame only. The refresh needs only the verdict at
-/// the top, so the servers are not surveyed again.
+/// the top, so the servers are not surveyed again. A locked session gets no more either, because a
+/// draft may contain passwords.
 async fn frame_only(visit: Visit, request: Request, next: Next) -> Response {
     if request.headers().contains_key("havre-refresh") {
         return SetupStep::Application.page(&visit, Ok(html! {})).into_response();
+    }
+    if visit.is_locked {
+        return SetupStep::Application.page(&visit, Ok(withheld(visit.language))).into_response();
     }
     next.run(request).await
 }

@@ -3,7 +3,7 @@
 //! Answers end up in XML, in patterns and in scripts that run as root. An answer for a built-in
 //! template therefore must not contain any character that has a special meaning in these places.
 
-use std::{collections::BTreeMap, net::IpAddr, num::NonZeroU16};
+use std::{collections::BTreeMap, net::IpAddr, num::NonZeroU16, path::Path};
 
 use havre_runtime::system::host::either;
 
@@ -12,8 +12,13 @@ use crate::words::Language;
 
 const ANSWER_BYTES_MAX: usize = 1_024;
 /// Folders that must not be replicated, because overwriting one would break the receiving server.
-const SYSTEM_FOLDERS: &str = "/bin /boot /dev /etc /lib /lib64 /proc /root /run /sbin /sys /tmp \
-    /usr /usr/bin /usr/lib /usr/sbin /var /var/lib /var/log /var/run";
+const SYSTEM_FOLDERS: &str = "/etc /lib /lib64 /root /run /tmp /usr /usr/lib /usr/lib64 /usr/local \
+    /usr/share /var /var/cache /var/lib /var/log /var/run /var/spool";
+/// Likewise, but nothing inside these folders may be replicated either.
+const SYSTEM_TREES: &str = "/bin /boot /dev /proc /sbin /sys /usr/bin /usr/sbin /lib/modules \
+    /lib/systemd /usr/lib/modules /usr/lib/systemd /etc/apt /etc/network /etc/NetworkManager \
+    /etc/netplan /etc/pam.d /etc/security /etc/ssh /etc/sudoers.d /etc/systemd /var/lib/apt \
+    /var/lib/dnf /var/lib/dpkg /var/lib/rpm /var/lib/systemd";
 const WINDOWS_FOLDERS: [&str; 5] =
     ["program files", "program files (x86)", "programdata", "users", "windows"];
 
@@ -128,7 +133,9 @@ fn linux_folder(text: &str) -> Option<String> {
     let path = text.trim_end_matches('/');
     let mut names = path.strip_prefix('/')?.split('/');
     let plain = names.all(|name| is_plain(name, "._-") && ![".", ".."].contains(&name));
-    (plain && !SYSTEM_FOLDERS.split(' ').any(|own| own == path)).then(|| path.to_owned())
+    let is_own = SYSTEM_FOLDERS.split(' ').any(|own| own == path)
+        || SYSTEM_TREES.split(' ').any(|own| Path::new(path).starts_with(own));
+    (plain && !is_own).then(|| path.to_owned())
 }
 
 #[cfg(test)]
@@ -142,6 +149,16 @@ mod tests {
         for path in ["/srv", "C:/", "C:a", "c:/USERS", "C:/Windows/a", "C:/a/..", "C:/%A%", "C:/&"]
         {
             assert_eq!(read(path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn folders_of_the_system_are_refused_but_those_of_an_application_are_not() {
+        for path in ["/var/lib/dpkg/info", "/etc/ssh", "/usr/share/", "/proc/sys", "/dev/shm"] {
+            assert_eq!(super::linux_folder(path), None, "{path}");
+        }
+        for path in ["/etc/nginx", "/usr/share/nginx/html", "/development", "/var/lib/redis"] {
+            assert_eq!(super::linux_folder(path).as_deref(), Some(path));
         }
     }
 

@@ -181,9 +181,45 @@ fn if_there<T>(read: io::Result<T>, path: &str) -> anyhow::Result<Option<T>> {
     }
 }
 
+/// Opens a regular file. A symbolic link is followed only if root owns it, because the
+/// application's user could otherwise make the set-up show and copy any file of root's.
+#[cfg(unix)]
+fn open_trusted(path: &Path) -> io::Result<fs::File> {
+    use std::os::unix::fs::MetadataExt as _;
+    const LINKS_MAX: usize = 8;
+    let identity = |it: fs::Metadata| (it.dev(), it.ino(), it.ctime(), it.ctime_nsec());
+    let mut path = path.to_owned();
+    for _ in 0..LINKS_MAX {
+        // Each result is compared with this entry, because the entry may be replaced meanwhile.
+        let entry = fs::symlink_metadata(&path)?;
+        if entry.is_file() {
+            let file = fs::File::open(&path)?;
+            if identity(file.metadata()?) == identity(entry) {
+                return Ok(file);
+            }
+        } else if entry.is_symlink() && entry.uid() == 0 {
+            let target = fs::read_link(&path)?;
+            if identity(fs::symlink_metadata(&path)?) == identity(entry) {
+                path = path.with_file_name(target);
+            }
+        } else {
+            break;
+        }
+    }
+    Err(io::Error::other(
+        "neither a regular file nor a link that root owns: replace it with a file",
+    ))
+}
+
+#[cfg(windows)]
+fn open_trusted(path: &Path) -> io::Result<fs::File> {
+    fs::File::open(path)
+}
+
 fn text_of(path: &str) -> io::Result<String> {
     let mut bytes = Vec::new();
-    if fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)? as u64 == FILE_BYTES_MAX
+    if open_trusted(Path::new(path))?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)? as u64
+        == FILE_BYTES_MAX
     {
         return Err(io::ErrorKind::FileTooLarge.into());
     }

@@ -31,7 +31,8 @@ use crate::{
     context::Console,
 };
 
-/// The hold time grows with the number of nodes, because each request costs a TLS handshake.
+/// Every node polls every other node, and each request costs a TLS handshake. Larger clusters
+/// therefore hold a request for longer.
 const HOLD_PER_NODE: Duration = Duration::from_secs(1);
 const CALM_HOLD: Duration = Duration::from_secs(6);
 /// How long to wait for a reply that is due. The limit leaves time to try another address if the
@@ -70,7 +71,7 @@ pub(super) enum Unanswered {
 /// Determines how the next request to the node is made.
 enum Contact {
     Unknown,
-    /// The node supports long polling, and last reported this edition of its state.
+    /// The node supports long polling. The number identifies the last state that it reported.
     Watched(u64),
     /// At this instant, the node was found to run an earlier release.
     Polled(Instant, NodeDescription),
@@ -166,7 +167,7 @@ impl Peer<'_> {
         let reply: WatchReply = self.get(&path).await?;
         self.contact = Contact::Watched(reply.edition);
         // Estimate when the reply was sent, from the time of the request plus the time that the
-        // node held it. A reply that was delayed on its way then never looks fresh.
+        // node held it. Time spent in transit thus counts towards the reply's age.
         let sent = asked + Duration::from_millis(reply.held_ms).min(asked.elapsed());
         Ok(NodeAnswer {
             snapshot: Arc::new(reply.snapshot),

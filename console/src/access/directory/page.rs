@@ -103,9 +103,10 @@ async fn take(visit: Visit, Form(form): Form<DirectoryForm>) -> FormResult {
     let (l, DirectoryForm { button, seen, mut settings, trial }) = (visit.language, form);
     let old: DirectorySettings = visit.console.shared.get(KEY).unwrap_or_default();
     // The stored password is never displayed, so an empty field means "keep it". Keep the password
-    // only if the servers and the account are unchanged, so that it is never sent to another
-    // server.
-    let is_same = (&old.servers, &old.reader) == (&settings.servers, &settings.reader);
+    // only if the servers, their CA and the account are unchanged, so that it is never sent to
+    // another server.
+    let is_same = (&old.servers, &old.reader) == (&settings.servers, &settings.reader)
+        && old.authority.split_whitespace().eq(settings.authority.split_whitespace());
     if is_same && settings.reader_password.is_empty() {
         settings.reader_password = old.reader_password;
     }
@@ -113,8 +114,8 @@ async fn take(visit: Visit, Form(form): Form<DirectoryForm>) -> FormResult {
         DirectoryButton::Save => Some(Box::new(settings)),
         DirectoryButton::Remove => None,
         DirectoryButton::Test => {
-            let role = lookup::role_of(&settings, trial.name.trim(), &trial.password).await;
-            let role = role.map_err(|error| error.in_form(l))?;
+            let found = lookup::person(&settings, trial.name.trim(), &trial.password).await;
+            let role = found.map_err(|error| error.in_form(l))?.role;
             return Ok(FormAnswer::Show(note(Tone::Ok, words::works(l, trial.name, role.word()))));
         }
     };

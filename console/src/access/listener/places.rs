@@ -86,7 +86,7 @@ impl ConnectionPlace {
         }
     }
 
-    fn standing(&self) -> ConnectionStanding {
+    pub(crate) fn standing(&self) -> ConnectionStanding {
         held(&self.usage).standing
     }
 

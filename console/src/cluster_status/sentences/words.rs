@@ -140,8 +140,8 @@ words! {
         "El testigo está desactivado para esta aplicación: un corte de red puede hacer que ambos \
          servidores la ejecuten (split-brain).";
     use_witness_again()
-        "The witness is disabled for this application. Re-enable it when it is back online. Both \
-         servers will then have the same settings."
+        "The witness is disabled for this application. Re-enable the witness when it is back \
+         online. Both servers will then have the same settings."
         "Le témoin est désactivé pour cette application. Réactivez-le dès qu’il est de nouveau \
          joignable : les deux serveurs auront alors les mêmes réglages."
         "Der Witness ist für diese Anwendung deaktiviert. Aktivieren Sie ihn, sobald er wieder \

@@ -28,6 +28,9 @@ impl<'a> SetupChecks<'a> {
             self.report(Tone::Bad, words::no_folder(l, path, nodes.join(", ")));
             return self.offer(RepairOffer::on_each(&nodes, words::make_folder(l), &repair));
         }
+        if path.starts_with("/etc/") || path.starts_with("/usr/") {
+            self.warn(words::belongs_to_packages(l, path));
+        }
         // A lack of space is only a warning, because the user may choose to keep the smaller copy.
         match surveys.iter().find_map(|(_, it)| lacks_room(l, path, &it.folders[path], surveys)) {
             Some(sentence) => self.warn(sentence),

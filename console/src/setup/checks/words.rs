@@ -75,6 +75,15 @@ crate::words::words! {
         "There is no folder {path} on {nodes}." "Le dossier {path} n’existe pas sur {nodes}."
         "Den Ordner {path} gibt es auf {nodes} nicht." "La carpeta {path} no existe en {nodes}.";
     make_folder() "Create the folder" "Créer le dossier" "Ordner anlegen" "Crear la carpeta";
+    belongs_to_packages(path)
+        "System updates may write to {path}. They will fail on the standby server, where the \
+         folder is read-only."
+        "Les mises à jour du système peuvent écrire dans {path}. Elles échoueront sur le serveur \
+         de secours, où ce dossier est en lecture seule."
+        "Systemupdates können in {path} schreiben. Auf dem Standby-Server schlagen sie fehl, weil \
+         der Ordner dort schreibgeschützt ist."
+        "Las actualizaciones del sistema pueden escribir en {path}. Fallarán en el servidor de \
+         reserva, donde no se puede escribir en la carpeta.";
     has_room(path)
         "Every server has room for {path}."
         "Chaque serveur a assez d’espace pour {path}."

@@ -32,7 +32,8 @@ use crate::{
 
 /// The size limit for an uploaded package. A limit is needed because each draft stores a copy of
 /// the package. `havre setup --package` accepts larger packages.
-pub(super) const UPLOAD_LIMIT: DefaultBodyLimit = DefaultBodyLimit::max(16 << 20);
+pub(super) const UPLOAD_LIMIT: DefaultBodyLimit =
+    DefaultBodyLimit::max(crate::access::UPLOAD_BYTES_MAX);
 /// The form field of each question has this prefix. A package may give its macros any name, so
 /// their fields could otherwise collide with the form's other fields.
 const VALUE: &str = "value-";

@@ -108,6 +108,10 @@ pub(super) async fn protect(
         let done = checked.protect(&site, &keep, confirmed.is_some()).await;
         let outcome = done.as_ref().err().map_or("accepted", |refusal| &refusal.0);
         visit.console.note(&visit.caller(), &format!("setup -m {}", module.name), outcome);
+        if done.is_ok() {
+            let name = module.name.clone();
+            tokio::task::spawn_blocking(move || crate::setup::drafts::discard(&site, &name));
+        }
         done.map(|()| format!("/setup/protected/{}", module.name))
     });
     Ok(FormAnswer::GoTo(work.await.map_err(SetupRefusal::quoting)??))

@@ -9,7 +9,7 @@
 
 use std::{
     fmt::Display,
-    net::{IpAddr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
 
@@ -60,16 +60,13 @@ fn first_to_go(
 }
 
 /// Returns the origin under which connections from `address` are counted. For IPv6 that is the
-/// whole /64 network, because its owner controls every address in it.
+/// whole /64 network, because its owner controls every address in it. For the same reason, all
+/// loopback addresses are one origin.
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
-        IpAddr::V6(address) => {
-            let network = u128::from(address) >> 64 << 64;
-            // Link-local and loopback addresses are counted individually, because their /64 prefix
-            // does not identify an owner.
-            let own = address.is_loopback() || address.is_unicast_link_local();
-            if own { address.into() } else { Ipv6Addr::from(network).into() }
-        }
+        IpAddr::V6(address) if address.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(address) => Ipv6Addr::from(u128::from(address) >> 64 << 64).into(),
+        address if address.is_loopback() => Ipv4Addr::LOCALHOST.into(),
         address => address,
     }
 }
