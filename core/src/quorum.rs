@@ -21,8 +21,9 @@
 //!   valid. Shortly before the later of the two expires, the holder fences itself (see
 //!   [`Lease::fence_at`]).
 //!
-//! Under every policy, this node needs the consent of a responding peer in order to begin a
-//! generation alone. Before the peer consents, it durably records that its own copy is outdated.
+//! If the peer responds, this node asks for its consent before it begins a generation without the
+//! peer. Under `lease`, the witness's record can replace that consent. Before the peer consents, it
+//! durably records that its own copy is outdated.
 
 mod claim;
 pub mod lease;

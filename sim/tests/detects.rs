@@ -1,7 +1,7 @@
 //! Tests the simulator itself, by checking that it finds bugs that were planted on purpose
 //! (mutants).
 //!
-//! Each planted bug causes a violation with one known seed, and the same seed passes without the
+//! Each planted bug causes a violation with one known seed or scenario, which passes without the
 //! bug. To measure how many seeds it takes to find each bug from scratch, run `cargo test --profile
 //! dist -p havre-sim --test main detects:: -- --ignored --nocapture`. This takes some minutes. Set
 //! `HAVRE_MUTANT=NAME` to search for only one bug.
@@ -54,8 +54,8 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::FarmForgetsReturned, 1_000),
 ];
 
-/// The bugs that random plans do not expose. Exposing them takes checkers or one lasting fault.
-/// Each bug is listed with a scenario that exposes it.
+/// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
+/// particular fault persists. Each bug is listed with a scenario that exposes it.
 const BY_SCENARIO: [(Mutant, &str); 22] = [
     (Mutant::CompleteBarrierWhilePeerLost, "quorum/commits-wait-for-the-witness"),
     (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),

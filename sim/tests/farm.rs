@@ -288,8 +288,8 @@ fn a_node_with_another_configuration_waits_and_is_never_counted() {
     assert_eq!(status(&w, A).members[1].standing, MemberStanding::OtherConfiguration);
     let is_refusal = |kind: &&EventKind| matches!(kind, EventKind::MemberRefused { .. });
     assert!(w.events(0, A).iter().any(is_refusal), "{}", w.story());
-    // An isolated node may serve. When two serving nodes of equal rank reconnect, the node with the
-    // higher ID yields.
+    // An isolated node may serve. If both nodes accept clients when they reconnect, the node with
+    // the higher ID yields.
     w.play(
         r#"
         cut = "a | b"

@@ -1,5 +1,4 @@
 //! Connects a mirror or a farm to its checks, which monitor the application and request repairs.
-//! The code in this file makes no decisions.
 //!
 //! After each input, the state of the module is read ([`CheckedModule::facts`]) and the changes are
 //! passed to the checks. The requests of the checks are passed back to the module

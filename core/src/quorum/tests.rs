@@ -15,8 +15,8 @@ fn at(ms: u64) -> Instant {
     Instant::from_millis(ms)
 }
 
-/// Returns a quorum that has sent a claim to its peer in the run `run`, and the number of that
-/// claim.
+/// Creates a `Quorum` for the daemon with the number `run`, and makes it send a claim. Returns the
+/// `Quorum` and the claim's number.
 fn asking(run: u64) -> (Quorum, u64) {
     let config = QuorumSettings {
         kind: PolicyKind::Lease,

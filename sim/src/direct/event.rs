@@ -1,4 +1,4 @@
-//! The events in the direct engine's queue, and the inputs that they deliver to machines.
+//! The events in the direct engine's queue, and the inputs that they deliver to hosts.
 
 use havre_core::{
     effect::{AddressRequest, ModuleCommand, Outcome, ScriptCall, VolumeEvent},

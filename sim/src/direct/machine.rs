@@ -52,7 +52,7 @@ pub(super) struct SimulatedMachine {
     pub(super) disk: SimDisk,
     pub(super) os: SimulatedSystem,
     pub(super) daemon: Daemon,
-    /// The random draws for the durations and choices of the operating system.
+    /// The generator from which the simulated operating system draws its delays and choices.
     pub(super) chance: Chance,
     pub(super) draws: u64,
 }

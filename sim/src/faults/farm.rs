@@ -205,7 +205,7 @@ fn fault(
                 1 => PlanAction::Pause { who, span: Some(span) },
                 _ => PlanAction::PowerCut { who, in_write: false, back_after },
             };
-            // First add a timed step. The next step starts to wait for its event when the timed
+            // Add a timed step first, because a step begins to wait for its event when the previous
             // step fires.
             push(now, PlanAction::Command { who, command: ModuleCommand::StopStart });
             push(When::Event { trigger, nth: 1, delay }, action);

@@ -66,7 +66,7 @@ pub struct VirtualAddrConfig {
 
 impl VirtualMac {
     /// Returns a farm's default virtual MAC address: `5A:FE` followed by the last four bytes of
-    /// `addr`. The caller passes the farm's first virtual IP.
+    /// `addr`. The caller passes the first virtual IP of each `<virtual_interface>`.
     pub fn of(addr: IpAddr) -> Self {
         let [a, b, c, d] = match addr {
             IpAddr::V4(addr) => addr.octets(),

@@ -1,7 +1,8 @@
 //! Replies to the peer's claims.
 //!
 //! A *claim* is the peer's request to begin a new generation of the data without this node. Before
-//! this node *consents*, it durably records that its own copy is outdated.
+//! this node *consents*, it durably records that its own copy is outdated. The only exception is a
+//! node with a broken state disk in a cluster without a witness.
 
 use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose};
 use crate::{
@@ -71,8 +72,8 @@ impl Mirror {
             .any(|p| matches!(p, MirrorRecordPurpose::Consent { .. }));
         let is_recorded = !self.record_changes() && !consistent;
         // Without a witness, a node that cannot write its record consents anyway. Otherwise a
-        // broken state disk would block the peer for longer than a dead node does. The risk is the
-        // same in both cases: the peer continues, and the local record does not show it.
+        // broken state disk would block the peer for longer than a dead node does. A dead node's
+        // record does not show either that the peer has continued, so the risk is the same.
         let cannot_record = self.settings.policy != PolicyKind::Lease
             && self.storage.health_of(StorageTarget::StateDisk) != StorageHealth::Healthy;
         if mutant::active(Mutant::ConsentBeforeDurable) || is_recorded || cannot_record {

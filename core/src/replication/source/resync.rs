@@ -391,8 +391,8 @@ impl ReplicationSource {
         let Some(resync) = self.resync() else { return false };
         while resync.copying.len() < ITEMS_IN_FLIGHT_MAX && now >= resync.copy_at {
             let Some(item) = resync.todo.pop_front() else { break };
-            // Do not start copying an item that is already being copied. When the first copy
-            // finished, the second would wrongly count as finished too.
+            // Do not start copying an item that is already being copied. The end of the earlier
+            // attempt would wrongly count as the end of both.
             if !resync.copying.insert(item) {
                 resync.dirty.insert(item);
                 continue;

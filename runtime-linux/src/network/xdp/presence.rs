@@ -1,5 +1,5 @@
-//! Configures an interface for the virtual IP addresses of a farm. Besides the packet filter, they
-//! need these settings:
+//! Configures an interface for the virtual IP addresses of a farm. Besides the packet filter, the
+//! network interface needs these changes:
 //!
 //! - The interface receives frames for a virtual Ethernet address. Its own address, which `ip link`
 //!   shows, is unchanged.

@@ -46,7 +46,8 @@ pub fn open_dirty_set(state: &Path, name: &str) -> io::Result<DirtySet> {
 
 /// Opens the log `name` in directory `dir`, creating it if it does not exist.
 ///
-/// Fails if the directory is not writable or has less than twice `capacity` bytes of free space.
+/// Fails if the directory is not writable. A new log also needs twice `capacity` bytes of free
+/// space.
 pub fn open_log(dir: &Path, name: &str, capacity: u64) -> io::Result<LoadedIntentLog> {
     let capacity_blocks = usize::try_from(capacity).map_or(2, |bytes| bytes / BLOCK).max(2);
     let [first, second] = ['a', 'b'].map(|which| file_path(dir, name, which));

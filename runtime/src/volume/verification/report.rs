@@ -30,8 +30,8 @@ pub struct VerificationReport {
     pub bytes_total: Option<u64>,
     /// The number of files and directories that have been compared.
     pub entries_done: u64,
-    /// The number of names whose hard links were not compared, because too many files have several
-    /// links.
+    /// A run tracks only a limited number of hard-linked files. This is the number of file names
+    /// whose links it therefore did not compare.
     pub unchecked_links: u64,
     /// When a run last completed, in milliseconds since 1970.
     pub completed_ms: Option<u64>,
