@@ -115,7 +115,7 @@ fn directory_groups_grant_roles_and_local_accounts_work_without_the_directory() 
 
     let lena = site.browser.window(&site.url(0, "/"));
     attempt(&lena, "anna", "secret", "Incorrect user name or password");
-    attempt(&lena, "lena", "secret", "lena (control)");
+    attempt(&lena, "lena", "secret", "ldap:lena (control)");
     let line =
         format!("console directory set ldaps://{address} --base o=site --admin cn=it,o=site");
     site.pair.cluster.havre(1, &Vec::from_iter(line.split(' '))).expect("sets");

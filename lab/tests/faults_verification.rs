@@ -160,6 +160,8 @@ fn a_write_through_a_mapping_that_the_host_keeps_needs_no_verification() {
     pair.start_all().expect("both serve");
     let first_byte = |node| fs::read(pair.disk(node).join("db")).expect("it exists")[0];
     for (node, written, kept) in [(1, 1, 7), (0, 2, 2), (0, 3, 3)] {
+        // A write just after the resync's own write would be taken for that write.
+        thread::sleep(Duration::from_secs(2));
         // SAFETY: the mapping is never removed, and its file is longer than one byte.
         unsafe { mappings[node].cast::<u8>().write_volatile(written) };
         assert!(comes_true(|| [0, 1].map(first_byte) == [kept; 2]), "write {written}");

@@ -180,6 +180,6 @@ pub(super) async fn identify(
         _ => DirectoryError::Unavailable.into(),
     })?;
     let proof = PersonProof::Directory { role: found.role, version, login: Some(name.to_owned()) };
-    // The suffix keeps a company account apart from `root` and from a local account.
-    Ok(KnownPerson { name: format!("{} (LDAP)", found.name), proof })
+    // The prefix keeps a company account apart from `root` and from a local account.
+    Ok(KnownPerson { name: format!("ldap:{}", found.name), proof })
 }

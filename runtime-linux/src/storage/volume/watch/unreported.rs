@@ -33,8 +33,11 @@ use crate::storage::volume::{
 
 /// The inode number of the first PID namespace. Source: Linux, include/linux/proc_ns.h.
 const PROC_PID_INIT_INO: u64 = 0xEFFF_FFFC;
-/// How often events are read. This is also the time that a write gets to cause its event.
-const PERIOD: Duration = Duration::from_secs(1);
+/// How often events are read. An unreported write is missed if it comes this soon after a reported
+/// write to the same file.
+const READ_PERIOD: Duration = Duration::from_millis(50);
+/// The time that a write gets to cause its event.
+const EVENT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The time from one walk to the next, as a multiple of the walk's duration.
 const REST_PER_WALK: u32 = 20;
 
@@ -76,7 +79,7 @@ impl TimestampAudit {
             let (begun, next_since) = (Instant::now(), before_now());
             let recent = self.recently_written(halt)?;
             let next_walk = begun + begun.elapsed() * REST_PER_WALK;
-            self.rest(halt)?;
+            self.rest(halt, Instant::now() + EVENT_DELAY_MAX)?;
             for (place, modified) in recent {
                 if !halt.is_halted() && self.is_unreported(&place, modified)? {
                     found(place);
@@ -84,16 +87,17 @@ impl TimestampAudit {
             }
             self.since = self.since.max(next_since).min(time(ClockId::Realtime));
             self.reported.retain(|_, read| *read >= self.since);
-            while Instant::now() < next_walk && !halt.is_halted() {
-                self.rest(halt)?;
-            }
+            self.rest(halt, next_walk)?;
         }
         Ok(())
     }
 
-    fn rest(&mut self, halt: &CoveringHalt) -> io::Result<()> {
-        halt.rest(PERIOD, None);
-        self.read_events()
+    fn rest(&mut self, halt: &CoveringHalt, until: Instant) -> io::Result<()> {
+        while Instant::now() < until && !halt.is_halted() {
+            halt.rest(READ_PERIOD, None);
+            self.read_events()?;
+        }
+        Ok(())
     }
 
     fn read_events(&mut self) -> io::Result<()> {
@@ -116,7 +120,7 @@ impl TimestampAudit {
                 let has_data = status.kind == InodeKind::File && status.size > 0;
                 let modified = status.attributes.modified;
                 recent.extend((has_data && modified >= self.since).then_some((place, modified)));
-                if self.read_at.elapsed() >= PERIOD {
+                if self.read_at.elapsed() >= READ_PERIOD {
                     read = self.read_events();
                 }
                 read.is_ok() && !halt.is_halted()
