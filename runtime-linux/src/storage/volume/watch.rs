@@ -43,10 +43,12 @@ const BACKLOG_MAX: usize = 4 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct FileSystemId(u64);
 
-/// Whether a group gets events for the writes of the data path itself.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// Which events a group gets for the writes of the data path itself.
+#[derive(Clone, Copy)]
 enum OwnWrites {
     Ignored,
+    /// Only the closing of a file is reported.
+    Closing,
     Reported,
 }
 
@@ -105,8 +107,12 @@ impl FanotifyGroup {
             // can use it too.
             let own = mount_of(root)?;
             let ignore = libc::FAN_MARK_IGNORED_MASK | libc::FAN_MARK_IGNORED_SURV_MODIFY;
-            let writes = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
-            group.ignores_own_mounts &= own_writes == OwnWrites::Ignored
+            let writes = match own_writes {
+                OwnWrites::Ignored => libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE,
+                OwnWrites::Closing => libc::FAN_MODIFY,
+                OwnWrites::Reported => 0,
+            };
+            group.ignores_own_mounts &= writes != 0
                 && listed.iter().all(|mount| mount.id != own)
                 && group.mark(libc::FAN_MARK_MOUNT | ignore, writes, &top).is_ok();
         }

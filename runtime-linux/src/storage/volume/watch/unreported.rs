@@ -38,8 +38,8 @@ const PROC_PID_INIT_INO: u64 = 0xEFFF_FFFC;
 const READ_PERIOD: Duration = Duration::from_millis(50);
 /// The time that a write gets to cause its event.
 const EVENT_DELAY_MAX: Duration = Duration::from_secs(1);
-/// The time from one walk to the next, as a multiple of the walk's duration.
-const REST_PER_WALK: u32 = 20;
+/// The time from one walk to the next, as a multiple of the time that the walk has worked.
+const REST_PER_WALK: u32 = 100;
 
 /// Returns whether processes may exist that this process cannot see.
 pub(in crate::storage::volume) fn is_in_container() -> bool {
@@ -63,8 +63,9 @@ impl TimestampAudit {
         places: &ReplicatedDirectories,
         serves: bool,
     ) -> io::Result<Self> {
-        let group =
-            FanotifyGroup::of_file_systems(places, libc::FAN_REPORT_FID, 0, OwnWrites::Reported)?;
+        // A primary skips the files that it has open for writing, so it needs no event per write.
+        let own = if serves { OwnWrites::Closing } else { OwnWrites::Reported };
+        let group = FanotifyGroup::of_file_systems(places, libc::FAN_REPORT_FID, 0, own)?;
         let (places, reported, since) = (places.clone(), HashMap::new(), time(ClockId::Realtime));
         Ok(Self { group, places, serves, reported, read_at: Instant::now(), since })
     }
@@ -78,13 +79,18 @@ impl TimestampAudit {
         while !halt.is_halted() {
             let (begun, next_since) = (Instant::now(), before_now());
             let recent = self.recently_written(halt)?;
-            let next_walk = begun + begun.elapsed() * REST_PER_WALK;
+            let walked = begun.elapsed();
             self.rest(halt, Instant::now() + EVENT_DELAY_MAX)?;
+            let (checking, mut has_found) = (Instant::now(), false);
             for (place, modified) in recent {
                 if !halt.is_halted() && self.is_unreported(&place, modified)? {
                     found(place);
+                    has_found = true;
                 }
             }
+            // Syncing a found file is slow, and must not delay the search for further writes.
+            let checked = if has_found { Duration::ZERO } else { checking.elapsed() };
+            let next_walk = begun + (walked + checked) * REST_PER_WALK;
             self.since = self.since.max(next_since).min(time(ClockId::Realtime));
             self.reported.retain(|_, read| *read >= self.since);
             self.rest(halt, next_walk)?;
@@ -140,7 +146,7 @@ impl TimestampAudit {
         let is_reported = |this: &Self| this.reported.get(&key).is_some_and(|at| *at >= modified);
         // A write sets both times. If they differ, a program has set the modification time.
         let is_written = (stat.st_mtime, stat.st_mtime_nsec) == (stat.st_ctime, stat.st_ctime_nsec);
-        // The application's own write causes no event while it hangs, or if it fails.
+        // The application's own writes are reported only when it closes the file.
         if !is_written || is_reported(self) || self.serves && is_open_here(&stat) {
             return Ok(false);
         }
