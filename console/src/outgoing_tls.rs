@@ -88,3 +88,34 @@ impl ServerCertVerifier for PinningVerifier {
         self.usual.supported_verify_schemes()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+    use rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_self_signed_ca_certificate_is_trusted_only_if_it_was_given() {
+        let [(own, key), (other, _)] = [(); 2].map(|()| {
+            let mut parameters = CertificateParams::new(["a.example".to_owned()]).expect("a name");
+            parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            let key = KeyPair::generate().expect("a key");
+            (parameters.self_signed(&key).expect("a certificate").der().clone(), key)
+        });
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der());
+        let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let tls = tls.with_safe_default_protocol_versions().expect("TLS").with_no_client_auth();
+        let tls = tls.with_single_cert(vec![own.clone()], key.into()).expect("it fits");
+        let server = TlsAcceptor::from(Arc::new(tls));
+        for (given, is_trusted) in [(own, true), (other, false)] {
+            let client = config(vec![given], SystemCas::Ignored).await.expect("a configuration");
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let name = ServerName::try_from("a.example").expect("a name");
+            let connected = TlsConnector::from(client).connect(name, near);
+            assert_eq!(tokio::join!(connected, server.accept(far)).0.is_ok(), is_trusted);
+        }
+    }
+}

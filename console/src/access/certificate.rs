@@ -22,7 +22,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Mutex, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tracing::warn;
 
@@ -155,11 +155,23 @@ pub(super) async fn start(console: &Arc<Console>) -> impl Fn() -> Arc<ServerConf
             if let Err(error) = review(&console).await {
                 warn!(%error, "cannot renew or store the console's certificate");
             }
-            drop(timeout(REVIEW_PERIOD, changes.changed()).await);
+            tokio::select! {
+                _ = timeout(REVIEW_PERIOD, changes.changed()) => {}
+                () = expiry(&console) => {}
+            }
         }
     });
     drop(shown.wait_for(Option::is_some).await);
     move || Arc::clone(&shown.borrow().as_ref().expect("the first certificate was awaited").tls)
+}
+
+/// Returns soon after the current certificate has expired.
+async fn expiry(console: &Console) {
+    const PERIOD: Duration = Duration::from_secs(10);
+    sleep(PERIOD).await;
+    while shown(console).is_none_or(|current| now_ms() < current.ends_ms) {
+        sleep(PERIOD).await;
+    }
 }
 
 /// Returns the current certificate, or `None` if this node does not serve browsers.

@@ -226,3 +226,6 @@ fn failure(error: smtp::Error) -> AlarmFailure {
         AlarmFailure::unreachable(error)
     }
 }
+
+#[cfg(test)]
+mod tests;

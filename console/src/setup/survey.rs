@@ -225,3 +225,24 @@ fn text_of(path: &str) -> io::Result<String> {
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::os::unix::fs::{MetadataExt as _, lchown, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_link_is_followed_only_if_root_owns_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let link = dir.path().join("link");
+        fs::write(dir.path().join("file"), "text").expect("a file");
+        symlink("file", &link).expect("a link");
+        let read = || text_of(&link.to_string_lossy()).ok();
+        if link.symlink_metadata().expect("it exists").uid() == 0 {
+            assert_eq!(read().as_deref(), Some("text"));
+            lchown(&link, Some(65_534), None).expect("root may do this");
+        }
+        assert_eq!(read(), None);
+    }
+}

@@ -151,6 +151,15 @@ mod tests {
     }
 
     #[test]
+    fn all_loopback_addresses_are_one_origin_and_so_are_all_link_local_addresses() {
+        for (one, other) in
+            [("127.0.1.9", "127.0.0.1"), ("::1", "127.0.0.1"), ("fe80::1", "fe80::2")]
+        {
+            assert_eq!(network(ip(one)), network(ip(other)));
+        }
+    }
+
+    #[test]
     fn a_network_of_ipv6_counts_as_one_address() {
         let mut present = Vec::new();
         for number in 0..SAME_ORIGIN_MAX {

@@ -3,7 +3,8 @@
 //! The kernel does not report a write through a memory mapping or through asynchronous I/O. Havre
 //! normally finds such writers in `/proc`, but a container does not see the processes of its host.
 //! The write still changes the file's timestamps. This audit therefore walks the directories, and
-//! looks for files that were written later than their last event.
+//! looks for files that were written later than their last event. A later change by the application
+//! hides such a write until the writer closes the file.
 
 use std::{
     collections::HashMap,
