@@ -205,8 +205,7 @@ fn fault(
                 1 => PlanAction::Pause { who, span: Some(span) },
                 _ => PlanAction::PowerCut { who, in_write: false, back_after },
             };
-            // Add a timed step first, because a step begins to wait for its event when the previous
-            // step fires.
+            // The second step begins to wait for its event when the first step fires.
             push(now, PlanAction::Command { who, command: ModuleCommand::StopStart });
             push(When::Event { trigger, nth: 1, delay }, action);
         }
