@@ -12,3 +12,7 @@ printf '%s\n' "$libraries" | grep -v '^havre-\|(\*)$' | sort -u |
         set -- "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-${version#v}"
         find "$1" -maxdepth 1 -type f -iregex '.*/\(licen[cs]e\|copy\|notice\)[^/]*' -exec cat {} +
     done
+if printf '%s\n' "$libraries" | grep -q '^havre-console '; then
+    printf '\n==== uPlot v1.6.32: MIT\n\n'
+    cat console/assets/uplot/LICENSE
+fi

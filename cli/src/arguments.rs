@@ -49,7 +49,7 @@ pub(crate) enum CommandArguments {
     #[command(after_help = "Usually: systemctl start havre (Windows: net start Havre)\n\
         Example: havre --state-dir /tmp/node1 daemon --admin-port 9454 --health-port off")]
     Daemon(daemon::DaemonArgs),
-    /// Create, join or show a cluster, or renew its certificates.
+    /// Create, join or show a cluster, change its members, or renew its certificates.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Create, install, configure and list modules.
@@ -222,7 +222,7 @@ pub(crate) enum CommandArguments {
     #[command(after_help = "Example: havre demo --keep")]
     #[cfg(all(target_os = "linux", feature = "lab"))]
     Demo(havre_lab::demo::DemoArgs),
-    /// Test the Windows features that Havre relies on. On Linux, use `havre demo`.
+    /// Test the features of the operating system that Havre relies on.
     #[command(after_help = selftest::EXAMPLES)]
     Selftest(SelftestArgs),
     /// Compare the performance of a replicated directory and a plain directory.

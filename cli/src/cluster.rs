@@ -1,6 +1,7 @@
-//! `havre cluster` creates, joins and shows a cluster. A *bundle* is a file with the keys,
+//! `havre cluster` creates, joins, changes and shows a cluster. A *bundle* is a file with the keys,
 //! certificates and configuration that one machine needs to join.
 
+mod members;
 mod renew;
 
 use std::{
@@ -87,6 +88,8 @@ pub(super) enum ClusterCommand {
     /// Show the cluster that this machine belongs to.
     #[command(after_help = "Example: havre cluster state")]
     State,
+    #[command(flatten)]
+    Change(members::MembersCommand),
 }
 
 pub(super) fn run(dir: &Path, command: ClusterCommand) -> Result<ExitCode> {
@@ -99,6 +102,7 @@ pub(super) fn run(dir: &Path, command: ClusterCommand) -> Result<ExitCode> {
         }
         ClusterCommand::Renew { finish: true, .. } => renew::finish(dir)?,
         ClusterCommand::Renew { out, keys, .. } => renew::renew(dir, &out, keys)?,
+        ClusterCommand::Change(command) => return members::run(dir, command),
         ClusterCommand::State => match disk::clusters_of_mere_witness(dir) {
             Some(clusters) => clusters.iter().try_for_each(state)?,
             None => state(&ClusterMembership::load(dir)?)?,

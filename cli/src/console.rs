@@ -1,6 +1,8 @@
 //! `havre console` lets root manage the accounts, addresses and certificates of the web console.
 
 pub(super) mod directory;
+mod oidc;
+mod token;
 
 use std::{
     fs,
@@ -23,7 +25,7 @@ use havre_console::{
 };
 use havre_runtime::{api::client::AdminClient, terminal::print};
 
-use crate::console::directory::DirectoryCommand;
+use crate::console::{directory::DirectoryCommand, oidc::OidcCommand, token::TokenCommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
@@ -68,6 +70,12 @@ pub(crate) enum AccessCommand {
     /// Configure sign-in with company accounts from LDAP or Active Directory.
     #[command(subcommand)]
     Directory(DirectoryCommand),
+    /// Configure single sign-on through an OpenID Connect provider.
+    #[command(subcommand)]
+    Oidc(OidcCommand),
+    /// Manage the tokens with which programs use the API.
+    #[command(subcommand)]
+    Token(TokenCommand),
     /// Set the URL at which browsers reach a node.
     ///
     /// The default is the node's first address in cluster.xml.
@@ -129,6 +137,8 @@ impl AccessCommand {
         let (change, done) = match self {
             Self::List => return print(&listed(&summary)),
             Self::Directory(command) => return command.run(client).await,
+            Self::Oidc(command) => return command.run(client, &summary).await,
+            Self::Token(command) => return command.run(client).await,
             Self::Authority { renew: false } => {
                 let pem = summary.authority.context("no node serves the console yet")?;
                 return print(&(certificate::fingerprints(&pem) + &pem));
@@ -202,6 +212,9 @@ fn listed(summary: &AccessSummary) -> String {
     }
     if let Some(servers) = &summary.directory {
         text += &format!("company accounts: {servers}\n");
+    }
+    if let Some(issuer) = &summary.oidc {
+        text += &format!("single sign-on: {issuer}\n");
     }
     let (lock, end) = (summary.sessions.lock_seconds, summary.sessions.end_seconds);
     text + &format!(

@@ -2,15 +2,15 @@
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use havre_linux::{
-    daemon::platform,
+    daemon::platform::{self, features::FEATURES},
     process::{probe, watchdog},
     storage::{descriptor_store, image},
 };
 use havre_runtime::{terminal, volume::block::ImageOpener};
 
-use crate::{Commands, KillArgs};
+use crate::{Commands, KillArgs, SelftestArgs};
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
@@ -49,6 +49,37 @@ impl Commands for LinuxCommands {
             println!("{pid} {}", terminal::line(&line));
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn selftest(&self, args: &SelftestArgs) -> Result<ExitCode> {
+        let SelftestArgs { dir, address, beyond_memory, sleep, serve } = args;
+        ensure!(
+            dir.is_none() && address.is_none() && !beyond_memory && !sleep && serve.is_none(),
+            "the options of the self-test are for Windows: run `havre selftest` without them"
+        );
+        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        terminal::say(format!("Linux {} on {}", release.trim(), std::env::consts::ARCH))?;
+        let (mut failed, mut limited) = (0, 0);
+        for feature in &FEATURES {
+            let (word, text) = match feature.check() {
+                Ok(()) => ("passed", feature.name.to_owned()),
+                Err(missing) if feature.is_required() => {
+                    failed += 1;
+                    ("FAILED", missing.to_string())
+                }
+                Err(missing) => {
+                    limited += 1;
+                    ("limited", missing.to_string())
+                }
+            };
+            terminal::say(format!("{word:<9}{text}"))?;
+        }
+        let passed = FEATURES.len() - failed - limited;
+        terminal::say(format!(
+            "{passed} passed, {limited} limited, {failed} failed. A witness needs none of these \
+             features."
+        ))?;
+        Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
     fn descriptor_store(&self, args: &[OsString]) -> Result<ExitCode> {

@@ -1,11 +1,12 @@
-//! The arguments of `havre selftest`. Only Windows implements the command.
+//! The arguments of `havre selftest`. Only Windows uses the options.
 
 use std::{net::IpAddr, path::PathBuf};
 
 use clap::Args;
 
-pub(super) const EXAMPLES: &str = "Run this as an administrator. It needs no cluster and does not \
-    affect any module.\nExamples:\n  havre selftest >report.txt\n  havre selftest --dir D:\\ \
+pub(super) const EXAMPLES: &str = "Run this as root or as an administrator. It needs no cluster \
+    and does not affect any module. On Linux it probes the kernel's features and takes no \
+    options.\nExamples:\n  havre selftest >report.txt\n  havre selftest --dir D:\\ \
     --beyond-memory --address 192.0.2.100\nExit code 0: no test failed, 1: at least one test \
     failed.";
 

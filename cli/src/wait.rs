@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Result, bail};
 use clap::Args;
+pub(super) use havre_console::setup::evacuation::has_reached;
 use havre_core::status::{ModuleStatus, Phase, ReasonCode, State};
 
 use super::{DaemonTarget, ModuleArg, command::are_all, complain, meant, with_client};
@@ -113,15 +114,6 @@ fn wait_for(
         }
         Ok(ExitCode::SUCCESS)
     })
-}
-
-pub(super) fn has_reached(module: &ModuleStatus, states: &[State]) -> bool {
-    states.contains(&module.state)
-        && match module.state {
-            // In STOP and WAIT, the final phase is NotReady instead of Ready.
-            State::Stop | State::Wait => module.phase == Phase::NotReady,
-            _ => module.phase == Phase::Ready,
-        }
 }
 
 /// The state and phase of a module on this node, followed by its state and phase on each peer.

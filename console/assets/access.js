@@ -1,10 +1,21 @@
 // Unlocks an idle session. If the server refuses a command because the session is locked, this
-// script asks for the password.
+// script asks for the password, or leads a user of single sign-on to the identity provider.
 on("DOMContentLoaded", () => {
   const dialog = one("#unlock"), sign = one("#locked");
   if (!dialog) return;
   const LOCKED = 423, DRAFT_BYTES_MAX = 250000;
   let refused;
+  // The page that follows single sign-on clears the draft, so the draft is kept under another name.
+  if (sessionStorage.parked) sessionStorage.draft = sessionStorage.parked;
+  delete sessionStorage.parked;
+  on("havre:session", ({ detail }) => {
+    const password = one("[name=password]", dialog);
+    if (!detail.single_sign_on || !password) return;
+    const to = Object.assign(document.createElement("input"), { type: "hidden", name: "to" });
+    to.value = location.pathname + location.search;
+    password.form.addEventListener("submit", () => sessionStorage.parked = draft());
+    password.closest("label").replaceWith(to);
+  });
   function ask({ detail: { form, status } }) {
     if (status !== LOCKED) return;
     refused = form;

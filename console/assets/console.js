@@ -5,6 +5,7 @@
 //                       the reply appears in #ID, and the event "havre:checked" follows
 //   [id][data-region]   is replaced when the page changes, so it must not contain user input
 //   [data-refresh]      while such an element exists, regions are also fetched every second
+//   input[type=datetime-local]   shows data-ms in local time, and is sent as milliseconds since 1970
 "use strict";
 const one = (selector, within = document) => within.querySelector(selector);
 const all = (selector, within = document) => [...within.querySelectorAll(selector)];
@@ -30,6 +31,14 @@ function showTimes(within) {
     time.textContent = forms[time.dataset.form].format(+time.dataset.ms);
   }
 }
+
+const localTime = ms => new Date(ms - new Date(ms).getTimezoneOffset() * 60000).toJSON()?.slice(0, 19) ?? "";
+on("formdata", ({ target, formData }) => {
+  for (const { name, value } of all("[type=datetime-local]", target)) {
+    if (value) formData.set(name, Math.max(0, new Date(value)));
+    else formData.delete(name);
+  }
+});
 
 function post(url, body) {
   const once = crypto.getRandomValues(new Uint32Array(4)).join("-");
@@ -123,6 +132,7 @@ on("DOMContentLoaded", () => {
     return location.replace(carried.to);
   }
   showTimes(document);
+  for (const field of all("input[data-ms]")) field.value = localTime(+field.dataset.ms);
   one("#theme").value = localStorage.theme ?? "";
   one("#theme").onchange = ({ target }) => {
     localStorage.theme = target.value;

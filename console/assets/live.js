@@ -1,5 +1,6 @@
 // Keeps the page up to date, and shows a warning when it is stale.
-// The event "havre:session" passes the state of the session to other scripts.
+// The event "havre:session" passes the state of the session to other scripts, and the event
+// "havre:outdated" lets them ask for a refresh.
 on("DOMContentLoaded", () => {
   const SILENCE_MS = 5000, RETRY_MS = 2000;
   const signedIn = one("#age");
@@ -33,9 +34,9 @@ on("DOMContentLoaded", () => {
       const answer = await fetch(location.href, options);
       const page = new DOMParser().parseFromString(await answer.text(), "text/html");
       ended = answer.status === 401;
-      if (answer.redirected || answer.status === 404 && one("[data-region]:not(#strip)")) {
-        return location.assign(answer.url);
-      }
+      if (answer.redirected) return location.assign(answer.url);
+      // The page's subject has disappeared or has come back.
+      if (one("#content", page) && !one("#missing") !== !one("#missing", page)) return location.reload();
       if (ended || !one("#content", page)) return;
       showTimes(page);
       for (const region of all("[data-region]")) replace(region, page.getElementById(region.id));
@@ -100,6 +101,7 @@ on("DOMContentLoaded", () => {
     tick();
   });
   on("havre:answered", refresh);
+  on("havre:outdated", refresh);
   on("submit", ({ target: form }) => {
     if (!form.dataset.continue) return;
     form.ticket.value = tickets[form.dataset.continue] ?? form.ticket.value;

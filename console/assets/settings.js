@@ -24,6 +24,25 @@ on("DOMContentLoaded", () => {
     }
     (text.onscroll = () => lines.style.top = -text.scrollTop + "px")();
   }
+  // The checks on the servers can take seconds. They wait for a pause in typing, and only one
+  // request is under way at a time.
+  let trials = Promise.resolve();
+  function preflight() {
+    const place = one("#preflight"), mine = typed;
+    const isCurrent = () => place?.isConnected && mine === typed && !form.ariaBusy;
+    const run = async () => {
+      if (!isCurrent()) return;
+      const answer = await post(form.action + "/preflight", new URLSearchParams(new FormData(form)));
+      const findings = await answer.text();
+      if (!isCurrent()) return;
+      show(place, answer, findings);
+      delete place.dataset.pending;
+      if (answer.ok && one(".bad", place)) all("#apply, #apply-here").forEach(it => it.disabled = true);
+      mark();
+    };
+    const failed = () => complain(place, document.body.dataset.unanswered);
+    setTimeout(() => trials = trials.then(run).catch(failed), 500);
+  }
   function follow() {
     one("fieldset", form).disabled = !!one("#read-only");
     // Skip the check while the change is being applied. The check would mistake it for a change
@@ -58,8 +77,14 @@ on("DOMContentLoaded", () => {
     keep(drafts.sent);
     history.replaceState(null, "", location.pathname);
   }
-  for (const [name, value] of drafts[key] ?? []) if (form[name]) form[name].value = value;
+  for (const [name, value] of drafts[key] ?? []) {
+    const field = form[name];
+    if (field?.type === "checkbox") field.checked = true;
+    else if (field) field.value = value;
+    field?.closest?.("details")?.setAttribute("open", "");
+  }
   on("havre:checked", mark);
+  on("havre:checked", preflight);
   on("havre:answered", check);
   new MutationObserver(follow).observe(one("#standing"), { childList: true });
   follow();

@@ -1,5 +1,5 @@
-# An example configuration. `havre console add prometheus --role monitor --generate` prints the
-# password, and `havre console authority` prints the CA certificate.
+# An example configuration. `havre console token add prometheus --role monitor` prints the
+# token, and `havre console authority` prints the CA certificate.
 rule_files:
   - alerts.yml
 
@@ -9,9 +9,8 @@ scrape_configs:
     scheme: https
     tls_config:
       ca_file: havre-authority.pem
-    basic_auth:
-      username: prometheus
-      password_file: havre-password
+    authorization:
+      credentials_file: havre-token
     static_configs:
       # List every node by its own address. Never use a virtual IP address.
       - targets: ["192.0.2.1:9452", "192.0.2.2:9452"]

@@ -7,7 +7,9 @@
 //!   rejects forged and repeated requests.
 //!
 //! `signin` creates a session from a password. `passwords` checks that password against the local
-//! `accounts` or an LDAP `directory`. `tickets` carries a session over to another node.
+//! `accounts` or an LDAP `directory`. `provider` creates a session by single sign-on.
+//! `tickets` carries a session over to another node. Programs may use `tokens` instead of
+//! passwords.
 //!
 //! `changes` applies the changes that are requested by `havre console` or on the accounts page
 //! (`people`). `trust` serves the certificate of the console's CA (certificate authority).
@@ -23,11 +25,13 @@ mod hosts;
 pub(crate) mod listener;
 mod passwords;
 mod people;
+pub mod provider;
 mod refusals;
-mod secrets;
+pub(crate) mod secrets;
 mod sessions;
 mod signin;
 mod tickets;
+pub mod tokens;
 mod trust;
 pub mod words;
 
@@ -37,7 +41,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use axum::{middleware::from_fn_with_state, routing::any};
+use axum::{extract::DefaultBodyLimit, middleware::from_fn_with_state, routing::any};
 use havre_runtime::network::cluster::ClusterMembership;
 use serde::Serialize;
 
@@ -57,6 +61,7 @@ pub(crate) struct AccessState {
     refusals: Mutex<refusals::LineBudget>,
     sign_ins: Mutex<refusals::LineBudget>,
     certificate: certificate::CertificateState,
+    provider: provider::ProviderState,
     /// Locked while an account or an access setting is changed, so that two admins cannot remove
     /// each other at the same time.
     changing: tokio::sync::Mutex<()>,
@@ -65,10 +70,16 @@ pub(crate) struct AccessState {
 /// The size limit for a package that is uploaded.
 pub(crate) const UPLOAD_BYTES_MAX: usize = 16 << 20;
 
+/// The default size limit for a request that needs only the role `monitor`. Such a user could
+/// otherwise hold much memory with unfinished requests.
+const MONITOR_BODY_BYTES_MAX: usize = 8 * 1024;
+
 /// The session state that is sent to an open page.
 #[derive(Serialize)]
 pub(crate) struct SessionEvent {
     locked: bool,
+    /// Whether the session is unlocked at the identity provider instead of by a password.
+    single_sign_on: bool,
     /// A sign-in ticket for each other node, so that the user can continue there.
     pub(crate) tickets: BTreeMap<String, String>,
 }
@@ -77,8 +88,11 @@ pub(crate) fn routes(table: &mut RouteTable) {
     changes::routes(table);
     directory::routes(table);
     people::routes(table);
+    provider::flow::routes(table);
+    provider::page::routes(table);
     signin::routes(table);
     tickets::routes(table);
+    tokens::routes(table);
     trust::routes(table);
 }
 
@@ -88,6 +102,13 @@ pub(crate) async fn serve(console: Arc<Console>, table: RouteTable) {
     sessions::start(&console).await;
     let tls = certificate::start(&console).await;
     let protected = |audience: RouteAudience, handler: RouteHandler| -> RouteHandler {
+        let handler = match audience {
+            RouteAudience::Page(AccountRole::Monitor)
+            | RouteAudience::Program(AccountRole::Monitor) => {
+                handler.layer(DefaultBodyLimit::max(MONITOR_BODY_BYTES_MAX))
+            }
+            _ => handler,
+        };
         handler.layer(from_fn_with_state((Arc::clone(&console), audience), guard::check))
     };
     let unknown = any(async |visit: Visit, uri: axum::http::Uri| not_found(&visit, uri.path()));
@@ -105,7 +126,8 @@ pub(crate) fn event(visit: &Visit) -> Option<SessionEvent> {
     let found = sessions::of_visit(visit)?;
     let others = console.nodes().iter().filter(|node| *node != console.own_name());
     let tickets = others.map(|node| (node.clone(), tickets::issue(visit, &found.session, node)));
-    Some(SessionEvent { locked: found.is_locked, tickets: tickets.collect() })
+    let single_sign_on = found.session.person.is_from_provider();
+    Some(SessionEvent { locked: found.is_locked, single_sign_on, tickets: tickets.collect() })
 }
 
 /// Hands the browser over from the set-up to the real console on this machine. Call this function

@@ -50,6 +50,9 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
             a href={ "/history?module=" (name) } { (page::words::history(l)) }
             (verification::link(&visit, &cluster_status, module))
             a href={ "/modules/" (name) "/settings" } { (page::words::settings(l)) }
+            @if visit.may(AccountRole::Admin) {
+                a href={ "/modules/" (name) "/remove" } { (words::remove(l)) }
+            }
         }
         section #state .card data-region {
             (verdict(l, &cluster_status, module))

@@ -16,7 +16,10 @@ use maud::{Markup, html};
 
 use crate::{
     cluster_status::{ClusterStatus, ModuleOverview, sentences},
-    page::parts::{Tone, fact, moment},
+    page::{
+        self,
+        parts::{Tone, fact, moment},
+    },
     words::Language,
 };
 
@@ -40,10 +43,32 @@ pub(crate) fn seen(
     if matches!(&module.verdict.cause, VerdictCause::Overdue { node: late, .. } if late == node) {
         return None;
     }
-    let reported =
-        cluster_status.status(node, &module.name).map(|status| (status.state, status.phase));
+    let reported = cluster_status.status(node, &module.name);
+    let reported = reported.filter(|_| !is_superseded(cluster_status, module, node));
+    let reported = reported.map(|status| (status.state, status.phase));
     let mut peers = statuses(cluster_status, module).flat_map(|status| &status.peers);
     reported.or_else(|| peers.find(|peer| peer.name == node && peer.alive)?.state)
+}
+
+/// Returns whether another node has taken over from `node` since `node` last responded. The console
+/// would otherwise show a dead primary until its own request to that node times out.
+fn is_superseded(cluster_status: &ClusterStatus, module: &ModuleOverview, node: &str) -> bool {
+    let report = |node: &str| {
+        cluster_status.status(node, &module.name).zip(cluster_status.node(node)?.current())
+    };
+    let Some((_, last)) = report(node).filter(|(own, _)| own.state == State::Prim) else {
+        return false;
+    };
+    module.members.iter().filter_map(|other| report(other)).any(|(other, answer)| {
+        let is_lost = other.peers.iter().any(|peer| peer.name == node && !peer.alive);
+        is_lost && answer.wall_ms(other.since) > last.taken_ms
+    })
+}
+
+/// Returns whether the module replicates data.
+pub(crate) fn replicates(cluster_status: &ClusterStatus, module: &ModuleOverview) -> bool {
+    statuses(cluster_status, module).any(has_data)
+        || module.installed.as_ref().is_some_and(|own| own.config.rfs.is_some())
 }
 
 pub(crate) fn is_stopped(
@@ -63,7 +88,32 @@ pub(crate) fn addresses(l: Language, module: &ModuleOverview) -> Markup {
     html! { @if !all.is_empty() { span.help { (words::users_use(l, all.join(", "))) } } }
 }
 
+pub(crate) fn graphs_link(l: Language, module: &ModuleOverview) -> Markup {
+    html! { a href={ "/modules/" (module.name) "/graphs" } { (page::words::graphs(l)) } }
+}
+
+/// Renders the [`roles`] of the servers, the replicated folders and the link to the graphs.
 pub(crate) fn servers(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> Markup {
+    let rfs = module.installed.as_ref().and_then(|own| own.config.rfs.as_ref());
+    html! {
+        (roles(l, cluster_status, module))
+        div.head {
+            @if let Some(rfs) = rfs {
+                span #folders {
+                    (words::folders(l))
+                    @for folder in &rfs.directories { " " code { (folder.dir.display()) } }
+                }
+            }
+            (graphs_link(l, module))
+        }
+    }
+}
+
+pub(crate) fn roles(
     l: Language,
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,

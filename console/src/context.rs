@@ -43,7 +43,7 @@ impl Console {
 
     /// Returns the names of all nodes, including this one.
     pub(crate) fn nodes(&self) -> &[String] {
-        &self.membership.config().nodes
+        self.membership.node_names()
     }
 
     pub(crate) fn state_dir(&self) -> &Path {

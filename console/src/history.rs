@@ -1,12 +1,14 @@
 //! The history pages. They merge the logs of all nodes into one account of what happened, with all
 //! times converted to the local clock.
 //!
+//! [`facts`] has the settings stored with each event.
 //! [`logs`] fetches and caches the logs, [`story`] merges them, and [`timeline`] works out what
 //! each node was doing at each time. [`incident`] splits the timeline into incidents, and
 //! [`telling`] describes the incidents in sentences.
 
 mod api;
 mod bars;
+pub(crate) mod facts;
 mod incident;
 mod log_page;
 mod logs;
@@ -31,7 +33,9 @@ const GAPS_MAX: usize = 3;
 pub(crate) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Monitor, "/history", get(page::show));
     table.page(AccountRole::Monitor, "/history/log", get(log_page::show));
+    table.page(AccountRole::Monitor, "/history/log/download", get(log_page::download));
     api::routes(table);
+    logs::routes(table);
 }
 
 /// Returns how long users waited during the last switchovers or restarts, newest first.

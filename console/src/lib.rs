@@ -20,7 +20,7 @@
 //! | 3 | `context` | the `Console` value that every handler and task receives |
 //! | 4 | `visit` | the signed-in user of a request, and the roles |
 //! | 5 | `routes` | the route table with the role of each route; OpenAPI |
-//! | 6 | `page` | the page frame, common elements, and replies to forms |
+//! | 6 | `page` | the page frame, common elements, replies to forms, and the manual |
 //! | | `exchange` | replicates the shared settings between nodes |
 //! | | `watcher` | keeps the cluster status up to date |
 //! | | `commands` | sends one command to several nodes in a safe order |
@@ -31,6 +31,7 @@
 //! | | `servers` | connections, recovery steps and the support archive |
 //! | | `verification` | the comparison of the two copies |
 //! | 8 | `alarms` | alarms by mail, webhook and SNMP trap |
+//! | | `graphs` | samples of availability, replication and free space, and their graphs |
 //! | | `application` | the actions, checks and maintenance mode of one application |
 //! | | `live` | the event stream that keeps open pages up to date |
 //! | | `settings` | the editor for a module's configuration and scripts |
@@ -38,7 +39,8 @@
 //! | | `metrics` | metrics for Prometheus |
 //! | 10 | `overview` | the start page |
 //! | | `setup` | the wizard that creates a cluster and protects an application |
-//! | 11 | `service` | collects all routes, and starts the thread and its tasks |
+//! | 11 | `members` | adds, replaces and removes nodes, networks and the witness |
+//! | 12 | `service` | collects all routes, and starts the thread and its tasks |
 //!
 //! A module with pages has a function `routes`, and keeps its texts in its own `words.rs`. Pages
 //! enable JavaScript features through HTML attributes, which are listed at the top of
@@ -53,9 +55,11 @@ mod cluster_status;
 mod commands;
 mod context;
 pub(crate) mod exchange;
+mod graphs;
 mod history;
 mod live;
 pub(crate) mod machine;
+pub mod members;
 mod metrics;
 mod outgoing_tls;
 mod overview;

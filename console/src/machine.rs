@@ -31,6 +31,11 @@ pub trait SetupMachine: Sync {
     /// Returns facts about a service, or `None` if there is no such service.
     fn service(&self, name: &str) -> io::Result<Option<ServiceFacts>>;
 
+    /// Returns the command names of the running processes.
+    fn processes(&self) -> io::Result<Vec<String>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Disables the automatic start of a service at boot. It does not stop the service.
     fn disable(&self, service: &str) -> io::Result<()>;
 

@@ -1,8 +1,12 @@
-//! Decides which servers the console trusts when it connects to a webhook or an LDAP directory.
+//! Decides which servers the console trusts when it connects to an outside service.
+//! [`http`] sends requests to such a service.
 //!
 //! An administrator can give certificates to trust. Each one counts as a CA. A server that presents
 //! exactly such a certificate is trusted too, because `openssl req -x509` marks a self-signed
 //! certificate as a CA, and a CA's certificate is normally refused for a server.
+
+pub(crate) mod http;
+mod proxy;
 
 use std::sync::Arc;
 
@@ -13,7 +17,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
     crypto::ring,
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
 };
 
 /// Whether the CAs of the operating system are trusted besides the given certificates.
@@ -27,6 +31,14 @@ pub(crate) enum SystemCas {
 struct PinningVerifier {
     pinned: Vec<CertificateDer<'static>>,
     usual: Arc<WebPkiServerVerifier>,
+}
+
+/// Parses the certificates in a PEM text, which may be empty. Returns `None` if any is invalid.
+pub(crate) fn certificates(pem: &str) -> Option<Vec<CertificateDer<'static>>> {
+    let all: Vec<_> =
+        CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().ok()?;
+    let (good, bad) = RootCertStore::empty().add_parsable_certificates(all.clone());
+    (bad == 0 && (good > 0 || pem.trim().is_empty())).then_some(all)
 }
 
 pub(crate) async fn config(

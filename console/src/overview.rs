@@ -1,5 +1,5 @@
 //! The overview page, which shows whether the applications are protected right now. It begins with
-//! the worst verdict. Then comes a card for each application, worst first.
+//! the worst verdict. Then come the applications, worst first, and the servers with the witness.
 
 pub(crate) mod words;
 
@@ -28,8 +28,9 @@ use crate::{
     words::Language,
 };
 
-/// The maximum number of applications that get a card. Each further application gets one line.
-const CARDS_MAX: usize = 6;
+/// The maximum number of applications that get a card. If there are more applications, only those
+/// that need attention get a card, and each other application gets one row of a table.
+const CARDS_MAX: usize = 3;
 /// How long the page waits for the logs. The wait is short, so that slow logs cannot delay the
 /// verdict.
 const HISTORY_LIMIT: Duration = Duration::from_millis(200);
@@ -40,8 +41,10 @@ pub(crate) fn routes(table: &mut RouteTable) {
 
 async fn overview(visit: Visit) -> Markup {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
-    let (cards, lines) =
-        cluster_status.modules.split_at(CARDS_MAX.min(cluster_status.modules.len()));
+    let all = &cluster_status.modules;
+    let has_card =
+        |module: &&ModuleOverview| all.len() <= CARDS_MAX || Tone::of_module(module) != Tone::Ok;
+    let (cards, rows) = all.split_at(all.iter().take(CARDS_MAX).take_while(has_card).count());
     let incidents = cards.iter().map(|module| last_incident(&visit, module));
     let incidents = futures_util::future::join_all(incidents).await;
     let content = html! {
@@ -50,19 +53,21 @@ async fn overview(visit: Visit) -> Markup {
             @for (module, incident) in cards.iter().zip(incidents) {
                 section.card aria-label=(module.name) {
                     div.head { h2 { (module.name) } (card::addresses(l, module)) }
-                    @if cards.len() > 1 {
+                    @if all.len() > 1 {
                         (crate::application::verdict(l, &cluster_status, module))
                     }
-                    (card::servers(l, &cluster_status, module))
+                    (card::roles(l, &cluster_status, module))
                     (maintenance::notice(&visit, &module.name))
                     (next_steps(&visit, &cluster_status, module))
                     (incident.unwrap_or_default())
                 }
             }
-            @if !lines.is_empty() {
-                div.card.columns { @for module in lines { (line(l, module)) } }
+            @if !rows.is_empty() { (table(l, rows)) }
+            @if !all.is_empty() && visit.may(AccountRole::Admin) {
+                div.acts { a.btn href="/setup" { (words::protect_one(l)) } }
             }
         }
+        section #machines .card data-region { (machines(&visit, &cluster_status)) }
     };
     let title = cluster_status.protection().map(|worst| sentences::protection(l, worst));
     let title = title.unwrap_or_else(|| page::words::overview(l));
@@ -93,11 +98,9 @@ fn summary(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
     };
     let (texts, protection) = (sentences::of(l, cluster_status, worst), worst.verdict.protection);
     let tone = Tone::of_module(worst);
-    let (headline, cause) = match (cluster_status.modules.len(), tone) {
-        (1, _) => (texts.headline, texts.cause),
-        (count, Tone::Ok) => (words::all_protected(l, count), words::all_go_on(l)),
-        _ => (format!("{}: {}", worst.name, texts.headline), texts.cause),
-    };
+    let headline = page::headline(l, cluster_status, worst);
+    let is_about_all = cluster_status.modules.len() > 1 && tone == Tone::Ok;
+    let cause = if is_about_all { words::all_go_on(l) } else { texts.cause };
     html! {
         section #verdict .verdict.(tone.class()) data-protection=(protection.word()) {
             (icon(tone))
@@ -110,10 +113,58 @@ fn summary(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
     }
 }
 
-fn line(l: Language, module: &ModuleOverview) -> Markup {
-    let (name, protection) = (&module.name, module.verdict.protection);
-    let word = sentences::protection(l, protection);
-    fact(Tone::of_module(module), html! { a href={ "/modules/" (name) } { (name) } ": " (word) })
+fn table(l: Language, modules: &[ModuleOverview]) -> Markup {
+    let titles = [words::application, words::protection, words::runs_on, words::virtual_address];
+    html! {
+        div.card {
+            table.compact {
+                thead { tr { @for title in titles { th { (title(l)) } } } }
+                @for module in modules {
+                    @let addresses = module.addresses();
+                    @let word = sentences::protection(l, module.verdict.protection);
+                    tr {
+                        th { a href={ "/modules/" (module.name) } { (module.name) } }
+                        td { (fact(Tone::of_module(module), word)) }
+                        td { (module.verdict.serving.join(", ")) }
+                        td { @for address in addresses { (address) " " } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Renders every node and the witness, each with its addresses and whether it responds.
+fn machines(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
+    let (l, cluster) = (visit.language, visit.console.membership.config());
+    let machine = |name: &str, addresses: String, responds: Option<bool>| {
+        let (tone, state) = match responds {
+            Some(true) => (Tone::Ok, words::responds(l)),
+            Some(false) => (Tone::Warn, card::words::silent(l)),
+            None => (Tone::Off, words::not_in_use(l)),
+        };
+        fact(tone, html! { b { (name) } " · " (state) br; span.help { (addresses) } })
+    };
+    let addresses = |name: &str| {
+        let all = cluster.lans.iter().flat_map(|lan| &lan.nodes);
+        let own = all.filter(|entry| Some(entry.node) == cluster.node_named(name));
+        own.map(|entry| entry.addr.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    // The witness counts as responding only if every node that uses it gets replies.
+    let answers = cluster_status.nodes.iter().filter_map(|node| node.current());
+    let responds = answers.filter_map(|answer| answer.snapshot.node.witness).min();
+    html! {
+        h2 { a href="/servers" { (page::words::servers(l)) } }
+        div.columns {
+            @for node in &cluster_status.nodes {
+                (machine(&node.name, addresses(&node.name), Some(node.current().is_some())))
+            }
+            @match &cluster.witness {
+                Some(witness) => (machine(&words::witness(l), witness.addr.clone(), responds)),
+                None => (fact(Tone::Off, words::no_witness(l))),
+            }
+        }
+    }
 }
 
 /// Renders the buttons of a card. The safe remedy comes before any option that may lose data.
@@ -150,6 +201,7 @@ fn next_steps(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOver
             (verification::review(visit, module))
             (crate::application::choice(visit, module))
             a.btn href={ "/modules/" (name) } { (words::details(l)) }
+            (card::graphs_link(l, module))
             a href={ "/history?module=" (name) } { (words::what_happened(l)) }
         }
     }

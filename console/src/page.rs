@@ -3,6 +3,7 @@
 
 pub(crate) mod answer;
 pub(crate) mod assets;
+mod help;
 pub mod parts;
 pub(crate) mod words;
 
@@ -10,22 +11,41 @@ use maud::{DOCTYPE, Markup, html};
 
 use self::parts::{Tone, icon};
 use crate::{
-    cluster_status::sentences,
+    cluster_status::{ClusterStatus, ModuleOverview, sentences},
     visit::{OtherConsole, Visit},
     words::Language,
 };
 
-/// An entry of the navigation.
+/// A kind of page. It selects the entry of the navigation and the page of the manual.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Screen {
     Overview,
     /// The page of one application, which is reached from the overview.
     Application,
+    Graphs,
     History,
+    Log,
     Settings,
     Servers,
     Alarms,
     People,
+}
+
+impl Screen {
+    /// Returns the page of the manual that explains the screen.
+    const fn help(self) -> &'static str {
+        match self {
+            Self::Overview => "verdict",
+            Self::Application => "console#actions",
+            Self::Graphs => "graphs",
+            Self::History => "logs#history",
+            Self::Log => "logs#the-log-in-the-console",
+            Self::Settings => "settings",
+            Self::Servers => "settings#servers",
+            Self::Alarms => "alarms",
+            Self::People => "accounts",
+        }
+    }
 }
 
 type Label = fn(Language) -> String;
@@ -42,13 +62,14 @@ const NAVIGATION: [(Screen, &str, Label); 6] = [
 /// Renders a page for a signed-in user. `content` must contain the page's `h1`.
 pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup) -> Markup {
     let (l, console) = (visit.language, &visit.console);
+    let section = if screen == Screen::Log { Screen::History } else { screen };
     let body = html! {
         header.top {
             a.skip href="#content" { (words::skip(l)) }
             span.brand { "Havre" }
             nav aria-label=(words::pages(l)) {
                 @for (entry, path, label) in NAVIGATION {
-                    a href=(path) aria-current=[(entry == screen).then_some("page")] { (label(l)) }
+                    a href=(path) aria-current=[(entry == section).then_some("page")] { (label(l)) }
                 }
             }
             div.who {
@@ -56,6 +77,7 @@ pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup)
                     span.when-live { (words::live_from(l, console.own_name())) }
                     span.when-lost { (words::no_contact(l)) }
                 }
+                (help::link(l, screen.help()))
                 (account(visit))
             }
         }
@@ -74,7 +96,7 @@ pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup)
 /// contains an element that is marked `data-refresh`.
 pub(crate) fn bare(language: Language, title: &str, content: Markup) -> Markup {
     let body = html! {
-        header.top { span.brand { "Havre" } }
+        header.top { span.brand { "Havre" } div.who { (help::link(language, "console")) } }
         main { div #content .stacked { (content) } }
     };
     document(language, title, body)
@@ -145,11 +167,21 @@ fn strip(visit: &Visit) -> Markup {
                 @let tone = Tone::of_module(worst);
                 a #verdict .note.(tone.class()) href="/" data-protection=(protection.word()) {
                     (icon(tone))
-                    (worst.name) ": "
-                    (sentences::of(visit.language, &cluster_status, worst).headline)
+                    (headline(visit.language, &cluster_status, worst))
                 }
             }
         }
+    }
+}
+
+/// Returns the headline for all applications. It names an application only if that one needs
+/// attention and is not the only one.
+pub(crate) fn headline(l: Language, status: &ClusterStatus, worst: &ModuleOverview) -> String {
+    let own = || sentences::of(l, status, worst).headline;
+    match (status.modules.len(), Tone::of_module(worst)) {
+        (1, _) => own(),
+        (count, Tone::Ok) => words::all_protected(l, count),
+        _ => words::named(l, &worst.name, own()),
     }
 }
 

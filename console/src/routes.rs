@@ -20,8 +20,8 @@ pub(crate) enum RouteAudience {
     Open,
     /// A browser with a session. The handler gets a [`Visit`](crate::visit::Visit).
     Page(AccountRole),
-    /// A program that sends a name and password, or any client with a session. The handler gets an
-    /// `Extension<Caller>`.
+    /// A program that sends a password or an API token, or any client with a session. The handler
+    /// gets an `Extension<Caller>`.
     Program(AccountRole),
 }
 

@@ -70,7 +70,17 @@ async fn show(visit: Visit) -> Markup {
             }
             p.help { (words::about_support(l)) }
         }
-        div #replace data-region { (steps::replace(l, console, &cluster_status)) }
+        section.card {
+            h2 { (words::steps::change_cluster(l)) }
+            p { (words::steps::about_changes(l)) }
+            div.acts {
+                @if visit.may(AccountRole::Admin) {
+                    a.btn href="/members" { (words::steps::change_cluster(l)) }
+                } @else {
+                    button disabled { (words::steps::change_cluster(l)) }
+                }
+            }
+        }
     };
     page::whole(&visit, Screen::Servers, &page::words::servers(l), content)
 }

@@ -26,12 +26,14 @@ pub fn start(
     context: ConsoleContext,
     machine: &'static dyn SetupMachine,
 ) -> Result<RunningConsole> {
-    let ConsoleContext { api, membership, ports } = context;
+    let ConsoleContext { api, membership, ports, layouts } = context;
     let mut states = Extensions::new();
+    states.insert(Arc::new(crate::members::MembersState::new(layouts)));
     states.insert(Arc::new(crate::servers::facts::MachineCache::default()));
     states.insert(Arc::new(crate::settings::claim::SettingsClaims::default()));
     states.insert(Arc::new(crate::access::AccessState::default()));
     states.insert(Arc::new(crate::alarms::AlarmState::default()));
+    states.insert(Arc::new(crate::graphs::GraphState::default()));
     states.insert(Arc::new(crate::history::HistoryState::default()));
     let console = Arc::new(Console {
         shared: SharedSettings::open(&api.state_dir, &membership)?,
@@ -47,7 +49,10 @@ pub fn start(
     let thread = ServiceThread::start("console", async move {
         tokio::spawn(crate::application::maintenance::keep(Arc::clone(&console)));
         tokio::spawn(crate::watcher::keep(Arc::clone(&console)));
+        tokio::spawn(crate::history::facts::keep(Arc::clone(&console)));
+        tokio::spawn(crate::graphs::keep(Arc::clone(&console)));
         tokio::spawn(crate::alarms::keep(Arc::clone(&console)));
+        tokio::spawn(crate::members::adopt_modules(Arc::clone(&console)));
         tokio::spawn(crate::exchange::keep(Arc::clone(&console)));
         tokio::spawn(crate::access::serve(console, table));
         std::future::pending().await
@@ -60,9 +65,11 @@ fn all_routes() -> RouteTable {
     crate::access::routes(&mut table);
     crate::alarms::routes(&mut table);
     crate::choice::routes(&mut table);
+    crate::graphs::routes(&mut table);
     crate::history::routes(&mut table);
     crate::application::routes(&mut table);
     crate::live::routes(&mut table);
+    crate::members::routes(&mut table);
     crate::metrics::routes(&mut table);
     crate::commands::routes(&mut table);
     crate::overview::routes(&mut table);

@@ -5,7 +5,9 @@
 //! ```
 //! A draft is kept in the browser, and names the version that it is based on. A `claim` on every
 //! node prevents two users from applying changes at the same time. `editor`, `form` and `review`
-//! make up the page, and `api` offers the same functions to programs.
+//! make up the page, and `api` offers the same functions to programs. `items` adds and removes
+//! folders, addresses, ports and checkers. `trial` runs the `preflight` checks on the servers, and
+//! `removal` removes a whole module.
 //!
 //! Only admins can see settings, because settings contain passwords and scripts run as root.
 
@@ -16,20 +18,26 @@ mod correction;
 mod draft;
 mod editor;
 mod form;
+mod items;
 mod lines;
 mod plan;
+pub(crate) mod preflight;
 mod refusal;
+mod removal;
 mod review;
 mod stored;
+mod trial;
 mod words;
 
 use axum::{
-    extract::DefaultBodyLimit,
+    extract::{DefaultBodyLimit, Query},
     routing::{get, post},
 };
 pub(crate) use editor::withheld;
 use havre_core::config::text::TEXT_BYTES_MAX;
+pub(crate) use items::title_of;
 use maud::{Markup, html};
+pub(crate) use refusal::SettingsRefusal;
 
 use crate::{
     page::{
@@ -50,6 +58,14 @@ pub(crate) fn routes(table: &mut RouteTable) {
     table.page(Monitor, "/modules/{name}/settings", get(editor::show));
     table.page(Admin, "/modules/{name}/settings", post(review::apply).layer(BODY_LIMIT));
     table.page(Admin, "/modules/{name}/settings/review", post(review::show).layer(BODY_LIMIT));
+    table.page(Admin, "/modules/{name}/settings/preflight", post(trial::show).layer(BODY_LIMIT));
+    table.page(
+        Admin,
+        "/modules/{name}/settings/folder",
+        post(trial::make_folder).layer(BODY_LIMIT),
+    );
+    preflight::routes(table);
+    removal::routes(table);
     api::routes(table);
     claim::routes(table);
 }
@@ -58,7 +74,7 @@ fn path_of(module: &str) -> String {
     format!("/modules/{module}/settings")
 }
 
-async fn list(visit: Visit) -> Markup {
+async fn list(visit: Visit, Query(notice): Query<removal::RemovalNotice>) -> Markup {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let mut modules: Vec<_> = cluster_status.modules.iter().collect();
     modules.sort_by_key(|module| &module.name);
@@ -66,12 +82,14 @@ async fn list(visit: Visit) -> Markup {
     let content = html! {
         h1 { (title) }
         div #modules .stacked data-region {
+            (notice.render(l, &cluster_status))
             @if modules.is_empty() { p { (words::nothing_yet(l)) } }
             @for module in modules {
                 section.card {
                     div.head {
                         h2 { a href=(path_of(&module.name)) { (module.name) } }
                         span.soft { (module.members.join(", ")) }
+                        @if visit.may(AccountRole::Admin) { (removal::link(l, &module.name)) }
                     }
                     (editor::last_change(&visit, &module.name))
                 }

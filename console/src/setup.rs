@@ -12,11 +12,14 @@
 //!
 //! From step 2 on, the set-up is a client of the nodes' APIs (see [`site`]). [`crate::machine`]
 //! defines what it needs from the operating system.
+//!
+//! [`evacuation`] is the other procedure that browser and terminal share. It empties a server.
 
 pub mod applications;
 mod blanks;
 pub mod checks;
 mod drafts;
+pub mod evacuation;
 pub mod joining;
 mod pages;
 pub mod plan;
@@ -36,6 +39,7 @@ use thiserror::Error;
 use crate::{page::answer::FormRefusal, routes::RouteTable};
 
 pub(crate) fn routes(table: &mut RouteTable) {
+    evacuation::routes(table);
     pages::routes(table);
     repair::routes(table);
     survey::routes(table);

@@ -16,6 +16,7 @@ pub mod difference;
 pub mod edit;
 pub mod effective;
 pub mod error;
+pub mod layout;
 mod macros;
 pub mod module;
 pub mod pattern;

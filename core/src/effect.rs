@@ -29,9 +29,11 @@ use crate::{
 };
 
 mod command;
+mod layout;
 mod script;
 
 pub use command::{ModuleCommand, RestartLimitCommand};
+pub use layout::{LayoutSwitch, ModuleSetup, NodeRestraint};
 pub use script::{ScriptAction, ScriptCall, ScriptEnd, ScriptName};
 
 /// An input that informs a node of something that happened outside it.
@@ -280,6 +282,11 @@ pub enum Command {
     Class { module: ModuleId, class: String, on: bool },
     /// Query or change the counter of a module's restart limit.
     Loop { module: ModuleId, verb: RestartLimitCommand },
+    /// Restrain the mirrors for a membership change. The restraint always takes effect, but the
+    /// reply is a refusal until the mirrors have parted.
+    Restrain(NodeRestraint),
+    /// Use a new layout. The command is refused unless the affected mirrors have parted.
+    SwitchLayout(Box<LayoutSwitch>),
 }
 
 impl Answer {

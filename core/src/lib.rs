@@ -21,6 +21,7 @@
 //! - [`checks`] detects failures of the application and decides how to repair them.
 //! - [`farm`] decides which member of a farm serves which clients.
 //! - [`replication`] controls both ends of the data path, the dirty regions and resyncs.
+//! - [`reconfiguration`] changes the members of a running cluster.
 //! - [`verdict`] decides whether the application would survive a failure now. It uses the status of
 //!   all nodes.
 //!
@@ -114,6 +115,7 @@ pub mod mutant;
 pub mod node;
 pub mod probe;
 pub mod quorum;
+pub mod reconfiguration;
 pub mod replication;
 pub mod resource;
 pub mod rng;

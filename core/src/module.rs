@@ -17,10 +17,7 @@ pub mod sequence;
 pub mod watch;
 
 use crate::{
-    config::{
-        cluster::ClusterConfig,
-        module::{ModuleConfig, ServiceMode},
-    },
+    config::{cluster::ClusterConfig, module::ServiceMode},
     effect::{Effect, ModuleCommand, Outcome, SavedModule, VolumeEvent},
     filter::{FilterEvent, FilterTable},
     ids::{Incarnation, LinkId, ModuleId, NodeId, OpId, RequestId},
@@ -31,6 +28,8 @@ use crate::{
     time::Instant,
     wire::message::{Claim, ClaimDecision, FarmSummary, MirrorSummary, WitnessReply},
 };
+
+pub use crate::effect::ModuleSetup;
 
 use self::{
     farm::FarmModule,
@@ -78,15 +77,6 @@ pub struct ModuleStart {
     pub last_number: u64,
     /// The promises left over from a removed module that had the same id.
     pub promises: Promises,
-}
-
-/// A module as configured on this node.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub struct ModuleSetup {
-    pub name: String,
-    /// The digest of the configuration. Nodes whose digests differ do not work together.
-    pub signature: u64,
-    pub config: ModuleConfig,
 }
 
 /// The inputs of a module. A mirror ignores the inputs for farms, and a farm ignores the inputs for

@@ -163,6 +163,14 @@ mutants! {
     FileVerifyTrustsRacyRead,
     /// A verification does not compare hard links.
     FileVerifyIgnoresLinks,
+    /// A primary applies a new layout while its secondary is still in sync.
+    LayoutAppliedInSync,
+    /// A mirror that replicates nothing may take over during a membership change.
+    LayoutHoldsNothing,
+    /// A node gets a new peer although the previous peer has taken over in the meantime.
+    LayoutKeepsOldData,
+    /// A node agrees to a membership change although another change is being made.
+    LayoutRivalAccepted,
 }
 
 #[cfg(feature = "mutants")]

@@ -3,6 +3,7 @@
 
 mod configure;
 mod heartbeats;
+mod layout;
 mod witness;
 
 use std::{
@@ -17,7 +18,7 @@ use self::{
 use crate::{
     checks::ChecksCommand,
     config::{cluster::ClusterConfig, module::BootPolicy},
-    effect::{Answer, Command, Effect, NodeInput, Route, SavedState},
+    effect::{Answer, Command, Effect, NodeInput, NodeRestraint, Route, SavedState},
     event::{Event, EventKind},
     filter::explain::explain,
     ids::{Incarnation, LinkId, ModuleId, NodeId, RequestId},
@@ -72,6 +73,7 @@ pub struct Node {
     /// The summaries of the mirrors for heartbeats, as of the last input.
     summaries: Vec<MirrorSummary>,
     farms: Vec<FarmSummary>,
+    restraint: NodeRestraint,
 }
 
 impl Node {
@@ -96,6 +98,7 @@ impl Node {
             reported_duplicates: BTreeSet::new(),
             summaries: Vec::new(),
             farms: Vec::new(),
+            restraint: NodeRestraint::default(),
         }
     }
 
@@ -123,8 +126,7 @@ impl Node {
         out: &mut Out<Effect>,
     ) {
         self.incarnation = incarnation;
-        for index in 0..self.config.cluster.nodes.len() {
-            let id = NodeId(u16::try_from(index).expect("the parser bounds the number of nodes"));
+        for id in self.config.cluster.node_ids() {
             if id != self.config.node {
                 self.peers.insert(id, PeerHeartbeats::new(incarnation, &self.pulses, now));
             }
@@ -150,6 +152,7 @@ impl Node {
             let running = saved.running.get(&id).copied();
             let start = starts && !delayed;
             module.handle(now, module::ModuleInput::Booted { start, running }, out);
+            self.restrain_new(now, id, &mut module, out);
             self.modules.insert(id, module);
         }
         self.start_farm_sessions(now);
@@ -191,6 +194,8 @@ impl Node {
             // A data node does not act as a witness. It also ignores a witness reply that does not
             // come from the witness.
             Message::Witness { .. } | Message::WitnessReply { .. } => return,
+            // The driver passes this message to the node's `Reconfiguration` machine instead.
+            Message::Reconfiguration(_) => return,
         };
         if let Some(module) = self.modules.get_mut(&id) {
             module.handle(now, input, out);
@@ -217,6 +222,7 @@ impl Node {
             if !module.is_mirrored_with(from) {
                 if summary.is_some()
                     && module.asks_witness()
+                    && !self.restraint.is_held
                     && self.reported_duplicates.insert((*id, from))
                 {
                     out.push(duplicate_number_warning(*id, self.config.cluster.name_of(from)));
@@ -262,7 +268,11 @@ impl Node {
                 let answer = Answer::Status(self.status(now).for_journal());
                 out.push(Effect::Answer { request, answer });
             }
-            Command::Configure { .. } | Command::Install { .. } | Command::Remove { .. } => {
+            Command::Configure { .. }
+            | Command::Install { .. }
+            | Command::Remove { .. }
+            | Command::Restrain(_)
+            | Command::SwitchLayout(_) => {
                 let answer = self.change(now, command, out);
                 out.push(Effect::Answer { request, answer });
             }

@@ -4,4 +4,5 @@
 mod first;
 pub mod frame;
 pub mod message;
+pub mod reconfiguration;
 pub mod version;

@@ -2,6 +2,7 @@
 //! to real mail, webhook and SNMP receivers.
 
 mod receivers;
+mod services;
 
 use std::{
     fs::{self, File},
@@ -35,6 +36,7 @@ fn a_failure_raises_one_alarm_per_receiver_and_appears_in_the_history() {
     });
     let receivers = Receivers::start(site.pair.cluster.lab());
     let page = site.open(0, "/alarms");
+    site.pair.cluster.havre(0, &["alarm", "name", "Lyon"]).expect("names the cluster");
     mail_is_added_in_the_browser(&page, &receivers);
     other_receivers_are_added_by_commands(&site, &receivers);
     let assert_alarm_count = |count| {
@@ -63,7 +65,7 @@ fn a_failure_raises_one_alarm_per_receiver_and_appears_in_the_history() {
     assert!(mail.contains("No acknowledged change was lost."), "{mail}");
     let hook: Value =
         serde_json::from_str(&receivers.got(Transport::Https, "demo")[0]).expect("JSON");
-    assert_eq!(hook["protection"], "unprotected");
+    assert!(hook["protection"] == "unprotected" && hook["cluster"] == "Lyon", "{hook}");
     assert!(hook["text"].to_string().contains("node1 hat übernommen"), "{hook}");
     metrics_match_the_state(&site);
 
@@ -82,7 +84,7 @@ fn a_failure_raises_one_alarm_per_receiver_and_appears_in_the_history() {
     site.pair.cluster.havre(0, &["stopstart", "-m", "demo", "-i", "probe"]).expect("hands over");
     assert_alarm_count(3);
     let mail = &receivers.got(Transport::Tls, "demo")[2];
-    assert!(mail.contains("Subject: demo: protected again after a failure"), "{mail}");
+    assert!(mail.contains("Subject: [Lyon] demo: protected again after a failure"), "{mail}");
     assert!(mail.contains("probe; node2 took over"), "{mail}");
     page.go(&site.url(0, "/alarms"));
     page.wait_for_text("Another server notified “relay”");

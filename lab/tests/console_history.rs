@@ -1,7 +1,7 @@
 //! Tests the console's history, which derives a list of incidents from the logs of real daemons.
 //! The web page that shows the history is tested in `console_alarms`.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{
@@ -22,9 +22,9 @@ use crate::{
 };
 
 /// Waits until the first node reports exactly the expected incidents. `expected` holds the
-/// beginning of each incident's summary, oldest first.
+/// beginning of each incident's summary, oldest first. Returns the incidents in that order.
 #[track_caller]
-fn wait_for_incidents(cluster: &Cluster, module: &str, expected: &[&str]) {
+fn wait_for_incidents(cluster: &Cluster, module: &str, expected: &[&str]) -> Vec<Value> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("built");
     let client = AdminClient::of(&cluster.state_dir(0));
@@ -38,23 +38,23 @@ fn wait_for_incidents(cluster: &Cluster, module: &str, expected: &[&str]) {
             && summaries.iter().zip(expected).all(|(a, b)| a.starts_with(b))
     });
     assert!(fits, "{history:#}");
+    history["incidents"].as_array().into_iter().flatten().rev().cloned().collect()
 }
 
 #[test]
-fn a_restart_a_cut_cable_a_dead_secondary_and_a_stop_are_one_incident_each() {
+fn a_restart_a_cut_cable_a_dead_secondary_and_a_stop_are_one_incident_each_for_good() {
     need::root();
     let directory = tempfile::tempdir().expect("a directory");
     let spec = demo::spec(directory.path(), program()).expect("a module");
     let spec = PairSpec { timeout: Duration::from_secs(3), ..spec };
     let mut pair = LaboratoryPair::build(directory.path(), program(), spec).expect("a laboratory");
     pair.start_all().expect("starts");
-    let expected = [
+    let mut expected = [
         "Start with the data on node1, requested by root.",
         "Restart on node1, requested by root. Users waited",
-        "Heartbeats between node1 and node2 were lost; node2 took over. Users waited at least",
-        "node1 failed. The application kept running.",
-        "Stop on node1, node2, requested by root. According to the logs, the application is still \
-         down",
+        "Heartbeats between node1 and node2 were lost; node2 took over. Users waited about",
+        "node1 failed. The application kept running. Its writes were paused for up to",
+        "Stop on node1, node2, requested by root. The application has been down since",
     ];
     pair.command(0, ModuleCommand::Restart).expect("restarts");
     wait_for_incidents(&pair.cluster, "demo", &expected[..2]);
@@ -70,7 +70,20 @@ fn a_restart_a_cut_cable_a_dead_secondary_and_a_stop_are_one_incident_each() {
         pair.cluster.havre(node, &["stop", "-m", "demo"]).expect("stops");
         pair.cluster.wait_for(node, "demo", &[State::Stop], LIMIT).expect("is stopped");
     }
-    wait_for_incidents(&pair.cluster, "demo", &expected);
+    let before = wait_for_incidents(&pair.cluster, "demo", &expected);
+
+    // Neither another timeout nor the removal of the module from a node changes the past.
+    let file = pair.cluster.state_dir(0).join("modules/demo/conf/userconfig.xml");
+    let text = fs::read_to_string(&file).expect("it is installed");
+    fs::write(file, text.replace("timeout=\"3000ms\"", "timeout=\"30s\"")).expect("writes");
+    pair.cluster.havre(0, &["module", "config", "-m", "demo"]).expect("applies");
+    expected[4] = "Change of settings on node1, node2, requested by root.";
+    let after = wait_for_incidents(&pair.cluster, "demo", &expected);
+    assert_eq!(after[..4], before[..4]);
+    assert!(!after[4].to_string().contains("service has started"), "{:#}", after[4]);
+    pair.cluster.havre(0, &["module", "deconfig", "-m", "demo"]).expect("removes");
+    assert!(comes_true(|| pair.status(0).is_none()));
+    assert_eq!(wait_for_incidents(&pair.cluster, "demo", &expected)[..4], before[..4]);
 }
 
 #[test]

@@ -41,6 +41,9 @@ fn every_open_page_follows_a_failover_or_says_that_it_is_out_of_date() {
     let mut site = ConsoleSite::start();
     let (first, second) = (site.open(0, "/"), site.open(1, "/"));
     first.wait_for_verdict("protected");
+    let witness = site.pair.cluster.lab().machine(WITNESS).v4(0);
+    first.wait_for_text(&format!("Witness · Responding\n{witness}"));
+    first.wait_for("text=Protect an application");
     first.inspect("1-overview-protected");
     let loaded = first.eval(
         "performance.getEntries().filter(e => e.decodedBodySize && e.initiatorType != 'fetch')\
@@ -62,6 +65,8 @@ fn every_open_page_follows_a_failover_or_says_that_it_is_out_of_date() {
     drop(tabs);
     second.wait_for("text=How to recover node1");
     second.inspect("1-overview-one-server");
+    the_log_is_filtered_and_downloaded(&site, &second.beside(&site.url(1, "/")));
+    second.call("Page.bringToFront", json!({}));
 
     site.pair.cluster.revive(0).expect("it returns");
     for page in [&first, &second] {
@@ -74,6 +79,37 @@ fn every_open_page_follows_a_failover_or_says_that_it_is_out_of_date() {
     second.fill("#language", "de");
     second.wait_for_text("Notlösung");
     second.inspect("1-overview-waiting-german");
+}
+
+/// Runs on node2 after node1 has died.
+fn the_log_is_filtered_and_downloaded(site: &ConsoleSite, page: &Tab) {
+    let download = || String::from_utf8(page.download("#download")).expect("text");
+    let search = |field: &str, value: &str| {
+        page.fill(&format!("[name={field}]"), value);
+        page.click("#search");
+    };
+    page.go(&site.url(1, "/history/log?module=demo"));
+    assert!(download().starts_with("# node1 is not responding"), "{}", download());
+    assert!(download().contains("| node2 | havre | E | Local state"), "{}", download());
+    page.fill("[name=node]", "node2");
+    page.fill("[name=after]", "2020-02-03T04:05:06");
+    search("level", "warning");
+    page.wait_until("/node=node2&level=warning&after=158\\d{10}&search/.test(location.search)");
+    page.wait_for_text("heartbeats of node1 are lost");
+    assert_eq!(page.eval("one('[name=after]').value"), "2020-02-03T04:05:06");
+    let is_warning = |line: &str| line.contains(" | W | ") || line.contains(" | C | ");
+    assert!(!download().is_empty() && download().lines().all(is_warning), "{}", download());
+    page.inspect("4-log-filtered");
+    search("before", "2021-01-01T00:00");
+    page.wait_for_text("No matching lines.");
+
+    // A page that is not found is loaded once, although it keeps following the cluster.
+    page.go(&site.url(1, "/modules/nothing"));
+    page.eval("window.isFirstLoad = true; tell('havre:outdated')");
+    page.wait_until("performance.getEntriesByName(location.href, 'resource').length");
+    page.fill("#theme", "dark");
+    page.inspect("1-not-found");
+    assert_eq!(page.eval("window.isFirstLoad"), true);
 }
 
 /// If an action is not possible, its button must be disabled and the page must say why. If the user

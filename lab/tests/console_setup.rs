@@ -5,6 +5,7 @@
 use std::{fs, path::Path, time::Instant};
 
 use havre_core::status::State;
+use havre_runtime::packages::archive::{CONFIGURATION, Package, PackedFile};
 
 use crate::{
     console_support::{self, Browser, Tab},
@@ -135,7 +136,7 @@ fn answer_questions_and_apply_fixes(site: &OperatedCluster, page: &Tab, second: 
     site.shell(2, &format!("ip address add {taken}/32 dev lo"));
     submit(page, &[(ADDRESS, &taken)], &format!("{taken} is already in use"));
     page.click("a[href^='/setup/settings']");
-    submit(page, &[(ADDRESS, &virtual_address(0).to_string())], "is free");
+    submit(page, &[(ADDRESS, &virtual_address(0).to_string())], "Checks that passed");
     page.go(page.eval("location.href").as_str().expect("an address"));
     page.wait_for_text("<b>anna</b>");
     page.wait_until("one('#next').disabled");
@@ -148,18 +149,22 @@ fn answer_questions_and_apply_fixes(site: &OperatedCluster, page: &Tab, second: 
     site.shell(0, "cd /etc/postgresql/*/main && grep anna pg_hba.conf && ls *.before-havre-*");
 }
 
+fn upload(page: &Tab, bytes: &[u8]) {
+    page.wait_for("[type=file]");
+    page.eval(&format!(
+        "{{ const chosen = new DataTransfer(); \
+         chosen.items.add(new File([new Uint8Array({bytes:?})], 'own.safe')); \
+         one('[type=file]').files = chosen.files; 0 }}"
+    ));
+    page.click("[data-upload] button");
+}
+
 fn import_a_package(site: &OperatedCluster, page: &Tab) {
     page.go(&console_support::url(&site.cluster, 0, "/setup"));
     let package = fs::read(site.package("mirror", &[])).expect("a package");
     for (bytes, expected) in [(&package[..99], ".answer .bad"), (&package, "[name=value-SERVICES]")]
     {
-        page.wait_for("[type=file]");
-        page.eval(&format!(
-            "{{ const chosen = new DataTransfer(); \
-             chosen.items.add(new File([new Uint8Array({bytes:?})], 'own.safe')); \
-             one('[type=file]').files = chosen.files; 0 }}"
-        ));
-        page.click("[data-upload] button");
+        upload(page, bytes);
         page.wait_for(expected);
     }
     let fields = [
@@ -170,6 +175,90 @@ fn import_a_package(site: &OperatedCluster, page: &Tab) {
     ];
     submit(page, &fields, "already has an application named “postgresql”");
     submit(page, &[("name", "own")], "There is no folder /srv/a & b");
+}
+
+/// A package in the style of SafeKit's, which watches a process under its former name.
+const OLD_PACKAGE: &str = r#"<safe><service mode="mirror">
+    <heart><heartbeat name="default" ident="flow"/></heart>
+    <!-- The address at which the tills reach the database. -->
+    <vip><interface_list><interface><real_interface>
+      <virtual_addr addr="VIRTUAL_TO_BE_DEFINED" where="one_side_alias"/>
+    </real_interface></interface></interface_list></vip>
+    <errd><proc name="oldsqld" class="prim" action="restart"/></errd>
+    <user/></service></safe>"#;
+
+fn old_package(script: &str, text: &str) -> Vec<u8> {
+    let file = |text: &str| PackedFile { bytes: text.into(), executable: true };
+    let files = [(CONFIGURATION.into(), file(OLD_PACKAGE)), (format!("bin/{script}"), file(text))];
+    Package { files: files.into(), notices: Vec::new() }.to_zip().expect("a package")
+}
+
+#[test]
+fn the_check_step_finds_what_the_last_step_would_refuse_and_offers_repairs() {
+    need::browser();
+    need::programs(&["redis-server", "redis-cli"]);
+    let unit =
+        |command| format!("[Service]\nExecStart={command}\n[Install]\nWantedBy=lab.target\n");
+    let units = [
+        ("redis-server.service", unit("/usr/bin/redis-server /srv/redis.conf")),
+        ("newsql.service", unit("/usr/local/sbin/newsqld infinity")),
+    ];
+    let mut site = OperatedCluster::fresh(&["/srv", "/usr/local/sbin"], &units);
+    let browser = Browser::start(&mut site.cluster);
+    for node in 0..2 {
+        site.shell(
+            node,
+            "mkdir /srv/redis && printf 'dir /srv/redis\\nprotected-mode no\\n' >/srv/redis.conf",
+        );
+        site.shell(node, "cd /usr/local/sbin && cp /bin/sleep newsqld && ln -s newsqld oldsqld");
+        site.shell(node, "systemctl enable --now redis-server && systemctl start newsql");
+    }
+    let (address, code) = site.printed(1);
+    site.does(0, &format!("setup --server {address}={code}"));
+    site.shell(0, "redis-cli set kept yes");
+    let page = browser.window(&console_support::url(&site.cluster, 0, "/setup"));
+    page.sign_in("anna", &console_support::add_account(&site.cluster, "anna", "admin"));
+    redis_is_made_durable(&site, &page);
+
+    let import = |script, text| {
+        page.go(&console_support::url(&site.cluster, 0, "/setup"));
+        upload(&page, &old_package(script, text));
+    };
+    import("start_prim.cmd", "net start sql");
+    page.wait_for_text("This package is written for Windows");
+    import("start_prim", "#!/bin/sh\ntouch /srv/ran\nfi\n");
+    page.wait_for("text=Virtual IP address");
+    page.wait_for_text("The address at which the tills reach the database.");
+    page.inspect("5-setup-package");
+    let fields = [("value-virtual_addr.addr.5", &*virtual_address(1).to_string()), ("name", "old")];
+    submit(&page, &fields, "bin/start_prim has a syntax error in line 3");
+    page.wait_for_text("oldsqld is not running, and seems to be called newsqld");
+    page.inspect("5-setup-check-package");
+    repair(&page, "Monitor newsqld instead");
+    assert!(!page.text().contains("oldsqld") && page.eval("one('#next').disabled") == true);
+    site.shell(0, "! test -e /srv/ran");
+}
+
+fn redis_is_made_durable(site: &OperatedCluster, page: &Tab) {
+    page.click("[value=redis]");
+    let address = virtual_address(0).to_string();
+    let fields = [("value-VIRTUAL_IP", &*address), ("value-DIRECTORY", "/srv/redis")];
+    submit(page, &fields, "appendfsync is everysec");
+    let text = page.text();
+    assert!(!text.contains("same:") && text.matches("systemctl disable").count() == 1, "{text}");
+    page.inspect("5-setup-check-redis");
+    let strict = page.eval("location.href");
+    repair(page, "Turn off automatic start");
+    repair(page, "Accept that a failover");
+    page.wait_for("a#next");
+    page.go(strict.as_str().expect("an address"));
+    repair(page, "Write every change to disk");
+    page.click("a#next");
+    let first = site.node_name(0).expect("it has joined");
+    page.click(&format!("[name=keep][value='{first}']"));
+    submit(page, &[("typed", &first)], "Test a failover");
+    assert_eq!(site.shell(1, &format!("redis-cli -h {address} get kept")).trim(), "yes");
+    site.shell(1, "grep -x 'appendfsync always' /srv/redis.conf");
 }
 
 /// As in the browser, no machine may join the cluster if a setup code is wrong.
@@ -220,13 +309,24 @@ fn the_terminal_offers_the_same_steps_and_a_failed_step_can_be_repeated() {
 
 #[test]
 fn three_servers_join_for_a_farm_and_each_knows_the_first_admin() {
-    let site = OperatedCluster::fresh(&[], &[]);
+    let site = OperatedCluster::fresh(&[], &[("web.service", SLEEPER.to_owned())]);
     let [_, b, c] = [0, 1, 2].map(|node| site.printed(node)).map(|(at, code)| at + "=" + &code);
     assert!(site.refused(0, &format!("setup --server {b} --witness {b}")).contains("twice"));
     site.does(0, &format!("setup --server {b} --server {c} --admin anna"));
     site.says(2, "console list", &["anna"]);
     let mirror = format!("setup --application nginx --set VIRTUAL_IP={}", virtual_address(0));
     assert!(site.refused(0, &mirror).contains("exactly two servers"));
+    let members: serde_json::Value =
+        serde_json::from_str(&site.does(0, "cluster members --json")).expect("JSON");
+    let name = |node: usize| members["nodes"][node]["name"].as_str().expect("a name");
+    site.does(0, &format!("cluster place farm {} {}", name(0), name(1)));
+    let address = virtual_address(1);
+    site.does(
+        0,
+        &format!("setup --application farm --set VIRTUAL_IP={address} --set SERVICES=web"),
+    );
+    site.shell(1, "systemctl is-active web");
+    assert!(!site.does(2, "module list").contains("farm"));
 }
 
 #[test]

@@ -154,7 +154,11 @@ fn greet(site: &OperatedCluster, protocol: u16) -> ToTarget {
             }
         });
         match reply {
-            Ok(ToTarget::Refused { reason }) if reason.contains("does not expect") => {}
+            // A secondary retries too. The primary refuses it until the primary expects it, and
+            // while the primary looks for out-of-band writers.
+            Ok(ToTarget::Refused { reason }) if !reason.contains("upgrade") => {
+                assert!(begun.elapsed() < LIMIT, "{reason}");
+            }
             Ok(reply) => return reply,
             // The primary listens only after a heartbeat has shown that this node wants to be its
             // secondary.

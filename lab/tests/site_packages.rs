@@ -3,6 +3,9 @@
 //! The tests use the ledger test server for it. That server makes each record durable before it
 //! acknowledges the record.
 
+mod machine;
+mod witness;
+
 use std::{
     fs,
     sync::mpsc::{self, RecvTimeoutError},
@@ -109,10 +112,14 @@ fn remove(site: &mut PackageSite, written: &[String]) {
 fn install_protect_update_remove(format: PackageFormat) {
     let mut site = PackageSite::boot(format, DATA);
     site.bring(1);
-    site.follow("install.md", "Install");
+    site.on(WITNESS, "rm /dev/fuse");
+    let printed = site.follow("install.md", "Install");
+    assert_eq!(printed.matches("this kernel lacks features").count(), 1, "{printed}");
     site.on(0, "! systemctl is-active havre havre-witness");
     site.on(0, "havre-sim --help >/dev/null; cd /usr/share; ls man/man1/havre.1.gz");
     site.on(0, "bash -ec '. /usr/share/bash-completion/completions/havre; complete -p havre'");
+    site.on(0, "cmp /etc/needrestart/conf.d/havre.conf /usr/share/havre/needrestart.conf");
+    assert!(site.on(0, "systemctl show -p After havre").contains("iscsid.service"));
     protect(&mut site);
     let mut written = change_to(&mut site, 2, "Update Havre");
     written.extend(change_to(&mut site, 1, "Go back"));

@@ -7,6 +7,7 @@
 //!                                  '- TargetDriver - store, TargetLink
 //! ```
 
+mod meter;
 mod roles;
 mod source;
 mod target;
@@ -15,6 +16,7 @@ use havre_core::{
     effect::{Outcome, VolumeEvent},
     ids::OpId,
 };
+pub use meter::{SourceMeter, TrafficCounters, TrafficTotals};
 pub use roles::{DataPathDriver, DataPathRole, DataPathRoles};
 pub use source::{SourceDriver, SourceDriverState, SourceLink};
 pub use target::{TargetDriver, TargetDriverState, TargetLink};

@@ -3,6 +3,7 @@
 
 # The list of installed files, one per line, relative to the root directory.
 LIST=usr/share/havre/files
+NEEDRESTART=/etc/needrestart/conf.d/havre.conf
 
 refuse() {
     say "$@"
@@ -26,6 +27,8 @@ copy_files() {
     if [ -f /$LIST ]; then grep -vxFf $LIST /$LIST | delete_listed; fi
     while read -r file; do mv -f "/$file.new" "/$file"; done <$LIST
     trap - EXIT
+    # An existing file may have changes of the administrator.
+    [ -e $NEEDRESTART ] || install -D -m 644 usr/share/havre/needrestart.conf $NEEDRESTART
 }
 
 remove() {
@@ -59,4 +62,7 @@ elif [ -f /$LIST ]; then
 elif [ "$1" = remove ] || [ -e /usr/bin/havre ]; then
     refuse "Havre is not installed from a tarball"
 fi
-if [ "$*" = purge ]; then purge; fi
+if [ "$*" = purge ]; then
+    rm -f $NEEDRESTART
+    purge
+fi

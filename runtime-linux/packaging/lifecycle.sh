@@ -73,7 +73,8 @@ make_witness_user() {
     systemd-sysusers havre.conf
 }
 
-# Succeeds on Linux 6.9 or newer, like `gives_mounts` in src/daemon/platform.rs.
+# Succeeds on Linux 6.9 or newer. An older kernel with a backport does not count, because the
+# running daemon may be of a release that goes by the version alone.
 kernel_gives_mounts() {
     printf '6.9\n%s\n' "$(uname -r)" | sort -C -V
 }
@@ -117,6 +118,9 @@ after_installation() {
         say "/usr/local/bin/havre hides the package's program: delete it"
     fi
     is_booted || return 0
+    if timeout 20 /usr/bin/havre selftest 2>/dev/null | grep -q ^FAILED; then
+        say "this kernel lacks features that a node needs: \`havre selftest\` names them"
+    fi
     systemctl daemon-reload
     for unit in $UNITS; do restart_if_harmless "$unit"; done
     if ! [ -d $STATE/cluster ] && ! [ -d $STATE/witness ]; then

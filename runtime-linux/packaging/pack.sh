@@ -5,25 +5,29 @@
 set -eu
 umask 022
 
-USAGE="usage: cargo xtask dist [OPTIONS] [deb] [rpm] [tar] [zip]
-Builds Havre with the dist profile, and packs it in the named formats (default: all Linux formats).
-zip is for Windows.
+USAGE="usage: cargo xtask dist [OPTIONS] [deb] [rpm] [tar] [zip] [witness]
+Builds Havre with the dist profile, and packs it in the named formats (default: deb, rpm and tar).
+zip is for Windows. witness is the static witness for aarch64 and x86-64; witness-aarch64 and
+witness-x86_64 build only one of them.
   --out DIR        where packages and SHA256SUMS go [target/packages]
   --revision N     the package revision; a higher revision of a version is an update [1]
   --programs DIR   do not build, and pack havre and havre-sim from DIR; for the zip, pack
                    DIR/havre.exe and use DIR/havre to package the modules
-  --fast           use light compression and strip all symbols, for tests
+  --fast           use light compression and strip all symbols, and do not optimise the witness;
+                   for tests
 Example: cargo xtask dist --programs target/release deb"
 SUMMARY="high availability for applications on two ordinary servers"
 DESCRIPTION="Havre replicates an application's files to a second server as they are
 written. When the first server fails, the second takes over its address and
 starts the application. It needs no shared disk and no load balancer."
+NEEDRESTART=/etc/needrestart/conf.d/havre.conf
 MAINTAINER=${HAVRE_PACKAGER:-Havre maintainers <maintainers@havre.example>}
 
 here=$(cd "$(dirname "$0")" && pwd)
 sources=${here%/*/*}
 target=${CARGO_TARGET_DIR:-$sources/target}
 out=$target/packages revision=1 programs='' formats='' zip=''
+witnesses='' witness_profile=dist
 strip=--strip-debug deb_compression=xz rpm_compression=xzdio level=6
 
 fail() {
@@ -44,16 +48,24 @@ read_arguments() {
             --out) out=$2 && shift ;;
             --revision) revision=$2 && shift ;;
             --programs) programs=$2 && shift ;;
-            --fast) strip=--strip-all deb_compression=zstd rpm_compression=zstdio level=1 ;;
+            --fast)
+                strip=--strip-all deb_compression=zstd rpm_compression=zstdio level=1
+                witness_profile=wine
+                ;;
             deb | rpm | tar) formats="${formats% "$1"} $1" ;;
             zip) zip=yes ;;
+            witness) witnesses='aarch64 x86_64' ;;
+            witness-aarch64 | witness-x86_64)
+                case $witnesses in *"${1#*-}"*) ;; *) witnesses="$witnesses ${1#*-}" ;; esac
+                ;;
             -h | --help) echo "$USAGE" && exit ;;
             *) fail "$1 is not known" "$USAGE" ;;
         esac
         shift
     done
     case $revision in *[!0-9]*) fail "--revision $revision: give a number" ;; esac
-    if [ -n "$zip" ]; then need zip zip; else : "${formats:=deb rpm tar}"; fi
+    [ -z "$zip" ] || need zip zip
+    [ -n "$zip$witnesses" ] || : "${formats:=deb rpm tar}"
     need strip binutils
     case $formats in *deb*) need dpkg-deb "dpkg, or name other formats" ;; esac
     case $formats in *rpm*) need rpmbuild "rpm (Fedora: rpm-build), or name other formats" ;; esac
@@ -76,6 +88,8 @@ lay_out_programs() {
     done
     put lib/systemd/system/havre-witness.service.d/10-user.conf <"$here/systemd/witness-user.conf"
     put lib/sysusers.d/havre.conf <"$here/systemd/sysusers.conf"
+    # The tarball's installer copies this file to /etc. The other formats have it there too.
+    put share/havre/needrestart.conf <"$here/needrestart.conf"
     # Debian's zsh reads zsh/vendor-completions, and Fedora's reads zsh/site-functions.
     for file in bash-completion/completions/havre fish/vendor_completions.d/havre.fish \
         zsh/vendor-completions/_havre zsh/site-functions/_havre; do
@@ -132,7 +146,9 @@ pack_deb() {
         "$version-$revision" "$MAINTAINER" "$(date -uR -d "@${SOURCE_DATE_EPOCH:-$(date +%s)}")" |
         gzip -9n >usr/share/doc/havre/changelog.Debian.gz
     install -D -m 644 "$here/lintian-overrides" usr/share/lintian/overrides/havre
+    install -D -m 644 "$here/needrestart.conf" ".$NEEDRESTART"
     mkdir DEBIAN
+    echo $NEEDRESTART >DEBIAN/conffiles
     cat >DEBIAN/control <<END
 Package: havre
 Version: $version-$revision
@@ -171,6 +187,7 @@ Recommends: systemd, iproute, procps-ng, util-linux
 $DESCRIPTION
 %install
 cp -al "$PWD/usr" "%{buildroot}/"
+install -D -m 644 "$here/needrestart.conf" "%{buildroot}$NEEDRESTART"
 %posttrans
 $functions
 after_installation
@@ -181,6 +198,7 @@ if [ "\$1" = 0 ]; then before_removal; fi
 $functions
 if [ "\$1" = 0 ]; then after_removal; fi
 %files
+%config(noreplace) $NEEDRESTART
 $(find usr -name '*havre*' -prune -printf '/%p\n' | sed '\|/licenses/|s/^/%license /')
 END
     rpmbuild --quiet -bb "$work/havre.spec" -D "_topdir $work/rpmbuild" -D "_dbpath $work/rpmdb" \
@@ -207,11 +225,14 @@ build() {
 
 # shellcheck source=runtime-windows/packaging/zip.sh
 . "$sources/runtime-windows/packaging/zip.sh"
+# shellcheck source=runtime-linux/packaging/witness/archive.sh
+. "$here/witness/archive.sh"
 
 read_arguments "$@"
 mkdir -p -- "$out"
 exe=$programs/havre.exe
-if [ -z "$programs" ]; then
+for architecture in $witnesses; do build_witness "$architecture"; done
+if [ -z "$programs" ] && [ -n "$formats$zip" ]; then
     [ -z "$zip" ] || build_exe
     # If only the zip is wanted, this build is needed only to package the modules.
     if [ -n "$formats" ]; then profile=dist; else profile=release; fi
@@ -222,7 +243,13 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 tree=$work/tree havre=$programs/havre
-[ -x "$havre" ] || fail "$havre is missing: build it first"
+if [ -n "$formats$zip" ]; then
+    [ -x "$havre" ] || fail "$havre is missing: build it first"
+    version=$("$havre" --version | cut -d ' ' -f 2)
+else
+    # A witness for another architecture cannot be asked for its version.
+    version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$sources/Cargo.toml")
+fi
 if [ -n "$formats" ]; then
     lay_out_programs
     lay_out_modules "$sources/modules" "$tree/usr/share/havre/modules"
@@ -230,7 +257,7 @@ if [ -n "$formats" ]; then
     chmod -R u=rwX,go=rX "$tree"
 fi
 # Both package managers sort 1.0~rc1 before 1.0.
-version=$("$havre" --version | cut -d ' ' -f 2 | tr - '~')
+version=$(echo "$version" | tr - '~')
 mkdir "$work/made"
 for format in $formats; do
     echo "packing $version-$revision as $format"
@@ -238,6 +265,7 @@ for format in $formats; do
     (cd "$work/$format" && "pack_$format")
 done
 [ -z "$zip" ] || pack_zip
+for architecture in $witnesses; do pack_witness "$architecture"; done
 mv -- "$work"/made/* "$out"
 cd -- "$out"
 find . -maxdepth 1 -name 'havre[-_]*' -regex '.*\.\(deb\|rpm\|tar\.gz\|zip\)' \

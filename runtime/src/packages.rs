@@ -359,10 +359,11 @@ impl ModuleFolders {
     ) -> Result<InstalledModule, ConfigErrors> {
         let file = configuration_of(dir);
         let environment = environment(&self.state_dir, name);
-        let parsed = config::module::parse_beside(&file, text, cluster, &environment, neighbours)?;
+        let seen = cluster.seen_by(Some(name));
+        let parsed = config::module::parse_beside(&file, text, &seen, &environment, neighbours)?;
         let (config, notices) = (parsed.value, parsed.notices);
-        let signature = config::signature(cluster, &config) ^ SYSTEM_TAG;
-        let revision = config::revision(cluster, &config);
+        let signature = cluster.signature_of(name, &config) ^ SYSTEM_TAG;
+        let revision = config::revision(&seen, &config);
         let (name, dir) = (name.to_owned(), dir.to_owned());
         Ok(InstalledModule { id, name, dir, config, signature, revision, notices })
     }

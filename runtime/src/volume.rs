@@ -13,6 +13,7 @@ pub mod room;
 pub mod stream;
 #[cfg(test)]
 pub(crate) mod testkit;
+pub mod traffic;
 pub mod verification;
 
 /// Returns whether `sync` and `syncfs` wait until the data in a replicated directory is safe. Since

@@ -3,6 +3,7 @@
 
 pub mod directories;
 pub mod files;
+pub mod layouts;
 pub mod seeds;
 
 use crate::{

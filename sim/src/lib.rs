@@ -7,7 +7,7 @@
 //! same run, so every failure can be replayed. scenarios/README.md describes the scenario files.
 //!
 //! **Commands and searches**
-//! - [`command`] implements `havre-sim run`, `fuzz`, `shrink` and `files`.
+//! - [`command`] implements `havre-sim run`, `fuzz`, `shrink`, `files` and `members`.
 //! - [`fuzz`] runs a plan with many seeds, and [`shrink`] minimises a plan that fails.
 //! - [`digest`] hashes timelines, to check that two builds behave identically.
 //! - [`incident`] replays the input journal of a real node.
@@ -25,6 +25,7 @@
 //! - [`run`] has the options and the report that both engines use.
 //! - [`files`] tests directory replication on simulated file systems. It has its own scripts and
 //!   checks, and does not use plans.
+//! - [`layouts`] tests membership changes on any number of machines. It does not use plans either.
 //!
 //! **Simulated hardware and data path**
 //! - [`net`] simulates links that lose, delay, duplicate and reorder messages, or are cut.
@@ -84,6 +85,7 @@ pub mod files;
 pub mod fuzz;
 pub mod incident;
 pub mod invariants;
+pub mod layouts;
 pub mod ledger;
 pub mod net;
 pub mod oracle;

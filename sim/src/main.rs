@@ -118,6 +118,8 @@ enum SimulatorCommand {
     /// Tests directory replication on simulated file systems.
     #[command(subcommand)]
     Files(DirectoriesCommand),
+    /// Change the members of simulated clusters under power cuts and partitions.
+    Members(havre_sim::command::layouts::MembersSearch),
     /// Shows the timeline of one seed, or replays the journal of a real node.
     ///
     /// A seed is run twice, to check that the run is deterministic.
@@ -239,6 +241,7 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
     let recipe = |liveness| PlanRecipe { subject, ending: ending(liveness) };
     match command {
         SimulatorCommand::Files(command) => command.perform(),
+        SimulatorCommand::Members(search) => search.perform(),
         SimulatorCommand::Run { paths, engine, runs, seed, reports } => {
             let batch = ScenarioBatch { engine, runs, base: seed };
             with_results(&reports, engine.name(), |results| batch.run(&paths, results))

@@ -90,8 +90,10 @@ pub(crate) fn recipe(mutant: Mutant) -> PlanRecipe {
 
 /// Returns the planted bugs that random plans expose.
 fn by_seed() -> impl Iterator<Item = &'static Mutant> {
-    // The bugs in directory replication are tested in `files.rs`.
-    Mutant::ALL.iter().filter(|mutant| !by_scenario(mutant) && !mutant.name().starts_with("File"))
+    // The bugs in directory replication are tested in `files.rs`, and those in membership changes
+    // in `layouts.rs`.
+    let is_elsewhere = |name: &str| name.starts_with("File") || name.starts_with("Layout");
+    Mutant::ALL.iter().filter(move |mutant| !by_scenario(mutant) && !is_elsewhere(mutant.name()))
 }
 
 fn run(recipe: PlanRecipe, mutant: Option<Mutant>, seed: u64) -> RunReport {

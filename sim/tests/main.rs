@@ -8,6 +8,7 @@ mod farm;
 mod files;
 mod handover;
 mod incident;
+mod layouts;
 mod modules;
 mod pair;
 mod reports;

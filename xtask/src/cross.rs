@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail};
 /// The exit code of the installation script if the standard library's sources are not available.
 const UNAVAILABLE: i32 = 3;
 
-/// The result of a check for another compilation target. A failed check is an error instead.
+/// The result of a check that this machine may be unable to make. A failed check is an error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Checked {
     Good,

@@ -130,13 +130,9 @@ pub(crate) enum KernelTestResult {
 
 /// Runs the tests on the newest kernel of each series in `series`. An empty list means [`SERIES`].
 pub(crate) fn run(root: &Path, series: &[&str]) -> Result<()> {
-    check_programs()?;
-    let series = if series.is_empty() { &SERIES } else { series };
     let place = root.join("target/kernels");
-    let archive = Archive::open(&place)?;
-    let versions = series.iter().map(|series| archive.newest(series));
-    let versions = versions.collect::<Result<Vec<Version>>>()?;
-    let machine = VirtualMachine::make(root, &place, &TESTS)?;
+    let (archive, versions) = find(&place, series)?;
+    let machine = VirtualMachine::make(root, &place, &machine::build(root, &TESTS)?)?;
     let mut results = Vec::new();
     for version in versions {
         println!("Linux {version}");
@@ -158,6 +154,26 @@ pub(crate) fn run(root: &Path, series: &[&str]) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Prints the report of `program selftest` on the newest kernel of each series in `series`.
+pub(crate) fn selftest(root: &Path, program: &Path, series: &[&str]) -> Result<()> {
+    let place = root.join("target/kernels");
+    let (archive, versions) = find(&place, series)?;
+    let machine = VirtualMachine::make(root, &place, &[("havre".into(), program.into())])?;
+    for version in versions {
+        println!("{}", machine.selftest(&archive.fetch(&version)?)?);
+    }
+    Ok(())
+}
+
+/// Returns Debian's archive, and its newest kernel of each series.
+fn find(place: &Path, series: &[&str]) -> Result<(Archive, Vec<Version>)> {
+    check_programs()?;
+    let series = if series.is_empty() { &SERIES } else { series };
+    let archive = Archive::open(place, series)?;
+    let versions = series.iter().map(|series| archive.newest(series)).collect::<Result<_>>()?;
+    Ok((archive, versions))
 }
 
 fn check_programs() -> Result<()> {

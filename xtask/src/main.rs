@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
+mod advisories;
 mod bpf;
 mod cross;
 mod docs;
@@ -21,6 +22,7 @@ mod tidy;
 mod windows;
 
 use cross::Checked;
+use windows::WindowsSteps;
 
 #[cfg(test)]
 havre_harness::install!();
@@ -30,19 +32,24 @@ const USAGE: &str = "usage: cargo xtask COMMAND
   fix            format, apply clippy's corrections and regenerate the documents
   tidy           check sizes, dependencies between crates and modules, bans, retired words,
                  machine-specific paths and tests that skip silently
+  advisories     check the dependencies against the RustSec advisory database; fails if the
+                 database cannot be downloaded, whereas `ci` only says so
   soak [tests [PART_OF_NAME] | sim [BUDGET]]
                  run the tests that take too long for `cargo test`, then long campaigns of the
                  simulator; takes more than an hour
   docs [--check] generate docs/user/reference and docs/man, or check that they are up to date
   dist [--help]  build for release and create the .deb, the .rpm and the tarball in
-                 target/packages; `dist zip` creates the archive for Windows
+                 target/packages; `dist zip` creates the archive for Windows, and `dist witness`
+                 the static witness for aarch64 and x86-64
   bpf [--write]  build the packet filter and compare it with ebpf/prebuilt, or with --write replace
                  ebpf/prebuilt; installs its toolchain under target/cross-tools
-  windows        lint and build for Windows, and test under Wine; installs its toolchain, except
-                 the C compiler, under target/cross-tools
-  kernels [SERIES...]
+  windows [--no-run]
+                 lint and build for Windows, and test under Wine unless --no-run is given; installs
+                 its toolchain, except the C compiler, under target/cross-tools
+  kernels [--selftest PROGRAM] [SERIES...]
                  run the kernel-dependent tests in virtual machines, on the given kernel series
-                 (default: 6.1, 6.12 and the newest); takes minutes, needs Debian's packages";
+                 (default: 6.1, 6.12 and the newest); takes minutes, needs Debian's packages;
+                 with --selftest, only run `PROGRAM selftest` on each kernel";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -51,6 +58,7 @@ fn main() -> ExitCode {
     let done = match words.as_slice() {
         ["ci"] => ci(&root),
         ["fix"] => fix(&root),
+        ["advisories"] => advisories::run(&root),
         ["soak", arguments @ ..] => soak::run(&root, arguments),
         ["tidy"] => tidy::run(&root),
         ["docs"] => docs::write(&root),
@@ -58,7 +66,17 @@ fn main() -> ExitCode {
         ["dist", options @ ..] => return dist(&root, options),
         ["bpf"] => print_result("the packet filter", "matches its sources", bpf::check(&root)),
         ["bpf", "--write"] => bpf::write(&root),
-        ["windows"] => print_result("the check for Windows", "passes", windows::check(&root)),
+        ["windows"] => {
+            let checked = windows::check(&root, WindowsSteps::BuildAndTest);
+            print_result("the check for Windows", "passes", checked)
+        }
+        ["windows", "--no-run"] => {
+            let checked = windows::check(&root, WindowsSteps::Build);
+            print_result("the build for Windows", "succeeds", checked)
+        }
+        ["kernels", "--selftest", program, series @ ..] => {
+            kernels::selftest(&root, Path::new(program), series)
+        }
         ["kernels", series @ ..] => kernels::run(&root, series),
         _ => {
             eprintln!("{USAGE}");
@@ -107,6 +125,10 @@ fn ci(root: &Path) -> Result<()> {
         step("deny", cargo(root, &["deny", "check", "bans", "licenses", "sources"]));
     } else {
         println!("skipped deny: cargo-deny is not installed (cargo install cargo-deny)");
+    }
+    match advisories::check(root) {
+        Ok(Checked::Skipped(reason)) => println!("SKIPPED advisories: {reason}"),
+        checked => step("advisories", checked.map(drop)),
     }
     if failed.is_empty() {
         return Ok(());

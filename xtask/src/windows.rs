@@ -24,9 +24,16 @@ const WINE_LACKS: &str = "PowerShell,junctions,sparse files,an iSCSI initiator";
 const PROGRAM: [&str; 6] =
     ["--profile", "wine", "--package", "havre-windows", "--package", "havre-cli"];
 
+/// How much of the check to run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WindowsSteps {
+    Build,
+    BuildAndTest,
+}
+
 /// Runs the check. It is skipped if the C compiler or the target's standard library is missing. If
 /// only Wine is missing, only the tests are skipped.
-pub(crate) fn check(root: &Path) -> Result<Checked> {
+pub(crate) fn check(root: &Path, steps: WindowsSteps) -> Result<Checked> {
     let (compiler, package) = COMPILER;
     if !Command::new(compiler).arg("--version").output().is_ok_and(|done| done.status.success()) {
         return Ok(Checked::Skipped(format!("no {compiler}: install the package {package}")));
@@ -42,6 +49,11 @@ pub(crate) fn check(root: &Path) -> Result<Checked> {
     clippy.args(PACKAGES.iter().flat_map(|package| ["--package", package]));
     step(root, "clippy", clippy.args(["--", "-D", "warnings"]))?;
     step(root, "build", tools.cargo("build")?.arg("--quiet").args(PROGRAM))?;
+    if steps == WindowsSteps::Build {
+        let mut tests = tools.cargo("test")?;
+        tests.args(PROGRAM).args(["--quiet", "--no-run", "--lib", "--test", "main"]);
+        return step(root, "build of the tests", &mut tests).map(|()| Checked::Good);
+    }
 
     let wine = env::var_os("WINELOADER").map_or(WINE.into(), PathBuf::from);
     if !wine.exists() {

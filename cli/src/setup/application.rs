@@ -40,7 +40,7 @@ pub(super) async fn protect(
         return Ok(());
     };
     answer(args, dialogue, site, &mut plan)?;
-    let checked = check(args, dialogue, site, &plan).await?;
+    let checked = check(args, dialogue, site, plan).await?;
     if args.check {
         return Ok(());
     }
@@ -65,7 +65,9 @@ fn choose(
     if let Some(file) = &args.package {
         let bytes = fs::read(file).with_context(|| file.display().to_string())?;
         let name = file.file_stem().unwrap_or_default().display().to_string();
-        return Ok(Some(SetupPlan::of_package(&bytes, name)?));
+        let plan = SetupPlan::of_package(&bytes, name)?;
+        plan.check_system(EN)?;
+        return Ok(Some(plan));
     }
     let mut chosen = args.application.as_deref().and_then(KnownApplication::named);
     if chosen.is_none() {
@@ -99,7 +101,11 @@ fn answer(
         bail!("--set {name}: there is no such value; the known names are: {}", names.join(", "));
     }
     plan.values.extend(args.set.iter().cloned());
-    for question in questions.iter().filter(|one| args.set.iter().all(|set| set.0 != one.name)) {
+    let unanswered = questions.iter().filter(|one| args.set.iter().all(|set| set.0 != one.name));
+    for question in unanswered.filter(|question| !question.is_optional) {
+        if let Some(comment) = question.comment.as_ref().filter(|_| dialogue == Dialogue::Asking) {
+            say(words::author_says(EN, comment))?;
+        }
         let (label, option) = (question.label(EN), format!("--set {}=...", question.name));
         let read = |typed: &str| question.take(EN, typed);
         let value = dialogue.until(&label, &option, plan.answer(question), read)?;
@@ -116,7 +122,7 @@ async fn check(
     args: &SetupCommand,
     dialogue: Dialogue,
     site: &SetupSite,
-    plan: &SetupPlan,
+    mut plan: SetupPlan,
 ) -> Result<CheckedPlan> {
     let mut offered = Vec::new();
     loop {
@@ -127,6 +133,7 @@ async fn check(
             return Ok(checked);
         };
         repair::make(site, &offer.repairs).await?;
+        plan.values.extend(offer.answer.clone());
     }
 }
 
@@ -138,14 +145,19 @@ fn print_findings<'a>(
     checked: &'a CheckedPlan,
     offered: &mut Vec<String>,
 ) -> Result<Option<&'a RepairOffer>> {
-    for finding in &checked.findings {
-        say(format!("  {:<5}{}", finding.tone.class(), finding.sentence))?;
-        finding.lines.iter().try_for_each(|line| say(format!("       {line}")))?;
+    let (passed, others): (Vec<_>, Vec<_>) =
+        checked.findings.iter().partition(|finding| finding.tone == Tone::Ok);
+    say(format!("  {:<5}{}", Tone::Ok.class(), words::passed_checks(EN, passed.len())))?;
+    for finding in others {
+        let mark = if finding.tone == Tone::Off { "" } else { finding.tone.class() };
+        let mut lines = finding.sentence.lines().chain(finding.lines.iter().map(String::as_str));
+        say(format!("  {mark:<5}{}", lines.next().unwrap_or_default()))?;
+        lines.try_for_each(|line| say(format!("       {line}")))?;
         for offer in &finding.offers {
             say(format!("       {}: {}", offer.label, offer.command))?;
             if !offered.contains(&offer.digest()) {
                 offered.push(offer.digest());
-                if (args.repair && finding.tone == Tone::Bad)
+                if (args.repair && offer.is_routine())
                     || dialogue.agrees("       Apply this repair")?
                 {
                     return Ok(Some(offer));

@@ -12,7 +12,7 @@ use ring::pbkdf2::{self, PBKDF2_HMAC_SHA512};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-use super::{AccessError, directory, secrets};
+use super::{AccessError, directory, provider, secrets};
 use crate::{shared::SharedSettings, visit::AccountRole};
 
 const PREFIX: &str = "people/";
@@ -51,7 +51,7 @@ struct LatestPassword {
     replaced: Vec<String>,
 }
 
-/// A user who has entered the correct password.
+/// A user who has authenticated.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct KnownPerson {
     pub(super) name: String,
@@ -71,6 +71,9 @@ pub(super) enum PersonProof {
         #[serde(default)]
         login: Option<String>,
     },
+    /// A user of the OpenID Connect provider. The sign-in stays valid as long as the provider's
+    /// settings have this version.
+    Provider { role: AccountRole, version: u64 },
 }
 
 impl AccountRole {
@@ -81,6 +84,10 @@ impl AccountRole {
 }
 
 impl KnownPerson {
+    pub(super) const fn is_from_provider(&self) -> bool {
+        matches!(self.proof, PersonProof::Provider { .. })
+    }
+
     /// Returns the name under which the user's password is checked.
     pub(super) fn login(&self) -> &str {
         match &self.proof {
@@ -98,6 +105,9 @@ impl KnownPerson {
             }
             PersonProof::Directory { role, version, .. } => {
                 (shared.version(directory::KEY) == *version).then_some(*role)
+            }
+            PersonProof::Provider { role, version } => {
+                (shared.version(provider::KEY) == *version).then_some(*role)
             }
         }
     }
@@ -166,13 +176,18 @@ fn password_key(name: &str) -> String {
     format!("{PASSWORD_PREFIX}{}", normal(name))
 }
 
+/// Returns whether a normalised name is acceptable for an account or an API token.
+pub(super) fn is_plain_name(name: &str) -> bool {
+    name.starts_with(char::is_alphanumeric)
+        && name.chars().all(|c| c.is_alphanumeric() || "._-".contains(c))
+        && name.chars().count() <= NAME_CHARS_MAX
+}
+
 /// Checks that the name and the password are acceptable for an account.
 pub(crate) fn check(name: &str, password: &str) -> Result<(), AccessError> {
     let name = normal(name);
-    let is_plain = name.starts_with(char::is_alphanumeric)
-        && name.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
     // The name `root` is reserved, because the command log uses it for the command line.
-    if !is_plain || name.chars().count() > NAME_CHARS_MAX || name == "root" {
+    if !is_plain_name(&name) || name == "root" {
         return Err(AccessError::BadName);
     }
     let fits = (PASSWORD_CHARS_MIN..=PASSWORD_CHARS_MAX).contains(&password.chars().count());

@@ -20,6 +20,7 @@ use super::{
     certificate::{self, CertificateFiles, authority::ConsoleCa},
     directory::{self, DirectorySettings},
     hosts,
+    provider::{self, ProviderSettings, flow},
     sessions::SessionTimes,
 };
 use crate::{
@@ -45,6 +46,7 @@ pub enum AccessChange {
     Certificate { files: Option<CertificateFiles> },
     RenewAuthority,
     Directory { settings: Option<Box<DirectorySettings>>, seen: Option<u64> },
+    Oidc { settings: Option<Box<ProviderSettings>>, seen: Option<u64> },
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -64,6 +66,12 @@ pub struct AccessSummary {
     pub is_served: bool,
     /// The LDAP servers that authenticate company accounts.
     pub directory: Option<String>,
+    /// The issuer URL of the OpenID Connect provider.
+    #[serde(default)]
+    pub oidc: Option<String>,
+    /// The URIs that must be registered at that provider.
+    #[serde(default)]
+    pub redirect_uris: Vec<String>,
     pub sessions: SessionTimes,
     /// The certificate of the console's CA, in PEM format.
     pub authority: Option<String>,
@@ -86,6 +94,8 @@ async fn summary(State(console): ConsoleState) -> Json<AccessSummary> {
     Json(AccessSummary {
         is_served: console.ports.console.is_some(),
         accounts: accounts::all(shared).into_iter().map(|(name, one)| (name, one.role)).collect(),
+        oidc: provider::issuer(shared),
+        redirect_uris: nodes.clone().map(|node| flow::redirect_uri(&console, node)).collect(),
         addresses: nodes.map(|node| (node.clone(), hosts::url_of(&console, node))).collect(),
         directory: shared.get(directory::KEY).map(|set: DirectorySettings| set.servers),
         sessions: SessionTimes::of(shared),
@@ -152,6 +162,9 @@ impl AccessChange {
             Self::Directory { settings, seen } => {
                 directory::set(shared, settings.as_deref(), *seen).await
             }
+            Self::Oidc { settings, seen } => {
+                provider::set(shared, settings.as_deref(), *seen).await
+            }
         }
     }
 
@@ -173,6 +186,8 @@ impl AccessChange {
             Self::RenewAuthority => "authority --renew".to_owned(),
             Self::Directory { settings: Some(set), .. } => format!("directory set {}", set.servers),
             Self::Directory { settings: None, .. } => "directory remove".to_owned(),
+            Self::Oidc { settings: Some(set), .. } => format!("oidc set {}", set.issuer),
+            Self::Oidc { settings: None, .. } => "oidc remove".to_owned(),
         }
     }
 }

@@ -34,8 +34,9 @@ use crate::{
 pub(super) const KEY: &str = "directory";
 pub const TEST_PATH: &str = "/api/v1/access/directory/test";
 const SERVERS_MAX: usize = 3;
-/// The maximum age of a session that belongs to a company account. The directory does not announce
-/// that a user has left the company, so the user must sign in again after this time.
+/// The maximum age of a session that belongs to a company account. Neither a directory nor an
+/// identity provider announces that a user has left the company, so the user must sign in again
+/// after this time.
 pub(super) const PROOF_LIFE_MS: u64 = 12 * 3_600_000;
 
 /// The settings of the directory. An empty string means that a setting is not used.

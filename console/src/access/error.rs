@@ -7,7 +7,9 @@ use havre_runtime::{api::routes::RefusedRequest, system::store::StoreError};
 use thiserror::Error;
 use tokio::task::JoinError;
 
-use super::{accounts, directory::DirectoryError, words};
+use super::{
+    accounts, directory::DirectoryError, provider::ProviderError, tokens::ApiTokenError, words,
+};
 use crate::{page::answer::FormRefusal, shared::SharedError, visit::AccountRole, words::Language};
 
 /// Why a request was refused. The request has had no effect.
@@ -31,6 +33,8 @@ pub(crate) enum AccessError {
     Repeated,
     TooLarge,
     Directory(#[from] DirectoryError),
+    Provider(#[from] ProviderError),
+    Token(#[from] ApiTokenError),
     Certificate(#[from] rcgen::Error),
     Tls(#[from] rustls::Error),
     Pem(#[from] rustls::pki_types::pem::Error),
@@ -62,6 +66,8 @@ impl AccessError {
             Self::Repeated => words::repeated(l),
             Self::TooLarge => words::too_large(l, super::UPLOAD_BYTES_MAX >> 20),
             Self::Directory(error) => error.sentence(l),
+            Self::Provider(error) => error.sentence(l),
+            Self::Token(error) => error.sentence(l),
             Self::Certificate(error) => words::failed(l, error),
             Self::Tls(error) => words::bad_certificate(l, error),
             Self::Pem(error) => words::bad_certificate(l, error),
@@ -75,6 +81,14 @@ impl AccessError {
         match self {
             Self::WrongPassword | Self::NoSession => StatusCode::UNAUTHORIZED,
             Self::NeedsRole(_) | Self::OtherOrigin | Self::WrongToken => StatusCode::FORBIDDEN,
+            Self::Token(ApiTokenError::Unknown | ApiTokenError::Expired(_)) => {
+                StatusCode::UNAUTHORIZED
+            }
+            Self::Token(ApiTokenError::BadName | ApiTokenError::BadLifetime) => {
+                StatusCode::BAD_REQUEST
+            }
+            Self::Token(ApiTokenError::NoSuchName(_)) => StatusCode::NOT_FOUND,
+            Self::Provider(ProviderError::NoRole(_)) => StatusCode::FORBIDDEN,
             Self::TooManyAttempts => StatusCode::TOO_MANY_REQUESTS,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Locked => StatusCode::LOCKED,

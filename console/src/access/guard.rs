@@ -2,7 +2,7 @@
 //!
 //! A command from a browser must come from the console's own origin, carry the token of its
 //! session, and have a nonce that no earlier command used. A program has no session, and sends its
-//! password with each request instead.
+//! password or its API token with each request instead.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use axum::{
     Extension,
     extract::{Request, State},
     http::{
-        HeaderMap, HeaderValue, StatusCode,
+        HeaderMap, HeaderValue, Method, StatusCode,
         header::{CONTENT_DISPOSITION, SET_COOKIE, WWW_AUTHENTICATE},
         request::Parts,
     },
@@ -26,7 +26,7 @@ use super::{
     listener::places::{ConnectionPlace, ConnectionStanding},
     passwords, refusals,
     sessions::{self, FoundSession},
-    signin, tickets, words,
+    signin, tickets, tokens, words,
 };
 use crate::{
     context::Console,
@@ -90,9 +90,12 @@ pub(super) async fn check(
                 Ok((caller, role)) => {
                     head.extensions.insert(caller.clone());
                     head.extensions.insert(role);
-                    let path = head.uri.path().to_owned();
+                    let (method, path) = (head.method.clone(), head.uri.path().to_owned());
                     let response = next.run(Request::from_parts(head, body)).await;
-                    note_download(&console, &caller, &path, &response);
+                    if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
+                        return RefusedRequest::from(AccessError::TooLarge).into_response();
+                    }
+                    note_download(&console, &caller, (&method, &path), &response);
                     return response;
                 }
                 Err(error) => return refuse_program(&head, error),
@@ -112,9 +115,16 @@ pub(super) async fn check(
 }
 
 /// Logs the download of a file, because settings and packages may contain passwords.
-fn note_download(console: &Console, caller: &Caller, path: &str, response: &Response) {
+fn note_download(
+    console: &Console,
+    caller: &Caller,
+    (method, path): (&Method, &str),
+    response: &Response,
+) {
+    let module = path.strip_prefix("/api/v1/settings/").filter(|rest| !rest.contains('/'));
+    let is_settings = module.is_some() && method == Method::GET && response.status().is_success();
     let is_archive = header(response.headers(), "content-type") == Some(ZIP);
-    if is_archive || response.headers().contains_key(CONTENT_DISPOSITION) {
+    if is_settings || is_archive || response.headers().contains_key(CONTENT_DISPOSITION) {
         console.note(caller, &format!("download {path}"), "done");
     }
 }
@@ -170,6 +180,10 @@ async fn with_session(
     if !visit.may(needed) {
         return refuse_page(&with_other_consoles(visit.clone()), &AccessError::NeedsRole(needed));
     }
+    // Refuse before the handler runs, because it may do much work, such as making a snapshot.
+    if found.is_locked && needed > AccountRole::Monitor && head.uri.path().starts_with("/api/") {
+        return refuse_page(&visit, &AccessError::Locked);
+    }
     if !is_background(&head) {
         found.note_activity(console);
     }
@@ -178,7 +192,7 @@ async fn with_session(
     head.extensions.insert(visit.caller());
     head.extensions.insert(with_other_consoles(visit.clone()));
     head.extensions.insert(visit.role);
-    let path = head.uri.path().to_owned();
+    let (method, path) = (head.method.clone(), head.uri.path().to_owned());
     let mut response = next.run(Request::from_parts(head, body)).await;
     if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
         return AccessError::TooLarge.in_form(visit.language).into_response();
@@ -191,7 +205,7 @@ async fn with_session(
         return refuse_page(&visit, &AccessError::Locked);
     }
     if needed > AccountRole::Monitor {
-        note_download(console, &visit.caller(), &path, &response);
+        note_download(console, &visit.caller(), (&method, &path), &response);
     }
     if !is_command && let Ok(cookie) = cookie {
         response.headers_mut().append(SET_COOKIE, cookie);
@@ -241,28 +255,47 @@ async fn program(
     if !head.method.is_safe() && is_from_browser(&head.headers) {
         return Err(AccessError::OtherOrigin);
     }
-    let (name, password) = basic(&head.headers).ok_or(AccessError::WrongPassword)?;
-    let person = passwords::check_program(console, place, &name, &password).await?;
+    let what = || format!("{} {}", head.method, head.uri.path());
+    let (name, role) = if let Some(token) = credentials(&head.headers, "bearer") {
+        let found = tokens::identify(&console.shared, token).map_err(AccessError::from);
+        let found = found.inspect_err(|error| {
+            refusals::note(console, "(unknown)", place.address, &what(), error);
+        })?;
+        // The prefix keeps a token apart from `root` and from an account.
+        (format!("token:{}", found.name), Some(found.role))
+    } else {
+        let (name, password) = basic(&head.headers).ok_or(AccessError::WrongPassword)?;
+        let person = passwords::check_program(console, place, &name, &password).await?;
+        let role = person.role(&console.shared);
+        (person.name, role)
+    };
     place.raise(ConnectionStanding::Known);
-    let Some(role) = person.role(&console.shared).filter(|role| *role >= needed) else {
-        let what = format!("{} {}", head.method, head.uri.path());
+    let Some(role) = role.filter(|role| *role >= needed) else {
         let error = AccessError::NeedsRole(needed);
-        refusals::note(console, &person.name, place.address, &what, &error);
+        refusals::note(console, &name, place.address, &what(), &error);
         return Err(error);
     };
-    Ok((refusals::caller(&person.name, place.address), role))
+    Ok((refusals::caller(&name, place.address), role))
+}
+
+/// Returns the credentials in the header `Authorization`, if it has the scheme `wanted`.
+fn credentials<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str> {
+    let (scheme, credentials) = header(headers, "authorization")?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case(wanted).then(|| credentials.trim())
 }
 
 /// Returns the name and password of HTTP Basic authentication (RFC 7617).
 fn basic(headers: &HeaderMap) -> Option<(String, String)> {
-    let (scheme, encoded) = header(headers, "authorization")?.split_once(' ')?;
-    let both = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
-    let (name, password) = both.split_once(':')?;
-    scheme.eq_ignore_ascii_case("basic").then(|| (name.to_owned(), password.to_owned()))
+    let both = String::from_utf8(STANDARD.decode(credentials(headers, "basic")?).ok()?).ok()?;
+    both.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
 }
 
 fn refuse_program(head: &Parts, error: AccessError) -> Response {
     let asks = error.status() == StatusCode::UNAUTHORIZED && !is_from_browser(&head.headers);
-    let challenge = [(WWW_AUTHENTICATE, r#"Basic realm="Havre", charset="UTF-8""#)];
+    let challenge = match error {
+        AccessError::Token(_) => r#"Bearer realm="Havre", error="invalid_token""#,
+        _ => r#"Basic realm="Havre", charset="UTF-8""#,
+    };
+    let challenge = [(WWW_AUTHENTICATE, challenge)];
     (asks.then_some(challenge), RefusedRequest::from(error)).into_response()
 }

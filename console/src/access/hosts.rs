@@ -128,7 +128,7 @@ pub(super) fn of_this_machine(further: impl Iterator<Item = String>) -> BTreeSet
 }
 
 pub(super) fn of_cluster(own: &ClusterMembership, shared: &SharedSettings) -> BTreeSet<String> {
-    let nodes = &own.config().nodes;
+    let nodes = own.node_names();
     let addresses = nodes.iter().flat_map(|node| addresses_of(own, shared, node));
     of_this_machine(addresses.chain(nodes.iter().cloned()))
 }

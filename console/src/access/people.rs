@@ -1,9 +1,9 @@
 //! The Accounts page, which shows the accounts with their roles, and the audit log (`record`).
 //! `forms` has the forms that change accounts.
 
-mod forms;
+pub(super) mod forms;
 mod record;
-mod words;
+pub(super) mod words;
 
 use axum::{extract::RawQuery, routing::get};
 use maud::{Markup, html};
@@ -12,7 +12,7 @@ use super::{
     accounts,
     changes::{self, AccessChange},
     directory::{self, DirectorySettings},
-    trust,
+    provider, tokens, trust,
 };
 use crate::{
     page::{
@@ -65,13 +65,20 @@ async fn show(visit: Visit, RawQuery(query): RawQuery) -> Markup {
     page::whole(&visit, Screen::People, &page::words::people(l), content)
 }
 
-fn all_accounts(visit: &Visit) -> Markup {
-    let (l, shared, cluster_status) =
-        (visit.language, &visit.console.shared, visit.console.cluster_status());
+/// Warns about the nodes that do not get changes at the moment.
+pub(super) fn unreached_nodes(visit: &Visit) -> Markup {
+    let cluster_status = visit.console.cluster_status();
     html! {
         @for node in cluster_status.nodes.iter().filter(|node| node.silence.is_some()) {
-            (note(Tone::Warn, super::words::unreached(l, &node.name)))
+            (note(Tone::Warn, super::words::unreached(visit.language, &node.name)))
         }
+    }
+}
+
+fn all_accounts(visit: &Visit) -> Markup {
+    let (l, shared) = (visit.language, &visit.console.shared);
+    html! {
+        (unreached_nodes(visit))
         table.stack {
             thead { tr { th { (super::words::name(l)) } th { (words::may(l)) } td {} } }
             tbody {
@@ -95,6 +102,11 @@ fn all_accounts(visit: &Visit) -> Markup {
                 " " code { (set.servers) }
             }
         }
+        p {
+            a href=(provider::page::PATH) { (provider::words::title(l)) }
+            @if let Some(issuer) = provider::issuer(shared) { " " code { (issuer) } }
+        }
+        p { a href=(tokens::page::PATH) { (tokens::words::title(l)) } }
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn random<const N: usize>() -> [u8; N] {
 }
 
 /// Returns 192 random bits as a string that is safe in cookies and URLs.
-pub(super) fn random_text() -> String {
+pub(crate) fn random_text() -> String {
     URL_SAFE_NO_PAD.encode(random::<24>())
 }
 
@@ -52,7 +52,7 @@ impl ClusterSeal {
 
 /// Loads a record. A damaged record counts as absent, because the console must start even without
 /// it.
-pub(super) async fn load<T: DeserializeOwned>(state_dir: &Path, record: &'static str) -> Option<T> {
+pub(crate) async fn load<T: DeserializeOwned>(state_dir: &Path, record: &'static str) -> Option<T> {
     let dir = state_dir.join("console");
     let read = spawn_blocking(move || Store::open(dir)?.read(record)).await.ok()?;
     let bytes =
@@ -60,7 +60,7 @@ pub(super) async fn load<T: DeserializeOwned>(state_dir: &Path, record: &'static
     serde_json::from_slice(&bytes.ok()??).ok()
 }
 
-pub(super) async fn store(
+pub(crate) async fn store(
     state_dir: &Path,
     record: &'static str,
     value: &impl Serialize,

@@ -125,7 +125,7 @@ impl BrowserSession {
     pub(super) fn role(&self, shared: &SharedSettings, now: u64) -> Option<AccountRole> {
         let closed_seconds = now.saturating_sub(self.seen_ms) / 1_000;
         let lasts = closed_seconds < u64::from(SessionTimes::of(shared).end_seconds);
-        let is_stale = matches!(self.person.proof, PersonProof::Directory { .. })
+        let is_stale = !matches!(self.person.proof, PersonProof::Local { .. })
             && now.abs_diff(self.proven_ms) >= directory::PROOF_LIFE_MS;
         self.person.role(shared).filter(|_| lasts && !is_stale)
     }
@@ -207,7 +207,7 @@ fn id_of(secret: &str) -> String {
 /// Returns the name of the session cookie. The name differs for each node. Nodes behind NAT share a
 /// host name, and cookies ignore ports, so the nodes would otherwise overwrite each other's
 /// cookies.
-fn cookie_name(own: &ClusterMembership) -> String {
+pub(super) fn cookie_name(own: &ClusterMembership) -> String {
     format!("__Host-havre-{}", &id_of(&format!("{} {}", own.cluster().0, own.name()))[..8])
 }
 
@@ -233,7 +233,7 @@ pub(super) fn id_of_visit(visit: &Visit) -> Option<&str> {
     Some(visit.token.split_once('.')?.0)
 }
 
-fn find(console: &Console, id: &str) -> Option<FoundSession> {
+pub(super) fn find(console: &Console, id: &str) -> Option<FoundSession> {
     let (table, now) = (&mut *held(&console.state::<AccessState>().sessions.table), now_ms());
     let session = table.sessions.get_mut(id)?;
     let role = session.role(&console.shared, now)?;

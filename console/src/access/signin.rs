@@ -13,7 +13,9 @@ use serde::Deserialize;
 use super::{
     AccessError, accounts,
     listener::places::ConnectionPlace,
-    passwords, refusals,
+    passwords,
+    provider::{self, flow},
+    refusals,
     sessions::{self, BrowserSession},
     tickets, trust, words,
 };
@@ -43,7 +45,7 @@ struct SignIn {
 pub(super) fn routes(table: &mut RouteTable) {
     let limit = DefaultBodyLimit::max(BODY_BYTES_MAX);
     table.open("/signin", get(show).post(sign_in).layer(limit));
-    table.page(AccountRole::Monitor, "/unlock", post(unlock).layer(limit));
+    table.page(AccountRole::Monitor, "/unlock", post(unlock));
     table.page(AccountRole::Monitor, "/signout", post(sign_out));
 }
 
@@ -82,7 +84,14 @@ async fn show(State(console): ConsoleState, l: Language, Query(asked): Query<Sig
                 (words::password(l))
                 input name="password" type="password" autocomplete="current-password" required;
             }
-            div.acts { button.main { (words::sign_in(l)) } }
+            div.acts {
+                button.main { (words::sign_in(l)) }
+                @if provider::issuer(&console.shared).is_some() {
+                    a #single-sign-on .btn href=(flow::begin_url(&console, own_path(&asked.to))) {
+                        (provider::words::sign_in(l))
+                    }
+                }
+            }
             div.answer {}
             p.help { (words::forgotten(l)) " " code { "havre console password NAME" } }
             p.help { (trust::link(l)) }
@@ -116,6 +125,9 @@ async fn unlock(
 ) -> FormResult {
     let refused = |error: AccessError| error.in_form(visit.language);
     let found = sessions::of_visit(&visit).ok_or(AccessError::NoSession).map_err(refused)?;
+    if found.session.person.is_from_provider() {
+        return Ok(FormAnswer::GoTo(flow::begin_url(&visit.console, own_path(&form.to))));
+    }
     let login = found.session.person.login();
     let person = passwords::check(&visit.console, &place, login, &form.password).await;
     // Look for the session again, because it may have ended during the check.

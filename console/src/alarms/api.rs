@@ -1,6 +1,6 @@
 //! The API routes for alarms. The Alarms page uses some of the same functions.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use axum::{
     Extension, Json,
@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{
-    channel::{self, AlarmChannel, NewAlarmChannel},
+    channel::{self, AlarmChannel, AlarmTarget, NewAlarmChannel},
     courier,
     failure::AlarmFailure,
     message::{AlarmMessage, one_line},
     outbox::{AlarmDelivery, DeliveryStage},
-    words,
+    site, trap, words,
 };
 use crate::{
     alarms::AlarmState,
@@ -32,6 +32,7 @@ use crate::{
 pub const ALARMS: &str = "/api/v1/alarms";
 pub const ADD: &str = "/api/v1/alarms/add";
 pub const REMOVE: &str = "/api/v1/alarms/remove";
+pub const NAME: &str = "/api/v1/alarms/name";
 pub const TEST: &str = "/api/v1/alarms/test";
 pub(super) const DELIVERIES: &str = "/api/v1/alarms/deliveries";
 const TEST_HERE: &str = "/api/v1/alarms/test-here";
@@ -46,6 +47,9 @@ const SHOWN_FRESH: Duration = Duration::from_secs(3);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AlarmsReply {
+    /// The name of the cluster, which every alarm carries.
+    #[serde(default)]
+    pub cluster: String,
     pub receivers: Vec<ShownReceiver>,
     /// The latest deliveries of the nodes that respond, newest first.
     pub deliveries: Vec<AlarmDelivery>,
@@ -57,6 +61,15 @@ pub struct ShownReceiver {
     pub language: Language,
     /// The destination of the messages, without secrets.
     pub target: String,
+    /// For an SNMPv3 manager, the engine ID of each node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub engine_ids: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AlarmClusterName {
+    /// The new name. If it is empty, alarms name the cluster by its nodes.
+    pub name: String,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -87,6 +100,8 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.api(operation.open_to(Admin).takes::<NewAlarmChannel>(), post(add));
     let operation = ApiOperation::post(REMOVE, "Removes a receiver of alarms.");
     table.api(operation.open_to(Admin).takes::<ReceiverName>(), post(remove));
+    let operation = ApiOperation::post(NAME, "Sets the name of the cluster in alarms.");
+    table.api(operation.open_to(Admin).takes::<AlarmClusterName>(), post(rename));
     let operation =
         ApiOperation::post(TEST, "Sends a test from every node.").takes::<ReceiverName>();
     table.api(operation.open_to(Control).answers::<Vec<AlarmTestResult>>(), post(test));
@@ -115,9 +130,12 @@ pub(super) async fn overview(console: &Console, l: Language) -> AlarmsReply {
     deliveries.truncate(SHOWN_MAX);
     let receivers = channel::all(console).into_iter().map(|(name, channel)| {
         let target = channel.shown(l).unwrap_or_else(|failure| failure.describe(l));
-        ShownReceiver { name, language: channel.language, target }
+        let nodes = console.nodes().iter();
+        let nodes = nodes.filter(|_| matches!(channel.target, AlarmTarget::Trap3(_)));
+        let engine_ids = nodes.map(|node| (node.clone(), trap::engine_id_text(console, node)));
+        ShownReceiver { name, language: channel.language, target, engine_ids: engine_ids.collect() }
     });
-    AlarmsReply { receivers: receivers.collect(), deliveries }
+    AlarmsReply { cluster: site::name(console), receivers: receivers.collect(), deliveries }
 }
 
 async fn add(
@@ -126,6 +144,14 @@ async fn add(
     Json(new): Json<NewAlarmChannel>,
 ) -> Result<Json<()>, RefusedRequest> {
     Ok(channel::add(&console, &caller, new).await.map(Json)?)
+}
+
+async fn rename(
+    State(console): ConsoleState,
+    Extension(caller): Extension<Caller>,
+    Json(AlarmClusterName { name }): Json<AlarmClusterName>,
+) -> Result<Json<()>, RefusedRequest> {
+    Ok(site::choose(&console, &caller, &name).await.map(Json)?)
 }
 
 async fn remove(
@@ -154,7 +180,7 @@ pub(super) async fn test_everywhere(
     channel: AlarmChannel,
 ) -> Result<Vec<AlarmTestResult>, AlarmFailure> {
     console.note(caller, &format!("alarm test ({})", channel.shown(Language::En)?), "accepted");
-    let tried = &NewAlarmChannel { name, replace: false, channel };
+    let tried = &NewAlarmChannel { name, replace: false, keep_secrets: false, channel };
     let results = join_all(console.nodes().iter().map(|node| async move {
         let answer = console.client(node).post(TEST_HERE, tried).await;
         let failure = answer

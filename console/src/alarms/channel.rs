@@ -2,24 +2,23 @@
 //! settings contain secrets, so the types do not implement `Debug`, and only
 //! [`AlarmChannel::shown`] is displayed.
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use havre_runtime::api::routes::Caller;
-use rustls::{
-    RootCertStore,
-    pki_types::{CertificateDer, ServerName, pem::PemObject},
-};
+use rustls::pki_types::CertificateDer;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
     failure::AlarmFailure,
+    heartbeat::HeartbeatTarget,
     mail::{MailTarget, RefusedRecipients},
     message::AlarmMessage,
-    trap::TrapTarget,
+    microsoft::MicrosoftTarget,
+    trap::{SecureTrapTarget, TrapTarget},
     webhook::WebhookTarget,
 };
-use crate::{context::Console, words::Language};
+use crate::{context::Console, outgoing_tls, words::Language};
 
 pub(super) const CHANNELS_MAX: usize = 16;
 pub(super) const NAME_CHARS_MAX: usize = 40;
@@ -33,12 +32,17 @@ pub struct AlarmChannel {
     pub target: AlarmTarget,
 }
 
+// A node ignores a receiver whose kind it does not know. SNMPv3 and OAuth are therefore kinds of
+// their own, because a node of release 0.2.0 would otherwise send without that protection.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum AlarmTarget {
     Mail(MailTarget),
     Webhook(WebhookTarget),
     Trap(TrapTarget),
+    Microsoft365(MicrosoftTarget),
+    Trap3(SecureTrapTarget),
+    Heartbeat(HeartbeatTarget),
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -47,17 +51,42 @@ pub struct NewAlarmChannel {
     /// Whether to replace an existing receiver with this name.
     #[serde(default)]
     pub replace: bool,
+    /// Whether an empty secret is taken from the receiver that is replaced. This is refused if the
+    /// secret would go to another server.
+    #[serde(default)]
+    pub keep_secrets: bool,
     #[serde(flatten)]
     pub channel: AlarmChannel,
 }
 
+impl AlarmTarget {
+    /// Returns the stored name of the kind.
+    pub(super) const fn kind(&self) -> &'static str {
+        match self {
+            Self::Mail(_) => "mail",
+            Self::Webhook(_) => "webhook",
+            Self::Trap(_) => "trap",
+            Self::Microsoft365(_) => "microsoft365",
+            Self::Trap3(_) => "trap3",
+            Self::Heartbeat(_) => "heartbeat",
+        }
+    }
+}
+
 impl AlarmChannel {
+    pub(super) const fn gets_alarms(&self) -> bool {
+        !matches!(self.target, AlarmTarget::Heartbeat(_))
+    }
+
     /// Describes the destination of the messages, without secrets. Fails if a setting is invalid.
     pub(super) fn shown(&self, l: Language) -> Result<String, AlarmFailure> {
         match &self.target {
             AlarmTarget::Mail(mail) => mail.shown(l),
             AlarmTarget::Webhook(webhook) => webhook.shown(l),
             AlarmTarget::Trap(trap) => trap.shown(l),
+            AlarmTarget::Microsoft365(mail) => mail.shown(l),
+            AlarmTarget::Trap3(trap) => trap.shown(l),
+            AlarmTarget::Heartbeat(heartbeat) => heartbeat.shown(l),
         }
     }
 
@@ -72,9 +101,10 @@ impl AlarmChannel {
             match &self.target {
                 AlarmTarget::Mail(mail) => mail.send(message).await,
                 AlarmTarget::Webhook(webhook) => webhook.send(message).await.map(|()| None),
-                AlarmTarget::Trap(trap) => {
-                    trap.send(message, (console.api.clock)()).await.map(|()| None)
-                }
+                AlarmTarget::Trap(trap) => trap.send(console, message).await.map(|()| None),
+                AlarmTarget::Microsoft365(mail) => mail.send(message).await,
+                AlarmTarget::Trap3(trap) => trap.send(console, message).await.map(|()| None),
+                AlarmTarget::Heartbeat(heartbeat) => heartbeat.send().await.map(|()| None),
             }
         };
         tokio::time::timeout(limit, Box::pin(sent)).await.unwrap_or(Err(AlarmFailure::Late))
@@ -90,14 +120,22 @@ pub(super) fn named(console: &Console, name: &str) -> Result<AlarmChannel, Alarm
     all(console).remove(name).ok_or_else(|| AlarmFailure::NoSuchName(name.to_owned()))
 }
 
+/// Returns a number that changes whenever the receiver is changed or removed.
+pub(super) fn version(console: &Console, name: &str) -> u64 {
+    console.shared.version(&format!("{PREFIX}{name}"))
+}
+
 pub(super) async fn add(
     console: &Console,
     caller: &Caller,
-    NewAlarmChannel { name, replace, channel }: NewAlarmChannel,
+    NewAlarmChannel { name, replace, keep_secrets, mut channel }: NewAlarmChannel,
 ) -> Result<(), AlarmFailure> {
     let is_plain = name.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
     if !is_plain || name.starts_with('-') || !(1..=NAME_CHARS_MAX).contains(&name.chars().count()) {
         return Err(AlarmFailure::Name);
+    }
+    if keep_secrets {
+        channel.target.keep_secrets_of(named(console, &name)?.target)?;
     }
     let (shown, mut others) = (channel.shown(Language::En)?, all(console));
     if others.remove(&name).is_some() && !replace {
@@ -126,28 +164,13 @@ pub(super) async fn remove(
 
 /// Parses `HOST`, `HOST:PORT` or `[IPv6]:PORT`.
 pub(super) fn host_and_port(text: &str, default_port: u16) -> Result<(String, u16), AlarmFailure> {
-    let (host, port) = match text.rsplit_once(':') {
-        Some((host, port)) if text.parse::<IpAddr>().is_err() && !text.ends_with(']') => {
-            (host, port.parse().unwrap_or(0))
-        }
-        _ => (text, default_port),
-    };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    if port == 0 || ServerName::try_from(host).is_err() {
-        return Err(AlarmFailure::Host(text.to_owned()));
-    }
-    Ok((host.to_owned(), port))
+    let parsed = outgoing_tls::http::host_and_port(text, default_port);
+    parsed.ok_or_else(|| AlarmFailure::Host(text.to_owned()))
 }
 
 /// Parses the CA certificates in a PEM text, which may be empty.
 pub(super) fn authorities(pem: &str) -> Result<Vec<CertificateDer<'static>>, AlarmFailure> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    let all = all.map_err(|_| AlarmFailure::Authority)?;
-    let (good, bad) = RootCertStore::empty().add_parsable_certificates(all.clone());
-    if bad > 0 || (good == 0 && !pem.trim().is_empty()) {
-        return Err(AlarmFailure::Authority);
-    }
-    Ok(all)
+    outgoing_tls::certificates(pem).ok_or(AlarmFailure::Authority)
 }
 
 #[cfg(test)]
@@ -196,5 +219,31 @@ mod tests {
         }
         let trap = json!({ "kind": "trap", "receiver": "a.example", "oid": "1.x" });
         assert_eq!(shown(trap), Err(AlarmFailure::Oid("1.x".to_owned())));
+    }
+
+    #[test]
+    fn oauth_snmpv3_and_heartbeats_refuse_unsafe_or_incomplete_settings() {
+        let with = |kind: &str, field: &str, value: Value| {
+            let mut all = json!({
+                "kind": kind, "server": "m.example", "from": "h@a.example", "to": ["o@a.example"],
+                "tenant": "a.example", "client_id": "id", "client_secret": "SECRET",
+                "receiver": "a.example", "user": "u", "auth_password": "SECRET-1",
+                "privacy_password": "SECRET-2", "url": "https://a.example/SECRET",
+            });
+            all[field] = value;
+            shown(all)
+        };
+        for (kind, field, value, failure) in [
+            ("microsoft365", "security", json!("plain"), AlarmFailure::PasswordInClear),
+            ("microsoft365", "login_url", json!("http://a.example"), AlarmFailure::Url),
+            ("microsoft365", "tenant", json!("a/../b"), AlarmFailure::Application),
+            ("microsoft365", "client_secret", json!(""), AlarmFailure::Application),
+            ("trap3", "privacy_password", json!("7 bytes"), AlarmFailure::SnmpUser),
+            ("trap3", "user", json!(""), AlarmFailure::SnmpUser),
+            ("heartbeat", "seconds", json!(0), AlarmFailure::Interval),
+        ] {
+            assert!(!with(kind, "language", json!("fr")).expect("good").contains("SECRET"));
+            assert_eq!(with(kind, field, value), Err(failure));
+        }
     }
 }

@@ -93,7 +93,11 @@ async fn retry_recipients(
         pause = PAUSE_MAX.min(pause * 2);
         for address in std::mem::take(&mut deferred) {
             let Ok(mut channel) = channel::named(&console, &receiver) else { return };
-            let AlarmTarget::Mail(mail) = &mut channel.target else { return };
+            let mail = match &mut channel.target {
+                AlarmTarget::Mail(mail) => mail,
+                AlarmTarget::Microsoft365(target) => &mut target.mail,
+                _ => return,
+            };
             mail.to.retain(|still| *still == address);
             if mail.to.is_empty() {
                 continue;

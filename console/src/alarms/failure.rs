@@ -8,8 +8,8 @@ use havre_runtime::api::routes::RefusedRequest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{channel::CHANNELS_MAX, message::one_line, words};
-use crate::words::Language;
+use super::{channel::CHANNELS_MAX, heartbeat, message::one_line, site, words};
+use crate::{outgoing_tls::http::OutgoingError, words::Language};
 
 /// An alarm error. The detail holds the invalid input, or an error text from the system or from the
 /// receiver.
@@ -34,6 +34,13 @@ pub enum AlarmFailure {
     Late,
     /// This node was asked to send a test alarm, but did not respond.
     NotAsked(String),
+    // Nodes of release 0.2.0 cannot read the following variants, so a delivery never has one.
+    ClusterName,
+    SecretNeeded,
+    ChangedMeanwhile,
+    Interval,
+    Application,
+    SnmpUser,
 }
 
 impl AlarmFailure {
@@ -68,6 +75,25 @@ impl AlarmFailure {
             Self::Refused(detail) => words::refused(l, detail),
             Self::Late => words::late(l),
             Self::NotAsked(detail) => words::not_asked(l, detail),
+            Self::ClusterName => words::bad_cluster_name(l, site::CHARS_MAX),
+            Self::SecretNeeded => words::secret_needed(l),
+            Self::ChangedMeanwhile => words::changed_meanwhile(l),
+            Self::Interval => {
+                words::bad_interval(l, heartbeat::SECONDS.start(), heartbeat::SECONDS.end())
+            }
+            Self::Application => words::bad_application(l),
+            Self::SnmpUser => words::bad_snmp_user(l),
+        }
+    }
+}
+
+impl From<OutgoingError> for AlarmFailure {
+    fn from(error: OutgoingError) -> Self {
+        match error {
+            OutgoingError::Url => Self::Url,
+            OutgoingError::Unreachable(detail) => Self::unreachable(detail),
+            OutgoingError::Encryption(detail) => Self::encryption(detail),
+            OutgoingError::Refused(detail) => Self::refused(detail),
         }
     }
 }

@@ -1,16 +1,20 @@
-//! The forms that add a receiver of alarms. The settings can be tested before they are saved.
+//! Handles the forms that add or edit a receiver of alarms. The settings can be tested before they
+//! are saved. [`fields`] renders the forms.
+
+pub(super) mod fields;
 
 use axum::{Form, extract::Path};
-use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
-    channel::{self, AlarmChannel, AlarmTarget, NAME_CHARS_MAX, NewAlarmChannel},
+    channel::{self, AlarmChannel, AlarmTarget, NewAlarmChannel},
+    failure::AlarmFailure,
+    heartbeat::HeartbeatTarget,
     mail::{MailSecurity, MailTarget},
+    microsoft::MicrosoftTarget,
     page::tested,
-    trap::{OID_DEFAULT, TrapTarget},
+    trap::{SecureTrapTarget, TrapAuthentication, TrapPrivacy, TrapTarget},
     webhook::{WebhookFormat, WebhookTarget},
-    words,
 };
 use crate::{
     page::answer::{FormAnswer, FormResult},
@@ -22,28 +26,89 @@ use crate::{
 #[serde(rename_all = "lowercase")]
 pub(super) enum ReceiverKind {
     Mail,
+    Microsoft365,
     Webhook,
     Trap,
+    Trap3,
+    Heartbeat,
 }
 
-/// The fields of all three forms.
+/// The fields of all forms.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ReceiverForm {
     test: bool,
     name: String,
     replace: bool,
+    /// The version of the receiver that is being edited. Absent for a new receiver.
+    seen: Option<u64>,
     language: Language,
     server: String,
     security: MailSecurity,
     from: String,
     to: String,
     user: String,
-    /// The mail password, the URL of a webhook, or the SNMP community.
+    /// The password, the client secret, the URL or the SNMP community.
     secret: String,
     format: WebhookFormat,
     authority: String,
     oid: String,
+    tenant: String,
+    client_id: String,
+    login_url: String,
+    scope: String,
+    auth: TrapAuthentication,
+    privacy: TrapPrivacy,
+    privacy_password: String,
+    seconds: String,
+}
+
+impl ReceiverForm {
+    fn target(&self, kind: &ReceiverKind) -> AlarmTarget {
+        let text = |text: &str| text.trim().to_owned();
+        let (secret, authority) = (self.secret.clone(), self.authority.clone());
+        let (receiver, oid) = (text(&self.server), text(&self.oid));
+        let mail = |password| MailTarget {
+            server: text(&self.server),
+            security: self.security,
+            from: text(&self.from),
+            to: self.to.split([',', ';', ' ']).filter(|one| !one.is_empty()).map(text).collect(),
+            user: text(&self.user),
+            password,
+            authority: self.authority.clone(),
+        };
+        match kind {
+            ReceiverKind::Mail => AlarmTarget::Mail(mail(secret)),
+            ReceiverKind::Microsoft365 => AlarmTarget::Microsoft365(MicrosoftTarget {
+                mail: mail(String::new()),
+                tenant: text(&self.tenant),
+                client_id: text(&self.client_id),
+                client_secret: text(&secret),
+                login_url: text(&self.login_url),
+                scope: text(&self.scope),
+            }),
+            ReceiverKind::Webhook => {
+                let (url, format) = (text(&secret), self.format);
+                AlarmTarget::Webhook(WebhookTarget { url, format, authority })
+            }
+            ReceiverKind::Trap => {
+                AlarmTarget::Trap(TrapTarget { receiver, community: secret, oid })
+            }
+            ReceiverKind::Trap3 => AlarmTarget::Trap3(SecureTrapTarget {
+                receiver,
+                user: text(&self.user),
+                auth: self.auth,
+                auth_password: secret,
+                privacy: self.privacy,
+                privacy_password: self.privacy_password.clone(),
+                oid,
+            }),
+            ReceiverKind::Heartbeat => {
+                let (url, seconds) = (text(&secret), self.seconds.trim().parse().unwrap_or(0));
+                AlarmTarget::Heartbeat(HeartbeatTarget { url, seconds, authority })
+            }
+        }
+    }
 }
 
 pub(super) async fn sent(
@@ -51,117 +116,22 @@ pub(super) async fn sent(
     Path(kind): Path<ReceiverKind>,
     Form(form): Form<ReceiverForm>,
 ) -> FormResult {
-    let ReceiverForm { replace, language, security, secret, format, authority, .. } = form;
-    let [name, server, from, user, oid] =
-        [form.name, form.server, form.from, form.user, form.oid].map(|text| text.trim().to_owned());
-    let target = match kind {
-        ReceiverKind::Mail => {
-            let to = form.to.split([',', ';', ' ']).filter(|one| !one.is_empty());
-            let (to, password) = (to.map(str::to_owned).collect(), secret);
-            AlarmTarget::Mail(MailTarget { server, security, from, to, user, password, authority })
+    let (console, name) = (&visit.console, form.name.trim().to_owned());
+    let described = |why: AlarmFailure| why.describe(visit.language);
+    let mut channel = AlarmChannel { language: form.language, target: form.target(&kind) };
+    if let Some(seen) = form.seen {
+        if seen != channel::version(console, &name) {
+            return Err(described(AlarmFailure::ChangedMeanwhile).into());
         }
-        ReceiverKind::Webhook => {
-            AlarmTarget::Webhook(WebhookTarget { url: secret.trim().to_owned(), format, authority })
-        }
-        ReceiverKind::Trap => {
-            AlarmTarget::Trap(TrapTarget { receiver: server, community: secret, oid })
-        }
-    };
-    let channel = AlarmChannel { language, target };
+        let stored = channel::named(console, &name).map_err(described)?;
+        channel.target.keep_secrets_of(stored.target).map_err(described)?;
+    }
     if form.test {
         // Pass no name, so that this is not recorded as a test of a saved receiver.
         return tested(&visit, String::new(), channel).await;
     }
-    let new = NewAlarmChannel { name, replace, channel };
-    let added = channel::add(&visit.console, &visit.caller(), new).await;
-    added.map_err(|why| why.describe(visit.language))?;
+    let replace = form.replace || form.seen.is_some();
+    let new = NewAlarmChannel { name, replace, keep_secrets: false, channel };
+    channel::add(console, &visit.caller(), new).await.map_err(described)?;
     Ok(FormAnswer::GoTo("/alarms".to_owned()))
-}
-
-pub(super) fn all(l: Language) -> Markup {
-    let secret = html! { input type="password" name="secret" autocomplete="new-password"; };
-    let authority = html! {
-        label { (words::authority(l)) textarea.mono name="authority" rows="2" {} }
-    };
-    let mail = html! {
-        div.columns {
-            label { (words::to(l)) input name="to" required placeholder="anna@example.org"; }
-            label { (words::from(l)) input name="from" required placeholder="havre@example.org"; }
-        }
-        div.columns {
-            label { (words::mail_server(l)) input name="server" required; }
-            label {
-                (words::encryption(l))
-                select name="security" {
-                    option value="starttls" { "STARTTLS (587)" }
-                    option value="tls" { "TLS (465)" }
-                    option value="plain" { (words::unencrypted(l)) " (25)" }
-                }
-            }
-        }
-        div.columns {
-            label { (words::user(l)) input name="user" autocomplete="off"; }
-            label { (words::password(l)) (secret) }
-        }
-        (authority)
-    };
-    let webhook = html! {
-        label { (words::url(l)) (secret) }
-        label {
-            (words::format(l))
-            select name="format" {
-                option value="text" { "JSON, Slack, Mattermost" }
-                option value="card" { "Microsoft Teams" }
-                option value="discord" { "Discord" }
-                option value="chat" { "Google Chat" }
-                option value="plain" { "ntfy" }
-            }
-        }
-        (authority)
-    };
-    let trap = html! {
-        label { (words::trap_server(l)) input name="server" required; }
-        div.columns {
-            label { (words::community(l)) (secret) }
-            label { "OID" input name="oid" value=(OID_DEFAULT); }
-        }
-    };
-    html! {
-        (form(l, "mail", &words::mail(l), mail))
-        (form(l, "webhook", "Webhook", webhook))
-        (form(l, "trap", &words::trap(l), trap))
-    }
-}
-
-fn form(l: Language, kind: &str, title: &str, fields: Markup) -> Markup {
-    html! {
-        details id=(kind) {
-            summary { (title) }
-            form.stacked method="post" action={ "/alarms/add/" (kind) } {
-                (fields)
-                div.columns {
-                    label {
-                        (words::name(l))
-                        input name="name" value=(kind) required maxlength=(NAME_CHARS_MAX);
-                    }
-                    label {
-                        (words::language(l))
-                        select name="language" {
-                            @for one in Language::ALL {
-                                option value=(one.code()) selected[one == l] { (one.own_name()) }
-                            }
-                        }
-                    }
-                }
-                label.choice {
-                    input type="checkbox" name="replace" value="true";
-                    (words::replace(l))
-                }
-                div.acts {
-                    button.main { (words::save(l)) }
-                    button name="test" value="true" { (words::test_unsaved(l)) }
-                }
-            }
-        }
-    }
 }

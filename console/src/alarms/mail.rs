@@ -2,10 +2,13 @@
 
 use lettre::{
     Address, Message,
-    message::{Mailbox, SinglePart},
+    message::{
+        Mailbox, SinglePart,
+        header::{HeaderName, HeaderValue},
+    },
     transport::smtp::{
         self,
-        authentication::{Credentials, DEFAULT_MECHANISMS},
+        authentication::{Credentials, DEFAULT_MECHANISMS, Mechanism},
         client::{AsyncSmtpConnection, Certificate, TlsParameters},
         extension::ClientId,
     },
@@ -19,7 +22,7 @@ use super::{
     message::AlarmMessage,
     words,
 };
-use crate::words::Language;
+use crate::{access::secrets, words::Language};
 
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
@@ -45,7 +48,7 @@ impl MailSecurity {
     }
 }
 
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MailTarget {
     /// `HOST` or `HOST:PORT`.
     pub server: String,
@@ -97,7 +100,16 @@ impl MailTarget {
         &self,
         message: &AlarmMessage,
     ) -> Result<Option<RefusedRecipients>, AlarmFailure> {
-        let Err(error) = self.send_to(message, &self.to).await? else { return Ok(None) };
+        self.send_with(message, None).await
+    }
+
+    /// Like [`Self::send`]. If an OAuth access token is given, it replaces the password.
+    pub(super) async fn send_with(
+        &self,
+        message: &AlarmMessage,
+        token: Option<&str>,
+    ) -> Result<Option<RefusedRecipients>, AlarmFailure> {
+        let Err(error) = self.send_to(message, &self.to, token).await? else { return Ok(None) };
         // Retry each address separately, so that one closed mailbox does not block the alarm for
         // all recipients. A test is not retried, so that it reveals the bad address.
         if error.status().is_none() || message.module.is_none() {
@@ -105,7 +117,7 @@ impl MailTarget {
         }
         let (mut deferred, mut refusals) = (Vec::new(), Vec::new());
         for one in self.to.chunks(1).filter(|_| self.to.len() > 1) {
-            let (is_final, why) = match self.send_to(message, one).await {
+            let (is_final, why) = match self.send_to(message, one, token).await {
                 Ok(Ok(())) => continue,
                 Ok(Err(error)) => (error.is_permanent(), error.to_string()),
                 Err(failure) => (false, failure.describe(Language::En)),
@@ -130,6 +142,7 @@ impl MailTarget {
         &self,
         message: &AlarmMessage,
         to: &[String],
+        token: Option<&str>,
     ) -> Result<Result<(), smtp::Error>, AlarmFailure> {
         let letter = self.letter(message, to)?;
         let mut server = match self.connect(ServerTrust::Certified).await {
@@ -138,7 +151,10 @@ impl MailTarget {
             }
             connected => connected?,
         };
-        if let Some(account) = self.account()? {
+        if let Some(token) = token {
+            let mailbox = if self.user.is_empty() { &self.from } else { &self.user };
+            server.auth(&[Mechanism::Xoauth2], &(mailbox, token).into()).await.map_err(failure)?;
+        } else if let Some(account) = self.account()? {
             server.auth(DEFAULT_MECHANISMS, &account).await.map_err(failure)?;
         }
         let sent = server.send(letter.envelope(), &letter.formatted()).await;
@@ -196,10 +212,17 @@ impl MailTarget {
     }
 
     fn letter(&self, message: &AlarmMessage, to: &[String]) -> Result<Message, AlarmFailure> {
+        let from = address(&self.from)?;
+        let header = |name, text: &str| {
+            HeaderValue::new(HeaderName::new_from_ascii_str(name), text.to_owned())
+        };
         let mut letter = Message::builder()
-            .from(Mailbox::new(Some("Havre".to_owned()), address(&self.from)?))
-            .subject(&message.title)
-            .message_id(None);
+            .message_id(Some(format!("<{}@{}>", secrets::random_text(), from.domain())))
+            .from(Mailbox::new(Some("Havre".to_owned()), from))
+            .subject(message.subject())
+            .raw_header(header("X-Havre-Cluster", &message.cluster))
+            // This header suppresses out-of-office replies (RFC 3834, 5).
+            .raw_header(header("Auto-Submitted", "auto-generated"));
         for one in to {
             letter = letter.to(address(one)?.into());
         }

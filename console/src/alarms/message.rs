@@ -9,7 +9,7 @@ use havre_runtime::{
 };
 use serde::Serialize;
 
-use super::{changes::PAUSE, words};
+use super::{changes::PAUSE, site, words};
 use crate::{
     access,
     cluster_status::{ClusterStatus, ModuleOverview, sentences},
@@ -22,6 +22,8 @@ const LINE_CHARS_MAX: usize = 600;
 /// The content of an alarm. The serialised fields are also those of a webhook's body.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct AlarmMessage {
+    /// The name of the cluster.
+    pub(super) cluster: String,
     pub(super) title: String,
     #[serde(skip)]
     pub(super) lines: Vec<String>,
@@ -64,12 +66,23 @@ impl AlarmMessage {
         Self::new(console, l, &words::test_title(l, console.own_name()), vec![words::test_text(l)])
     }
 
+    /// Returns the entry for an outside heartbeat in the list of deliveries.
+    pub(super) fn heartbeat(console: &Console, l: Language) -> Self {
+        Self::new(console, l, &words::heartbeat(l), Vec::new())
+    }
+
+    /// Returns the title together with the cluster's name.
+    pub(super) fn subject(&self) -> String {
+        format!("[{}] {}", self.cluster, self.title)
+    }
+
     fn new(console: &Console, l: Language, title: &str, mut lines: Vec<String>) -> Self {
         let (node, time_ms) = (console.own_name().to_owned(), now_ms());
         lines.push(words::seen_by(l, &node, utc(time_ms)));
         lines.extend(console.ports.console.map(|_| access::url_of(console, &node)));
         let lines = lines.iter().filter(|line| !line.is_empty()).map(|l| one_line(l)).collect();
-        Self { title: one_line(title), lines, module: None, protection: None, node, time_ms }
+        let (cluster, title) = (site::name(console), one_line(title));
+        Self { cluster, title, lines, module: None, protection: None, node, time_ms }
     }
 }
 

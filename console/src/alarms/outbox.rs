@@ -148,6 +148,8 @@ pub(crate) struct AlarmState {
     outboxes: Mutex<BTreeMap<String, AlarmOutbox>>,
     /// The other nodes' deliveries, cached for pages, and when they were fetched.
     pub(super) shown: tokio::sync::Mutex<Option<(Instant, Vec<AlarmDelivery>)>>,
+    /// The SNMPv3 engine, which starts with the first trap.
+    pub(super) engine: tokio::sync::OnceCell<async_snmp::AuthoritativeEngine>,
 }
 
 impl AlarmState {

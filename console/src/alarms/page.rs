@@ -1,46 +1,54 @@
 //! The Alarms page, which shows the receivers and whether recent alarms reached them.
 
-use axum::Form;
+use axum::{
+    Form,
+    extract::Path,
+    response::{IntoResponse, Response},
+};
 use maud::{Markup, html};
 
 use super::{
     api,
-    api::{AlarmsReply, ReceiverName, ShownReceiver},
+    api::{AlarmClusterName, AlarmsReply, ReceiverName, ShownReceiver},
     channel,
     channel::AlarmChannel,
-    forms,
+    forms::fields,
     outbox::{AlarmDelivery, DeliveryStage},
-    words,
+    site, words,
 };
 use crate::{
     access,
     page::{
         self, Screen,
-        answer::{FormAnswer, FormResult},
+        answer::{FormAnswer, FormResult, not_found},
         parts::{Tone, command, fact, moment, note},
     },
     visit::{AccountRole, Visit},
     words::Language,
 };
 
+pub(super) const MIB_PATH: &str = "/alarms/HAVRE-MIB.txt";
+
 pub(super) async fn show(visit: Visit) -> Markup {
     let (l, console) = (visit.language, &visit.console);
-    let AlarmsReply { receivers, deliveries } = api::overview(console, l).await;
+    let AlarmsReply { cluster, receivers, deliveries } = api::overview(console, l).await;
+    let is_silent = !channel::all(console).values().any(AlarmChannel::gets_alarms);
     let title = page::words::alarms(l);
     let content = html! {
         div { h1 { (title) } p.soft { (words::introduction(l)) } }
         div #receivers .stacked data-region {
-            @if receivers.is_empty() { (note(Tone::Warn, words::no_receivers(l))) }
+            @if is_silent { (note(Tone::Warn, words::no_receivers(l))) }
             @for receiver in &receivers { (card(&visit, receiver)) }
         }
         section.card {
             h2 { (words::add_a_receiver(l)) }
             @if visit.may(AccountRole::Admin) {
-                (forms::all(l))
+                (fields::to_add(l))
             } @else {
                 p { (words::needs_admin(l)) }
             }
         }
+        (cluster_name(&visit, &cluster))
         section #deliveries .card data-region data-refresh[!receivers.is_empty()] {
             h2 { (words::last_messages(l)) }
             @if deliveries.is_empty() { p.soft { (words::none_yet(l)) } }
@@ -53,6 +61,8 @@ pub(super) async fn show(visit: Visit) -> Markup {
             }
         }
         section.card {
+            h2 { "SNMP" }
+            p { a #mib href=(MIB_PATH) download { (words::download_mib(l)) } }
             h2 { "Prometheus" }
             p { (words::metrics(l)) }
             @for node in console.nodes() {
@@ -63,14 +73,64 @@ pub(super) async fn show(visit: Visit) -> Markup {
     page::whole(&visit, Screen::Alarms, &title, content)
 }
 
-fn card(visit: &Visit, ShownReceiver { name, language, target }: &ShownReceiver) -> Markup {
+fn cluster_name(visit: &Visit, cluster: &str) -> Markup {
+    let (l, console) = (visit.language, &visit.console);
+    html! {
+        section #cluster-name .card {
+            h2 { (words::cluster_name(l)) }
+            p { (words::cluster_name_help(l, cluster)) }
+            @if visit.may(AccountRole::Admin) {
+                form.stacked method="post" action="/alarms/name" {
+                    input name="name" value=[site::chosen(console)] maxlength=(site::CHARS_MAX)
+                        placeholder=(site::default_name(console))
+                        aria-label=(words::cluster_name(l));
+                    div.acts { button { (words::save(l)) } (command(l, "havre alarm name NAME")) }
+                }
+            }
+        }
+    }
+}
+
+pub(super) async fn rename(visit: Visit, Form(new): Form<AlarmClusterName>) -> FormResult {
+    let chosen = site::choose(&visit.console, &visit.caller(), &new.name).await;
+    chosen.map_err(|why| why.describe(visit.language))?;
+    Ok(FormAnswer::GoTo("/alarms".to_owned()))
+}
+
+pub(super) async fn edit(visit: Visit, Path(name): Path<String>) -> Response {
+    let (l, seen) = (visit.language, channel::version(&visit.console, &name));
+    let Ok(channel) = channel::named(&visit.console, &name) else {
+        return not_found(&visit, &name);
+    };
+    let title = words::edit_receiver(l, &name);
+    let content = html! {
+        section #edit .card {
+            h1 { (title) }
+            p { (channel.shown(l).unwrap_or_else(|why| why.describe(l))) }
+            p.help { (words::secrets_kept(l)) }
+            (fields::to_edit(l, &name, seen, &channel))
+        }
+    };
+    page::whole(&visit, Screen::Alarms, &title, content).into_response()
+}
+
+fn card(visit: &Visit, receiver: &ShownReceiver) -> Markup {
+    let ShownReceiver { name, language, target, engine_ids } = receiver;
     let (l, may_test) = (visit.language, visit.may(AccountRole::Control));
     html! {
         section.card {
             div.head { h2 { (name) } span { (target) } span.tag { (language.own_name()) } }
+            @for (node, id) in engine_ids {
+                p.help { (words::engine_id(l, node)) " " code { (id) } }
+            }
             form.stacked id={ "test-" (name) } method="post" action="/alarms/test" {
                 div.acts {
                     button name="name" value=(name) disabled[!may_test] { (words::send_a_test(l)) }
+                    @if visit.may(AccountRole::Admin) {
+                        a.btn id={ "edit-" (name) } href={ "/alarms/edit/" (name) } {
+                            (words::edit(l)) span.sr-only { " " (name) }
+                        }
+                    }
                     @if may_test {
                         (command(l, &format!("havre alarm test {name}")))
                     } @else {

@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     changes::{AlarmLevel, AlarmNeed, ChangeFilter},
-    channel, courier,
+    channel, courier, heartbeat,
     message::AlarmMessage,
     outbox::{AlarmDelivery, AlarmSubject, SAME_FAILURE_MS},
 };
@@ -41,11 +41,12 @@ pub(super) fn reported_key(module: &str) -> String {
 pub(crate) async fn keep(console: Arc<Console>) {
     let mut modules: BTreeMap<String, Watched> = BTreeMap::new();
     let mut couriers: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
+    tokio::spawn(heartbeat::keep(Arc::clone(&console)));
     let mut settings = console.shared.changes();
     loop {
         let (cluster_status, receivers) = (console.cluster_status(), channel::all(&console));
         console.state::<AlarmState>().outboxes().retain(|name, _| receivers.contains_key(name));
-        if receivers.is_empty() {
+        if !receivers.values().any(channel::AlarmChannel::gets_alarms) {
             modules.clear();
             settings.changed().await.expect("the console keeps its settings");
             continue;
@@ -90,7 +91,8 @@ impl Watched {
             None => {}
         }
         self.filter.reported(now, level);
-        for (receiver, channel) in channel::all(console) {
+        for (receiver, channel) in channel::all(console).into_iter().filter(|it| it.1.gets_alarms())
+        {
             let l = channel.language;
             let failure = failure.as_ref().map(|(_, texts)| texts[l as usize].clone());
             let mut message = AlarmMessage::of(console, l, cluster_status, module, failure);

@@ -1,32 +1,13 @@
 //! Sends alarms in an HTTP POST.
 //!
-//! The URL is a secret, because chat services put their key into it. Redirects are not followed, so
-//! that the URL and the alarm are never sent anywhere else.
+//! The URL is a secret, because chat services put their key into it.
 
-use base64::{Engine, prelude::BASE64_STANDARD};
-use havre_runtime::api::remote::exchange;
-use http_body_util::Full;
-use hyper::{
-    Uri,
-    header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT},
-};
-use rustls::pki_types::ServerName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio_rustls::TlsConnector;
 
-use super::{
-    channel::{authorities, host_and_port},
-    failure::AlarmFailure,
-    message::AlarmMessage,
-    proxy::WebhookRoute,
-    words,
-};
-use crate::{
-    outgoing_tls::{self, SystemCas},
-    words::Language,
-};
+use super::{channel::authorities, failure::AlarmFailure, message::AlarmMessage, words};
+use crate::{outgoing_tls::http::OutgoingRequest, words::Language};
 
 /// Source: Discord's documentation of "Execute Webhook".
 const DISCORD_CHARS_MAX: usize = 2_000;
@@ -48,10 +29,11 @@ pub enum WebhookFormat {
     Plain,
 }
 
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WebhookTarget {
     /// The URL. If it contains `USER:PASSWORD@` before the host, these credentials are sent as HTTP
     /// Basic authentication.
+    #[serde(default)]
     pub url: String,
     #[serde(default)]
     pub format: WebhookFormat,
@@ -60,73 +42,33 @@ pub struct WebhookTarget {
     pub authority: String,
 }
 
-struct WebhookUrl {
-    scheme: &'static str,
-    account: Option<String>,
-    /// The host and port as they appear in the URL.
-    server: String,
-    socket: (String, u16),
-    path: String,
-}
-
-impl WebhookUrl {
-    fn of(url: &str) -> Option<Self> {
-        let uri: Uri = url.parse().ok()?;
-        let mut schemes = [("https", 443), ("http", 80)].into_iter();
-        let (scheme, port) = schemes.find(|(scheme, _)| uri.scheme_str() == Some(scheme))?;
-        let mut parts = uri.authority()?.as_str().rsplitn(2, '@').map(str::to_owned);
-        let (server, account) = (parts.next()?, parts.next());
-        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let socket = host_and_port(&server, port).ok()?;
-        Some(Self { scheme, account, server, socket, path: uri.path().to_owned() + &query })
-    }
-}
-
 impl WebhookTarget {
     pub(super) fn shown(&self, l: Language) -> Result<String, AlarmFailure> {
-        let WebhookUrl { scheme, server, .. } =
-            WebhookUrl::of(&self.url).ok_or(AlarmFailure::Url)?;
+        let origin = OutgoingRequest::to(&self.url)?.origin();
         authorities(&self.authority)?;
-        Ok(words::webhook_to(l, format!("{scheme}://{server}/…")))
+        Ok(words::webhook_to(l, format!("{origin}/…")))
     }
 
     pub(super) async fn send(&self, message: &AlarmMessage) -> Result<(), AlarmFailure> {
-        let url_parts = WebhookUrl::of(&self.url).ok_or(AlarmFailure::Url)?;
-        let route = WebhookRoute::to(url_parts.scheme, &url_parts.server, &url_parts.socket)?;
         let (kind, body) = match body(self.format, message) {
             Value::String(text) => ("text/plain; charset=utf-8", text),
             object => ("application/json", object.to_string()),
         };
-        let mut request = route
-            .request(&url_parts.path)
-            .header(HOST, &url_parts.server)
-            .header(USER_AGENT, "Havre")
-            .header(CONTENT_TYPE, kind);
-        if let Some(account) = url_parts.account.map(|account| BASE64_STANDARD.encode(account)) {
-            request = request.header(AUTHORIZATION, format!("Basic {account}"));
-        }
-        let request = request.body(Full::from(body));
-        let request = request.map_err(|_| AlarmFailure::Url)?;
-        let stream = route.connect().await?;
-        let answer = if url_parts.scheme == "https" {
-            let tls = outgoing_tls::config(authorities(&self.authority)?, SystemCas::Trusted);
-            let name = ServerName::try_from(url_parts.socket.0).map_err(|_| AlarmFailure::Url)?;
-            let stream = TlsConnector::from(tls.await.map_err(AlarmFailure::encryption)?)
-                .connect(name, stream)
-                .await;
-            exchange(stream.map_err(AlarmFailure::encryption)?, request).await
-        } else {
-            exchange(stream, request).await
-        };
-        // Do not report the body of an error response, because many services repeat the secret URL
-        // in it.
-        let status = answer.map_err(AlarmFailure::unreachable)?.status;
-        if status.is_success() { Ok(()) } else { Err(AlarmFailure::refused(status)) }
+        deliver(OutgoingRequest::to(&self.url)?.post(kind, body), &self.authority).await
     }
 }
 
+/// Sends a request to a secret URL. `authority` holds further certificates to trust.
+pub(super) async fn deliver(request: OutgoingRequest, authority: &str) -> Result<(), AlarmFailure> {
+    // Do not report the body of an error response, because many services repeat the secret URL in
+    // it.
+    let status = request.send(authorities(authority)?).await?.status;
+    if status.is_success() { Ok(()) } else { Err(AlarmFailure::refused(status)) }
+}
+
 fn body(format: WebhookFormat, message: &AlarmMessage) -> Value {
-    let lines = [&message.title].into_iter().chain(&message.lines).map(String::as_str);
+    let subject = message.subject();
+    let lines = [&subject].into_iter().chain(&message.lines).map(String::as_str);
     let text = lines.clone().collect::<Vec<_>>().join("\n");
     match format {
         WebhookFormat::Plain => text.into(),
@@ -164,12 +106,20 @@ mod tests {
     #[test]
     fn script_output_is_not_interpreted_by_a_chat_service() {
         let lines = vec!["<!channel> &".to_owned()];
-        let message = AlarmMessage { title: "db".to_owned(), lines, ..AlarmMessage::default() };
-        assert_eq!(body(WebhookFormat::Text, &message)["text"], "db\n&lt;!channel&gt; &amp;");
+        let (cluster, title) = ("Lyon".to_owned(), "db".to_owned());
+        let message = AlarmMessage { cluster, title, lines, ..AlarmMessage::default() };
+        assert_eq!(
+            body(WebhookFormat::Text, &message)["text"],
+            "[Lyon] db\n&lt;!channel&gt; &amp;"
+        );
         let card = &body(WebhookFormat::Card, &message)["attachments"][0]["content"];
         assert_eq!(card["body"][1]["inlines"][0]["text"], "<!channel> &");
-        assert_eq!(body(WebhookFormat::Chat, &message), json!({ "text": "db\n‹!channel> &" }));
-        let discord = json!({ "content": "db\n<!channel> &", "allowed_mentions": { "parse": [] } });
+        assert_eq!(
+            body(WebhookFormat::Chat, &message),
+            json!({ "text": "[Lyon] db\n‹!channel> &" })
+        );
+        let discord =
+            json!({ "content": "[Lyon] db\n<!channel> &", "allowed_mentions": { "parse": [] } });
         assert_eq!(body(WebhookFormat::Discord, &message), discord);
     }
 }

@@ -70,7 +70,89 @@ crate::words::words! {
         "Dieser Empfänger erhält keine Alarme mehr, und seine Einstellungen werden gelöscht."
         "Este destinatario dejará de recibir alarmas y se borrarán sus ajustes.";
 
+    edit() "Edit" "Modifier" "Bearbeiten" "Editar";
+    edit_receiver(name)
+        "Edit the receiver {name}" "Modifier le destinataire {name}"
+        "Empfänger {name} bearbeiten" "Editar el destinatario {name}";
+    secrets_kept()
+        "Leave a password or a secret URL empty to keep it. If you change the server, the account \
+         or the CA certificate, you must enter it again."
+        "Laissez un mot de passe ou une URL secrète vide pour les conserver. Si vous changez de \
+         serveur, de compte ou de certificat d’AC, vous devez les saisir à nouveau."
+        "Lassen Sie ein Passwort oder eine geheime URL leer, um sie beizubehalten. Wenn Sie \
+         Server, Konto oder CA-Zertifikat ändern, müssen Sie sie erneut eingeben."
+        "Deje en blanco una contraseña o una URL secreta para conservarla. Si cambia el servidor, \
+         la cuenta o el certificado de CA, deberá escribirla de nuevo.";
+    cluster_name() "Cluster name" "Nom du cluster" "Clustername" "Nombre del clúster";
+    cluster_name_help(name)
+        "Every alarm begins with [{name}], so that you can tell your sites apart."
+        "Chaque alerte commence par [{name}], ce qui permet de distinguer vos sites."
+        "Jeder Alarm beginnt mit [{name}], damit Sie Ihre Standorte unterscheiden können."
+        "Cada alarma empieza por [{name}], para que pueda distinguir sus sedes.";
+    heartbeat_to(url, seconds)
+        "Heartbeat to {url} every {seconds} s" "Heartbeat vers {url} toutes les {seconds} s"
+        "Heartbeat an {url} alle {seconds} s" "Heartbeat a {url} cada {seconds} s";
+    engine_id(node)
+        "Engine ID of {node}:" "Engine ID de {node} :" "Engine-ID von {node}:"
+        "Engine ID de {node}:";
+    download_mib()
+        "Download the MIB for your SNMP manager" "Télécharger la MIB pour votre gestionnaire SNMP"
+        "MIB für Ihren SNMP-Manager herunterladen" "Descargar la MIB para su gestor SNMP";
+
     // Forms
+    heartbeat()
+        "Outside heartbeat" "Heartbeat externe" "Externer Heartbeat" "Heartbeat externo";
+    heartbeat_help()
+        "If the whole site fails, no server can send an alarm. Each server therefore calls the \
+         URL of a service such as healthchecks.io or Uptime Kuma, which notifies you when the \
+         calls stop."
+        "Si tout le site tombe en panne, aucun serveur ne peut envoyer d’alerte. Chaque serveur \
+         appelle donc l’URL d’un service comme healthchecks.io ou Uptime Kuma, qui vous prévient \
+         quand les appels cessent."
+        "Fällt der ganze Standort aus, kann kein Server einen Alarm senden. Daher ruft jeder \
+         Server die URL eines Dienstes wie healthchecks.io oder Uptime Kuma auf, der Sie \
+         benachrichtigt, wenn die Aufrufe ausbleiben."
+        "Si falla toda la sede, ningún servidor puede enviar una alarma. Por eso cada servidor \
+         llama a la URL de un servicio como healthchecks.io o Uptime Kuma, que le avisa cuando \
+         cesan las llamadas.";
+    interval()
+        "Interval in seconds" "Intervalle en secondes" "Intervall in Sekunden"
+        "Intervalo en segundos";
+    microsoft_help()
+        "Register an application in Microsoft Entra, grant it the permission SMTP.SendAsApp, and \
+         give it access to the sender’s mailbox."
+        "Inscrivez une application dans Microsoft Entra, accordez-lui l’autorisation \
+         SMTP.SendAsApp et donnez-lui accès à la boîte aux lettres de l’expéditeur."
+        "Registrieren Sie eine Anwendung in Microsoft Entra, erteilen Sie ihr die Berechtigung \
+         SMTP.SendAsApp und geben Sie ihr Zugriff auf das Postfach des Absenders."
+        "Registre una aplicación en Microsoft Entra, concédale el permiso SMTP.SendAsApp y dele \
+         acceso al buzón del remitente.";
+    tenant()
+        "Directory (tenant) ID" "ID de l’annuaire (locataire)" "Verzeichnis-ID (Mandant)"
+        "Id. de directorio (inquilino)";
+    client_id()
+        "Application (client) ID" "ID d’application (client)" "Anwendungs-ID (Client)"
+        "Id. de aplicación (cliente)";
+    client_secret()
+        "Client secret (never shown again)" "Secret client (jamais réaffiché)"
+        "Geheimer Clientschlüssel (wird nie wieder angezeigt)"
+        "Secreto de cliente (no se vuelve a mostrar)";
+    advanced()
+        "Advanced settings" "Paramètres avancés" "Erweiterte Einstellungen" "Ajustes avanzados";
+    mailbox()
+        "Mailbox (default: the sender)" "Boîte aux lettres (par défaut : l’expéditeur)"
+        "Postfach (Standard: der Absender)" "Buzón (por defecto: el remitente)";
+    login_url()
+        "URL of the sign-in service" "URL du service de connexion" "URL des Anmeldedienstes"
+        "URL del servicio de inicio de sesión";
+    snmp_user() "User name" "Nom d’utilisateur" "Benutzername" "Nombre de usuario";
+    authentication() "Authentication" "Authentification" "Authentifizierung" "Autenticación";
+    auth_password()
+        "Authentication password" "Mot de passe d’authentification" "Authentifizierungspasswort"
+        "Contraseña de autenticación";
+    privacy_password()
+        "Encryption (privacy) password" "Mot de passe de chiffrement (privacy)"
+        "Verschlüsselungspasswort (Privacy)" "Contraseña de cifrado (privacy)";
     mail() "E-mail" "E-mail" "E-Mail" "Correo electrónico";
     trap() "SNMP trap" "Trap SNMP" "SNMP-Trap" "Trap SNMP";
     to()
@@ -163,6 +245,50 @@ crate::words::words! {
         "{node} sigue intentando enviar la alarma a «{to}». {why}";
 
     // Failures
+    bad_cluster_name(most)
+        "The cluster name must be one line of at most {most} characters, without “|”."
+        "Le nom du cluster doit tenir sur une ligne de {most} caractères au plus, sans « | »."
+        "Der Clustername muss eine Zeile mit höchstens {most} Zeichen sein, ohne „|“."
+        "El nombre del clúster debe ser una línea de {most} caracteres como máximo, sin «|».";
+    secret_needed()
+        "The server, the account or the CA certificate has changed, so the stored secret is not \
+         kept. Enter the password, community or URL again."
+        "Le serveur, le compte ou le certificat d’AC a changé : le secret enregistré n’est pas \
+         conservé. Saisissez à nouveau le mot de passe, la communauté ou l’URL."
+        "Server, Konto oder CA-Zertifikat wurden geändert, daher wird das gespeicherte Geheimnis \
+         nicht übernommen. Geben Sie Passwort, Community oder URL erneut ein."
+        "Ha cambiado el servidor, la cuenta o el certificado de CA, por lo que no se conserva el \
+         secreto guardado. Escriba de nuevo la contraseña, la comunidad o la URL.";
+    changed_meanwhile()
+        "Nothing was saved, because another user has changed or removed this receiver. Reload the \
+         page."
+        "Rien n’a été enregistré, car un autre utilisateur a modifié ou supprimé ce destinataire. \
+         Rechargez la page."
+        "Nichts wurde gespeichert, weil ein anderer Benutzer diesen Empfänger geändert oder \
+         entfernt hat. Laden Sie die Seite neu."
+        "No se ha guardado nada porque otro usuario ha cambiado o quitado este destinatario. \
+         Recargue la página.";
+    bad_interval(least, most)
+        "The interval must be between {least} and {most} seconds."
+        "L’intervalle doit être compris entre {least} et {most} secondes."
+        "Das Intervall muss zwischen {least} und {most} Sekunden liegen."
+        "El intervalo debe estar entre {least} y {most} segundos.";
+    bad_application()
+        "Enter the tenant ID, the client ID and the client secret, as Microsoft Entra shows them."
+        "Saisissez l’ID du locataire, l’ID client et le secret client, tels que Microsoft Entra \
+         les affiche."
+        "Geben Sie Mandanten-ID, Client-ID und geheimen Clientschlüssel so ein, wie Microsoft \
+         Entra sie anzeigt."
+        "Escriba el id. de inquilino, el id. de cliente y el secreto de cliente tal como los \
+         muestra Microsoft Entra.";
+    bad_snmp_user()
+        "SNMPv3 requires a user name of 1 to 32 bytes, and two passwords of at least 8 characters."
+        "SNMPv3 exige un nom d’utilisateur de 1 à 32 octets et deux mots de passe d’au moins 8 \
+         caractères."
+        "SNMPv3 erfordert einen Benutzernamen mit 1 bis 32 Bytes und zwei Passwörter mit \
+         mindestens 8 Zeichen."
+        "SNMPv3 requiere un nombre de usuario de 1 a 32 bytes y dos contraseñas de al menos 8 \
+         caracteres.";
     bad_name()
         "Give the receiver a short name of letters, digits, - and _."
         "Donnez au destinataire un nom court fait de lettres, de chiffres, de - et de _."

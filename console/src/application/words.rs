@@ -2,6 +2,7 @@
 
 crate::words::words! {
     actions() "Actions" "Actions" "Aktionen" "Acciones";
+    remove() "Remove…" "Retirer…" "Entfernen…" "Quitar…";
     more_actions()
         "Recovery actions" "Actions de dépannage"
         "Aktionen zur Fehlerbehebung" "Acciones de recuperación";

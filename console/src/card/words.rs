@@ -18,6 +18,8 @@ crate::words::words! {
         "N’accepte plus de nouveaux clients ; connexions ouvertes : {count}"
         "Nimmt keine neuen Clients an; offene Verbindungen: {count}"
         "No acepta clientes nuevos; conexiones abiertas: {count}";
+    folders()
+        "Replicated folders:" "Dossiers répliqués :" "Replizierte Ordner:" "Carpetas replicadas:";
     follows() "Secondary" "Secondaire" "Sekundärserver" "Secundario";
     heartbeat_ok() "heartbeat OK" "heartbeat OK" "Heartbeat OK" "latido OK";
     may_be_old()

@@ -54,7 +54,10 @@ pub(super) fn of(l: Language, story: &ModuleStory, time: Range<u64>) -> Markup {
     }
     html! {
         section.card.bars {
-            @for (member, bar) in members.iter().zip(&bars) { (drawn(l, &member.name, bar)) }
+            @for (place, (member, bar)) in members.iter().zip(&bars).enumerate() {
+                // A former member is shown only in the incidents in which it took part.
+                @if place < story.logs.len() || bar.len() > 1 { (drawn(l, &member.name, bar)) }
+            }
             p.axis.help { (clock(first)) span { (words::not_to_scale(l)) } (clock(last)) }
         }
     }
@@ -94,7 +97,7 @@ fn drawn(l: Language, node: &str, bar: &[Stretch]) -> Markup {
 fn shown(l: Language, activity: NodeActivity) -> (&'static str, String) {
     match activity {
         NodeActivity::Runs => ("t-ok full", words::runs(l)),
-        NodeActivity::RunsAlone => ("t-ok full", words::runs_alone(l)),
+        NodeActivity::RunsAlone => ("t-warn full", words::runs_alone(l)),
         NodeActivity::Ready => ("t-ok", words::ready(l)),
         NodeActivity::Copies => ("t-warn", words::copies(l)),
         NodeActivity::Changes => ("t-warn", words::changes(l)),

@@ -10,22 +10,35 @@ use std::{
     time::Duration,
 };
 
+use axum::{
+    Json,
+    extract::{Path, Query, State},
+    http::StatusCode,
+    routing::get,
+};
 use havre_runtime::{
     api::{
         LogReply,
-        client::{AdminClient, escaped},
+        client::{AdminClient, ClientError, escaped},
+        routes::{LOG_COUNT_MAX, RefusedRequest},
     },
     events::{
-        log::{LogEntry, LogSelection},
+        log::{self, LogEntry, LogSelection},
         time::{ms_of_stamp, now_ms},
     },
+    packages::check_name,
 };
+use schemars::JsonSchema;
+use serde::Deserialize;
 use tokio::{
     sync::watch,
     time::{Instant, timeout_at},
 };
 
-use crate::context::Console;
+use crate::{
+    context::{Console, ConsoleState},
+    routes::{ApiOperation, RouteTable},
+};
 
 /// The maximum number of copies in one cache. The least recently requested copy is evicted first.
 const COPIES_MAX: usize = 256;
@@ -46,13 +59,92 @@ const WAIT_LIMIT_OTHER: Duration = Duration::from_millis(400);
 /// Selects a part of a log. Its times are on the local clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogRequest {
-    /// The route of the log, relative to `/api/v1/`.
-    pub(super) route: String,
-    pub(super) events_only: bool,
+    /// The module whose log is wanted, or `None` for the command log.
+    pub(super) module: Option<String>,
+    pub(super) filter: LogFilter,
     pub(super) count: usize,
     pub(super) after: Option<u64>,
     pub(super) before: Option<u64>,
     pub(super) search: String,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
+pub(super) struct LogFilter {
+    pub(super) level: LeastLevel,
+    /// Selects only the start, end and output of scripts, and the text of users.
+    pub(super) scripts: bool,
+    /// Selects the events of all levels, without the output of scripts and the text of users.
+    pub(super) events: bool,
+}
+
+/// The least severe level that is selected.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum LeastLevel {
+    #[default]
+    Info,
+    Event,
+    Warning,
+    Critical,
+}
+
+impl LeastLevel {
+    pub(super) const ALL: [Self; 4] = [Self::Info, Self::Event, Self::Warning, Self::Critical];
+
+    pub(super) const fn word(self) -> &'static str {
+        ["info", "event", "warning", "critical"][self as usize]
+    }
+}
+
+impl LogFilter {
+    fn takes(self, entry: &LogEntry) -> bool {
+        let levels = ["ISEWC", "EWC", "WC", "C"][self.level as usize];
+        let is_script = entry.is_output() || entry.source == "userplug";
+        self.events || (levels.contains(entry.level) && (is_script || !self.scripts))
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct StoredLogQuery {
+    count: usize,
+    /// The start of the period, in milliseconds since 1970 on the node's clock.
+    after: u64,
+    before: u64,
+    search: String,
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let operation = ApiOperation::get(
+        "/api/v1/logs/{name}",
+        "The log of a module, even after its removal. Also takes `level`, `scripts` and `events`.",
+    );
+    table.api(operation.query::<StoredLogQuery>().answers::<LogReply>(), get(stored));
+}
+
+async fn stored(
+    State(console): ConsoleState,
+    Path(name): Path<String>,
+    Query(query): Query<StoredLogQuery>,
+    Query(filter): Query<LogFilter>,
+) -> Result<Json<LogReply>, RefusedRequest> {
+    check_name(&name).map_err(|e| RefusedRequest::new(StatusCode::BAD_REQUEST, e.to_string()))?;
+    let wanted = LogSelection {
+        count: query.count.min(LOG_COUNT_MAX),
+        all: true,
+        after: Some(query.after),
+        before: Some(query.before),
+        search: Some(query.search).filter(|search| !search.is_empty()),
+    };
+    let read = move || match filter.events {
+        true => log::select_events(console.state_dir(), &name, &wanted),
+        false => log::select_where(console.state_dir(), &name, &wanted, &|one| filter.takes(one)),
+    };
+    match tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into())) {
+        Ok(entries) => Ok(Json(LogReply { entries })),
+        Err(error) => {
+            Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -71,12 +163,34 @@ pub(super) struct LogCopy {
 }
 
 impl LogCopy {
-    /// Returns the entries, each with its time on the local clock.
-    pub(super) fn corrected(&self) -> impl Iterator<Item = (u64, &Arc<LogEntry>)> {
-        let back = self.offset_ms.unwrap_or(0).saturating_neg();
-        self.entries.iter().filter_map(move |entry| {
-            Some((ms_of_stamp(&entry.time)?.saturating_add_signed(back), entry))
-        })
+    /// Returns the entries, each with its time on the clock of the node `own`.
+    ///
+    /// An entry is corrected by the offset that was stored with it. If it has none, the next stored
+    /// offset applies, or else the previous one. Only a log without any uses the current offset.
+    pub(super) fn corrected(&self, own: &str) -> Vec<(u64, &Arc<LogEntry>)> {
+        let stored = |entry: &Arc<LogEntry>| entry.facts.as_ref()?.clocks_ms.get(own).copied();
+        let last = self.entries.iter().rev().find_map(stored);
+        let mut shift = last.unwrap_or(self.offset_ms.unwrap_or(0).saturating_neg());
+        let mut all: Vec<(u64, &Arc<LogEntry>)> = Vec::with_capacity(self.entries.len());
+        let mut next = None;
+        for entry in self.entries.iter().rev() {
+            let Some(logged_ms) = ms_of_stamp(&entry.time) else { continue };
+            shift = stored(entry).unwrap_or(shift);
+            let mut at_ms = logged_ms.saturating_add_signed(shift);
+            // A change of the offset must not reorder the node's entries.
+            if let Some((_, next_ms)) = next.filter(|(next_logged, _)| logged_ms <= *next_logged) {
+                at_ms = at_ms.min(next_ms);
+            }
+            next = Some((logged_ms, at_ms));
+            all.push((at_ms, entry));
+        }
+        all.reverse();
+        all
+    }
+
+    /// Returns the nodes that the log names as the other node of a mirror.
+    pub(super) fn peers(&self) -> impl Iterator<Item = &String> {
+        self.entries.iter().filter_map(|entry| entry.facts.as_ref()?.peer.as_ref())
     }
 
     /// Returns whether both copies have the same entries and cover the same time.
@@ -170,27 +284,58 @@ impl LogCache {
     }
 }
 
+/// Fetches a part of a node's log without the cache, and waits as long as the API's client does.
+pub(super) async fn fetch(console: &Console, node: &str, part: &LogRequest) -> LogCopy {
+    let cluster_status = console.cluster_status();
+    let Some(answer) = cluster_status.node(node).and_then(|node| node.current()) else {
+        return LogCopy::default();
+    };
+    let slot = Slot::new(LogCopy { offset_ms: answer.clock_offset_ms, ..LogCopy::default() });
+    ask(console.client(node), part.clone(), slot.clone()).await;
+    slot.send_replace(LogCopy::default())
+}
+
+async fn read(client: &AdminClient, module: Option<&str>, query: &str) -> Option<Vec<LogEntry>> {
+    let get =
+        async |route: String| client.get::<LogReply>(&format!("/api/v1/{route}?{query}")).await;
+    let Some(module) = module.map(escaped) else {
+        return Some(get("commands".to_owned()).await.ok()?.entries);
+    };
+    let reply = match get(format!("logs/{module}")).await {
+        // An older release has only the daemon's route, which ignores the filter.
+        Err(ClientError::UnknownRoute | ClientError::Refused(_)) => {
+            get(format!("modules/{module}/log")).await
+        }
+        reply => reply,
+    };
+    Some(reply.ok()?.entries)
+}
+
 async fn ask(client: AdminClient, part: LogRequest, slot: Slot) {
     let (old, asked_ms) = (slot.borrow().clone(), now_ms());
     let is_whole =
         old.offset_ms.is_none() || old.read_whole.is_none_or(|at| at.elapsed() > ADDED_TO);
     let new_from = (!is_whole).then(|| old.read_ms.saturating_sub(OVERLAP_MS));
     let theirs = |ms: u64| ms.saturating_add_signed(old.offset_ms.unwrap_or(0));
-    let LogRequest { route, events_only, count, after, before, search } = part;
+    let LogRequest { module, filter, count, after, before, search } = part;
     let (after, before) = (after.max(new_from).map(theirs), before.map(theirs));
-    let path = format!(
-        "/api/v1/{route}?count={count}&all=true&events={events_only}&after={}&before={}&search={}",
+    let query = format!(
+        "count={count}&all=true&events={}&level={}&scripts={}&after={}&before={}&search={}",
+        filter.events,
+        filter.level.word(),
+        filter.scripts,
         after.unwrap_or(0),
         before.unwrap_or(u64::MAX),
         escaped(&search),
     );
     let search = Some(search).filter(|search| !search.is_empty());
     let wanted = LogSelection { count, all: true, after, before, search };
-    let reply = client.get::<LogReply>(&path).await;
+    let reply = read(&client, module.as_deref(), &query).await;
     slot.send_modify(|copy| {
-        (copy.is_awaited, copy.is_current) = (false, reply.is_ok());
-        if let Ok(reply) = reply {
-            copy.take(reply.entries, &wanted, is_whole);
+        (copy.is_awaited, copy.is_current) = (false, reply.is_some());
+        if let Some(mut entries) = reply {
+            entries.retain(|entry| filter.takes(entry));
+            copy.take(entries, &wanted, is_whole);
             copy.read_ms = asked_ms;
         }
     });
@@ -210,10 +355,24 @@ mod tests {
         let mut copy = LogCopy { offset_ms: Some(1_800), ..LogCopy::default() };
         copy.take([2, 3, 4].map(entry).into(), &wanted(None), true);
         copy.take([2, 3, 4, 5, 6].map(entry).into(), &wanted(Some(4_000)), false);
-        let moments: Vec<u64> = copy.corrected().map(|(ms, _)| ms).collect();
+        let moments: Vec<u64> = copy.corrected("a").into_iter().map(|(ms, _)| ms).collect();
         assert_eq!(moments, [1_200, 2_200, 3_200, 4_200]);
         let before = copy.clone();
         copy.take(vec![entry(6)], &wanted(Some(6_000)), false);
         assert!(copy.is_same(&before));
+    }
+
+    #[test]
+    fn an_entry_keeps_its_time_when_a_clock_is_set_later() {
+        let entry = |second: u8, ahead_ms: Option<i64>| {
+            let clocks_ms = ahead_ms.map(|ms| ("a".to_owned(), ms)).into_iter().collect();
+            let facts = Some(log::EventFacts { clocks_ms, ..Default::default() });
+            let time = format!("1970-01-01 00:00:0{second}.000000");
+            Arc::new(LogEntry { time, facts, ..LogEntry::of_script("text") })
+        };
+        let entries = vec![entry(1, None), entry(2, Some(500)), entry(8, Some(0)), entry(9, None)];
+        let copy = LogCopy { entries: entries.into(), offset_ms: Some(700), ..LogCopy::default() };
+        let moments: Vec<u64> = copy.corrected("a").into_iter().map(|(ms, _)| ms).collect();
+        assert_eq!(moments, [1_500, 2_500, 8_000, 9_000]);
     }
 }

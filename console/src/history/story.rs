@@ -2,18 +2,19 @@
 //! incidents derived from them. The story is cached, and is rebuilt only when a log has changed.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::{Arc, Mutex, PoisonError},
 };
 
 use futures_util::future::{join, join_all};
 use havre_core::{event::EventKind, ids::NodeId};
-use havre_runtime::{api::client::escaped, events::log::LogEntry};
+use havre_runtime::events::log::{EventFacts, LogEntry};
 
 use super::{
+    facts,
     incident::{self, Incident},
-    logs::{LogCache, LogCopy, LogRequest},
+    logs::{LogCache, LogCopy, LogFilter, LogRequest},
     timeline::{self, TimelineMark},
 };
 use crate::{
@@ -66,8 +67,8 @@ pub(super) struct StoryEvidence {
     pub(super) module: String,
     pub(super) members: Vec<StoryMember>,
     pub(super) is_pair: bool,
+    /// Today's settings. They apply only if no event has stored facts.
     pub(super) is_replicated: bool,
-    /// The heartbeat timeout, or 0 if the local node does not know it.
     pub(super) timeout_ms: u64,
     pub(super) events: Vec<StoryEntry>,
     pub(super) commands: Vec<StoryEntry>,
@@ -82,6 +83,31 @@ impl StoryEvidence {
         self.members.iter().position(|member| member.id == Some(id))
     }
 
+    /// Returns the facts that were last stored up to a time. Events of an older release have none,
+    /// so the first stored facts apply to them.
+    fn facts_at(&self, at_ms: u64) -> Option<&EventFacts> {
+        let (before, after) =
+            self.events.split_at(self.events.partition_point(|e| e.at_ms <= at_ms));
+        before.iter().rev().chain(after).find_map(|event| event.entry.facts.as_ref())
+    }
+
+    /// Returns the heartbeat timeout at a time, or 0 if it is unknown.
+    pub(super) fn timeout_at(&self, at_ms: u64) -> u64 {
+        self.facts_at(at_ms).map_or(self.timeout_ms, |facts| facts.timeout_ms)
+    }
+
+    pub(super) fn is_replicated_at(&self, at_ms: u64) -> bool {
+        self.facts_at(at_ms).map_or(self.is_replicated, |facts| facts.replicated)
+    }
+
+    /// Returns the other node of a mirror at the time of an event.
+    pub(super) fn peer_of(&self, event: &StoryEntry) -> Option<usize> {
+        match event.entry.facts.as_ref().and_then(|facts| facts.peer.as_ref()) {
+            Some(peer) => self.members.iter().position(|member| member.name == *peer),
+            None => (0..self.members.len()).find(|other| *other != event.node),
+        }
+    }
+
     pub(super) fn during(&self, time: Range<u64>) -> &[StoryEntry] {
         let place = |ms| self.events.partition_point(|event| event.at_ms < ms);
         &self.events[place(time.start)..place(time.end.max(time.start))]
@@ -93,8 +119,9 @@ pub(super) struct ModuleStory {
     pub(super) marks: Vec<TimelineMark>,
     /// The incidents, oldest first.
     pub(super) incidents: Vec<Incident>,
-    /// The event log of each member.
+    /// The event log of each current member. Former members follow them in `evidence.members`.
     pub(super) logs: Vec<LogCopy>,
+    former_logs: Vec<LogCopy>,
     commands: Vec<LogCopy>,
 }
 
@@ -109,7 +136,8 @@ impl ModuleStory {
         match self.incidents.iter().rposition(|one| one.cause.is_failure()) {
             Some(last) => self.incidents[last..].iter().find_map(|one| one.ended_ms),
             None => {
-                let known = self.evidence.members.iter().map(|member| member.known_ms.start);
+                let known = self.evidence.members.iter().take(self.logs.len());
+                let known = known.map(|member| member.known_ms.start);
                 known.max().filter(|since| *since < u64::MAX)
             }
         }
@@ -120,48 +148,56 @@ impl ModuleStory {
 pub(super) async fn of(console: &Console, name: &str) -> Option<Arc<ModuleStory>> {
     let (cluster_status, state) = (console.cluster_status(), console.state::<HistoryState>());
     let module = cluster_status.module(name)?;
-    let part = |route, count| LogRequest { route, events_only: true, count, ..Default::default() };
-    let events = part(log_route(name), EVENTS_MAX);
-    let module_commands = part("commands".to_owned(), COMMANDS_MAX);
-    let (logs, commands) = join(
-        copies(console, &state.sources, module, &events),
-        copies(console, &state.sources, module, &module_commands),
-    )
-    .await;
+    let filter = LogFilter { events: true, ..LogFilter::default() };
+    let part = |module, count| LogRequest { module, filter, count, ..Default::default() };
+    let (events, all_commands) =
+        (part(Some(name.to_owned()), EVENTS_MAX), part(None, COMMANDS_MAX));
+    let read = |nodes| {
+        let logs = copies(console, &state.sources, nodes, &events);
+        join(logs, copies(console, &state.sources, nodes, &all_commands))
+    };
+    let (logs, mut commands) = read(&module.members).await;
+    let peers = logs.iter().flat_map(LogCopy::peers).filter(|node| !module.members.contains(node));
+    let former: Vec<String> = peers.collect::<BTreeSet<_>>().into_iter().cloned().collect();
+    let (former_logs, former_commands) = read(&former).await;
+    commands.extend(former_commands);
     let mut stories = state.stories.lock().unwrap_or_else(PoisonError::into_inner);
     let same = |old: &[LogCopy], new: &[LogCopy]| {
         old.len() == new.len() && old.iter().zip(new).all(|(old, new)| old.is_same(new))
     };
-    if !stories.get(name).is_some_and(|s| same(&s.logs, &logs) && same(&s.commands, &commands)) {
-        let evidence = evidence(console, &cluster_status, module, &logs, &commands);
+    let is_current = stories.get(name).is_some_and(|old| {
+        same(&old.logs, &logs)
+            && same(&old.former_logs, &former_logs)
+            && same(&old.commands, &commands)
+    });
+    if !is_current {
+        let names = [&module.members[..], &former].concat();
+        let all_logs = [&logs[..], &former_logs].concat();
+        let evidence = evidence(console, &cluster_status, module, &names, &all_logs, &commands);
         let marks = timeline::marks(&evidence);
         let incidents = incident::cut(&evidence, &marks);
-        let story = ModuleStory { evidence, marks, incidents, logs, commands };
+        let story = ModuleStory { evidence, marks, incidents, logs, former_logs, commands };
         stories.retain(|name, _| cluster_status.module(name).is_some());
         stories.insert(name.to_owned(), Arc::new(story));
     }
     stories.get(name).cloned()
 }
 
-pub(super) fn log_route(module: &str) -> String {
-    format!("modules/{}/log", escaped(module))
-}
-
-/// Fetches the same part of each member's log.
+/// Fetches the same part of each node's log.
 pub(super) async fn copies(
     console: &Console,
     cache: &LogCache,
-    module: &ModuleOverview,
+    nodes: &[String],
     part: &LogRequest,
 ) -> Vec<LogCopy> {
-    join_all(module.members.iter().map(|node| cache.get(console, node, part))).await
+    join_all(nodes.iter().map(|node| cache.get(console, node, part))).await
 }
 
 /// Merges the entries of all members in chronological order.
-pub(super) fn merged(logs: &[LogCopy]) -> Vec<StoryEntry> {
+pub(super) fn merged(logs: &[LogCopy], own: &str) -> Vec<StoryEntry> {
     let mut all = Vec::new();
     for (node, log) in logs.iter().enumerate() {
-        let entries = log.corrected();
+        let entries = log.corrected(own).into_iter();
         all.extend(entries.map(|(at_ms, entry)| StoryEntry { at_ms, node, entry: entry.clone() }));
     }
     all.sort_by_key(|entry| entry.at_ms);
@@ -172,30 +208,31 @@ fn evidence(
     console: &Console,
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,
+    names: &[String],
     logs: &[LogCopy],
     commands: &[LogCopy],
 ) -> StoryEvidence {
+    let own = console.own_name();
     let member = |(name, log): (&String, &LogCopy)| {
-        let from = log.corrected().next().map_or(u64::MAX, |(at_ms, _)| at_ms);
+        let from = log.corrected(own).first().map_or(u64::MAX, |(at_ms, _)| *at_ms);
         let known_ms = from..log.known_until_ms();
         let id = console.membership.config().node_named(name);
         StoryMember { name: name.clone(), id, known_ms }
     };
-    let config = module.installed.as_ref().map(|installed| &installed.config);
-    let timeout = config.and_then(|config| match &config.farm {
-        Some(farm) => Some(farm.follower_timeout()),
-        None => config.heart.heartbeats.iter().map(|beat| beat.timing.timeout).max(),
-    });
+    let (today, events) = (facts::current(module, own).unwrap_or_default(), merged(logs, own));
     let mut statuses =
         module.members.iter().filter_map(|node| cluster_status.status(node, &module.name));
+    let is_pair = match events.iter().rev().find_map(|event| event.entry.facts.as_ref()) {
+        Some(facts) => facts.peer.is_some(),
+        None => logs.len() == 2 && statuses.all(|one| one.farm.is_none() && one.peers.len() == 1),
+    };
     StoryEvidence {
         module: module.name.clone(),
-        members: module.members.iter().zip(logs).map(member).collect(),
-        is_pair: logs.len() == 2
-            && statuses.all(|statuses| statuses.farm.is_none() && statuses.peers.len() == 1),
-        is_replicated: config.is_some_and(|config| config.rfs.is_some()),
-        timeout_ms: timeout.and_then(|span| span.as_millis().try_into().ok()).unwrap_or(0),
-        events: merged(logs),
-        commands: merged(commands),
+        members: names.iter().zip(logs).map(member).collect(),
+        is_pair,
+        is_replicated: today.replicated,
+        timeout_ms: today.timeout_ms,
+        events,
+        commands: merged(commands, own),
     }
 }

@@ -1,20 +1,30 @@
 //! Describes incidents and their steps in sentences.
 
-use std::{ops::Range, time::Duration};
+use std::{
+    ops::Range,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use havre_core::{
     event::{EventKind, ModuleAction},
     resource::ResourceState,
     status::{Phase, State, StateReason, WaitReason},
 };
-use havre_runtime::terminal;
+use havre_runtime::{
+    events::{log::SettingsNote, time::stamp},
+    terminal,
+};
+use maud::{Markup, html};
 
 use super::{
     incident::{Incident, IncidentCause, IncidentLoss, WaitPrecision, cause},
     story::{ModuleStory, StoryEntry, StoryEvidence},
     words,
 };
-use crate::{page::parts::Tone, words::Language};
+use crate::{
+    page::parts::{Tone, moment},
+    words::Language,
+};
 
 /// The maximum number of steps shown for one incident. The full log has the rest.
 pub(super) const STEPS_MAX: usize = 60;
@@ -27,7 +37,12 @@ pub(super) struct IncidentStep<'a> {
 
 /// Returns the headline and the consequences as one text.
 pub(super) fn summary(l: Language, incident: &Incident) -> String {
-    format!("{}. {}", headline(l, incident), consequences(l, incident)).trim_end().to_owned()
+    let outage = incident.away_since_ms.map(|ms| {
+        let utc = stamp(UNIX_EPOCH + Duration::from_millis(ms));
+        format!("{} {} UTC.", words::down_since(l), &utc[..19])
+    });
+    let headline = headline(l, incident) + ".";
+    [headline].into_iter().chain(outage).chain(effects(l, incident)).collect::<Vec<_>>().join(" ")
 }
 
 pub(super) fn headline(l: Language, incident: &Incident) -> String {
@@ -39,12 +54,28 @@ pub(super) fn headline(l: Language, incident: &Incident) -> String {
     terminal::line(&whole).into_owned()
 }
 
-/// Describes how long users waited and whether data was lost. The text is empty if the logs prove
-/// neither.
-pub(super) fn consequences(l: Language, incident: &Incident) -> String {
-    let span = l.span(Duration::from_millis(incident.waited_ms.max(100)));
+/// Renders how long users waited and whether data was lost, with times in the reader's time zone.
+pub(super) fn consequences(l: Language, incident: &Incident) -> Markup {
+    html! {
+        @if let Some(ms) = incident.away_since_ms { (words::down_since(l)) " " (moment(ms)) ". " }
+        (effects(l, incident).join(" "))
+    }
+}
+
+/// Formats the length of a pause. Unlike [`Language::span`], it does not drop the remainder.
+fn pause(l: Language, ms: u64) -> String {
+    match ms.div_ceil(1_000) {
+        0..120 => l.span(Duration::from_millis(ms.max(100))),
+        seconds @ 120..3_600 => format!("{} min {} s", seconds / 60, seconds % 60),
+        seconds => format!("{} h {} min", seconds.div_ceil(60) / 60, seconds.div_ceil(60) % 60),
+    }
+}
+
+/// Returns the sentences about a finished wait and about the data, as far as the logs prove them.
+fn effects(l: Language, incident: &Incident) -> Vec<String> {
+    let span = pause(l, incident.waited_ms);
     let wait = match incident.precision {
-        _ if incident.away_since_ms.is_some() => Some(words::still_away(l)),
+        _ if incident.away_since_ms.is_some() => None,
         _ if incident.waited_ms == 0 => kept_running(l, incident),
         WaitPrecision::Measured => Some(words::waited(l, span)),
         WaitPrecision::About => Some(words::waited_about(l, span)),
@@ -58,12 +89,18 @@ pub(super) fn consequences(l: Language, incident: &Incident) -> String {
         IncidentLoss::NotKnown => words::loss_not_known(l),
         IncidentLoss::Parted => words::parted(l),
     });
-    wait.into_iter().chain(loss).collect::<Vec<_>>().join(" ")
+    wait.into_iter().chain(loss).collect()
 }
 
 fn kept_running(l: Language, incident: &Incident) -> Option<String> {
-    let say = if incident.interrupted { words::ran_elsewhere } else { words::kept_running };
-    (incident.was_served && incident.taken_over_by.is_none()).then(|| say(l))
+    (incident.was_served && incident.taken_over_by.is_none()).then(|| match incident {
+        Incident { is_proved: false, .. } => words::running_not_known(l),
+        Incident { interrupted: true, .. } => words::ran_elsewhere(l),
+        Incident { writes_paused_ms: 0, .. } => words::kept_running(l),
+        Incident { writes_paused_ms: ms, .. } => {
+            format!("{} {}", words::kept_running(l), words::writes_paused(l, pause(l, *ms)))
+        }
+    })
 }
 
 pub(super) fn tone(incident: &Incident) -> Tone {
@@ -85,6 +122,10 @@ fn describe_cause(l: Language, cause: &IncidentCause, node: &str) -> String {
         IncidentCause::Commanded { action, person: None } => describe_action(l, *action, node),
         IncidentCause::Commanded { action, person: Some(person) } => {
             words::commanded(l, describe_action(l, *action, node), person)
+        }
+        IncidentCause::Reconfigured { person: None } => words::reconfiguration(l, node),
+        IncidentCause::Reconfigured { person: Some(person) } => {
+            words::commanded(l, words::reconfiguration(l, node), person)
         }
         IncidentCause::Found { action, what } => {
             words::found(l, describe_action(l, *action, node), what)
@@ -129,9 +170,20 @@ pub(super) fn steps(l: Language, story: &ModuleStory, place: usize) -> Vec<Incid
     steps
 }
 
+fn settings_step(l: Language, event: &StoryEntry, node: &str) -> Option<String> {
+    match event.entry.settings? {
+        SettingsNote::Changed => Some(words::settings_changed(l, node)),
+        SettingsNote::Loaded => Some(words::settings_loaded(l, node)),
+        SettingsNote::Other => None,
+    }
+}
+
 /// Describes an event as a step. Returns `None` for minor events.
 fn step(l: Language, evidence: &StoryEvidence, event: &StoryEntry) -> Option<(Tone, String)> {
     let node = evidence.name(event.node);
+    if let Some(sentence) = settings_step(l, event, node) {
+        return Some((Tone::Ok, sentence));
+    }
     if let Some(cause) = cause::of(evidence, event) {
         let tone = if cause.is_failure() { Tone::Bad } else { Tone::Ok };
         return Some((tone, describe_cause(l, &cause, node) + "."));
@@ -148,7 +200,9 @@ fn step(l: Language, evidence: &StoryEvidence, event: &StoryEntry) -> Option<(To
             _ => return None,
         },
         EventKind::LinkChanged { peer, link, up } => {
-            let other = evidence.name(evidence.member(*peer)?);
+            let other =
+                if evidence.is_pair { evidence.peer_of(event) } else { evidence.member(*peer) };
+            let other = evidence.name(other?);
             if *up {
                 (Tone::Ok, words::hears(l, node, other, link))
             } else {

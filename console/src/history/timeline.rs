@@ -123,7 +123,7 @@ impl<'a> Reader<'a> {
                 self.restarted(place);
             }
             EventKind::RemoteChanged { to } if self.evidence.is_pair => {
-                let other = 1 - node;
+                let Some(other) = self.evidence.peer_of(event) else { return };
                 let is_known = self.evidence.members[other].known_ms.contains(&at_ms)
                     && self.last[other].1 != NodeActivity::Unknown;
                 match to {
@@ -169,7 +169,8 @@ impl<'a> Reader<'a> {
     /// stopped.
     fn lost(&mut self, place: usize, other: usize) {
         let StoryEntry { at_ms, node, .. } = self.evidence.events[place];
-        let timeout = self.evidence.timeout_ms;
+        let stored = self.evidence.events[place].entry.facts.as_ref();
+        let timeout = stored.map_or_else(|| self.evidence.timeout_at(at_ms), |own| own.timeout_ms);
         // The estimated time of the last heartbeat may fall before the end of the previous
         // incident, by up to one heartbeat interval. Do not let the new incident begin before that
         // end.
@@ -194,7 +195,7 @@ impl<'a> Reader<'a> {
         self.mark(at_ms, node, TimelineMarkKind::Restarts);
         let was_away = self.silent.contains(&node);
         let was_in_service = !was_away && self.last[node].1 < NodeActivity::Stopped;
-        let echo = self.evidence.timeout_ms + ECHO_MS;
+        let echo = self.evidence.timeout_at(at_ms) + ECHO_MS;
         for other in 0..self.last.len() {
             let lives = self.logs(other, at_ms.saturating_sub(echo)..at_ms + echo);
             if lives || self.silent.contains(&other) {

@@ -56,6 +56,9 @@ crate::words::words! {
         "Erzwungener Stopp auf {node}" "Parada forzada en {node}";
     restart(node)
         "Restart on {node}" "Redémarrage sur {node}" "Neustart auf {node}" "Reinicio en {node}";
+    reconfiguration(node)
+        "Change of settings on {node}" "Modification des réglages sur {node}"
+        "Änderung der Einstellungen auf {node}" "Cambio de ajustes en {node}";
     swap() "Switchover" "Basculement manuel" "Switchover" "Conmutación manual";
     drain(node)
         "Draining of {node}" "Drainage de {node}"
@@ -77,11 +80,20 @@ crate::words::words! {
     waited_at_least(span)
         "Users waited at least {span}." "Les utilisateurs ont attendu au moins {span}."
         "Benutzer warteten mindestens {span}." "Los usuarios esperaron al menos {span}.";
-    still_away()
-        "According to the logs, the application is still down."
-        "D’après les journaux, l’application est toujours indisponible."
-        "Laut den Protokollen ist die Anwendung weiterhin nicht verfügbar."
-        "Según los registros, la aplicación sigue fuera de servicio.";
+    down_since()
+        "The application has been down since" "L’application est indisponible depuis le"
+        "Die Anwendung ist nicht verfügbar seit dem"
+        "La aplicación está fuera de servicio desde el";
+    writes_paused(span)
+        "Its writes were paused for up to {span}."
+        "Ses écritures ont été suspendues pendant {span} au plus."
+        "Ihre Schreibzugriffe waren bis zu {span} lang angehalten."
+        "Sus escrituras estuvieron en pausa hasta {span}.";
+    running_not_known()
+        "The logs do not show whether the application kept running."
+        "Les journaux n’indiquent pas si l’application a continué de fonctionner."
+        "Die Protokolle zeigen nicht, ob die Anwendung weiterlief."
+        "Los registros no indican si la aplicación siguió funcionando.";
     kept_running()
         "The application kept running." "L’application a continué de fonctionner."
         "Die Anwendung lief weiter." "La aplicación siguió funcionando.";
@@ -110,6 +122,14 @@ crate::words::words! {
         "Le service Havre a démarré sur {node}."
         "Der Havre-Dienst wurde auf {node} gestartet."
         "El servicio Havre se ha iniciado en {node}.";
+    settings_changed(node)
+        "The settings have changed on {node}." "Les réglages ont changé sur {node}."
+        "Die Einstellungen auf {node} wurden geändert." "Los ajustes han cambiado en {node}.";
+    settings_loaded(node)
+        "{node} has loaded the application’s settings."
+        "{node} a chargé les réglages de l’application."
+        "{node} hat die Einstellungen der Anwendung geladen."
+        "{node} ha cargado los ajustes de la aplicación.";
     is_stopped(node)
         "{node} is stopped." "{node} est arrêté." "{node} ist gestoppt." "{node} está detenido.";
     is_ready(node)
@@ -252,6 +272,27 @@ crate::words::words! {
     until() "Until" "Jusqu’au" "Bis" "Hasta el";
     containing() "Lines containing" "Lignes contenant" "Zeilen mit dem Text" "Líneas que contienen";
     only_scripts() "Scripts only" "Scripts uniquement" "Nur Skripte" "Únicamente scripts";
+    server() "Server" "Serveur" "Server" "Servidor";
+    all_servers() "All servers" "Tous les serveurs" "Alle Server" "Todos los servidores";
+    level() "Level" "Niveau" "Stufe" "Nivel";
+    all_levels() "All levels" "Tous les niveaux" "Alle Stufen" "Todos los niveles";
+    from_events()
+        "Events and above" "Événements et au-delà" "Ereignisse und höher" "Eventos y superiores";
+    from_warnings()
+        "Warnings and above" "Avertissements et au-delà"
+        "Warnungen und höher" "Avisos y superiores";
+    critical() "Critical only" "Critiques uniquement" "Nur kritische" "Únicamente críticos";
+    download()
+        "Download the matching lines" "Télécharger les lignes correspondantes"
+        "Passende Zeilen herunterladen" "Descargar las líneas coincidentes";
+    only_last_lines(count)
+        "This file has only the last {count} lines. Choose an earlier end to get older lines."
+        "Ce fichier ne contient que les {count} dernières lignes. Choisissez une fin antérieure \
+         pour obtenir les précédentes."
+        "Diese Datei enthält nur die letzten {count} Zeilen. Wählen Sie für ältere Zeilen ein \
+         früheres Ende."
+        "Este archivo contiene únicamente las últimas {count} líneas. Elija un final anterior \
+         para obtener las demás.";
     search() "Search" "Rechercher" "Suchen" "Buscar";
     waited_after_return(span)
         "Interruption: at least {span}." "Interruption : au moins {span}."

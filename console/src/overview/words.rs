@@ -15,9 +15,6 @@ crate::words::words! {
     protect_one()
         "Protect an application" "Protéger une application"
         "Eine Anwendung schützen" "Proteger una aplicación";
-    all_protected(count)
-        "Your {count} applications are protected" "Vos {count} applications sont protégées"
-        "Ihre {count} Anwendungen sind geschützt" "Sus {count} aplicaciones están protegidas";
     all_go_on()
         "If a server fails, they all remain available."
         "Si un serveur tombe en panne, elles restent toutes disponibles."
@@ -32,6 +29,14 @@ crate::words::words! {
     check_connections()
         "Check the connections" "Vérifier les connexions"
         "Verbindungen prüfen" "Revisar las conexiones";
+    application() "Application" "Application" "Anwendung" "Aplicación";
+    protection() "Protection" "Protection" "Schutz" "Protección";
+    runs_on() "Runs on" "S’exécute sur" "Läuft auf" "Se ejecuta en";
+    virtual_address() "Virtual IP" "IP virtuelle" "Virtuelle IP" "IP virtual";
+    responds() "Responding" "Joignable" "Antwortet" "Responde";
+    not_in_use() "Not in use" "Non utilisé" "Nicht verwendet" "Sin usar";
+    witness() "Witness" "Témoin" "Witness" "Testigo";
+    no_witness() "No witness" "Aucun témoin" "Kein Witness" "Sin testigo";
     details()
         "Details and actions" "Détails et actions" "Details und Aktionen" "Detalles y acciones";
     what_happened() "View history" "Voir l’historique" "Verlauf anzeigen" "Ver el historial";

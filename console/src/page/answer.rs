@@ -71,6 +71,7 @@ pub(crate) fn archive(name: &str, bytes: Vec<u8>) -> Response {
 /// module name.
 pub(crate) fn not_found(visit: &Visit, name: &str) -> Response {
     let title = words::not_found(visit.language, name);
-    let content = html! { h1 { (title) } a href="/" { (words::overview(visit.language)) } };
+    let content =
+        html! { h1 #missing { (title) } a href="/" { (words::overview(visit.language)) } };
     (StatusCode::NOT_FOUND, whole(visit, Screen::Application, &title, content)).into_response()
 }

@@ -1,5 +1,5 @@
-//! The style sheet, the script and the icon. They are compiled into the program, and each is served
-//! in one request.
+//! The style sheet, the script, the icon and the manual. They are compiled into the program, and
+//! each is served in one request.
 
 use std::sync::LazyLock;
 
@@ -27,13 +27,17 @@ const SCRIPT: &str = joined! {
     "settings.js",
     "access.js",
 };
+pub(crate) const CSS: &str = "text/css; charset=utf-8";
+pub(crate) const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 const ICON: &str = include_str!("../../assets/icon.svg");
 
-/// A hash of the assets. It is part of their URLs, so that browsers can cache the files until an
-/// update changes them.
-static VERSION: LazyLock<String> = LazyLock::new(|| {
-    blake3::hash([STYLES, SCRIPT, ICON].concat().as_bytes()).to_hex()[..8].to_owned()
-});
+static VERSION: LazyLock<String> = LazyLock::new(|| version(&[STYLES, SCRIPT, ICON]));
+
+/// Returns a hash of some assets. It is part of their URLs, so that browsers can cache the files
+/// until an update changes them.
+pub(crate) fn version(assets: &[&str]) -> String {
+    blake3::hash(assets.concat().as_bytes()).to_hex()[..8].to_owned()
+}
 
 pub(super) fn links() -> Markup {
     html! {
@@ -43,16 +47,22 @@ pub(super) fn links() -> Markup {
     }
 }
 
+/// Returns the handler that serves a constant text, which browsers may cache.
+pub(crate) fn file<S>(kind: &'static str, text: &'static str) -> MethodRouter<S>
+where
+    S: Clone + Send + Sync + 'static,
+{
+    let headers = [(CONTENT_TYPE, kind), (CACHE_CONTROL, "max-age=31536000, immutable")];
+    get(move || std::future::ready((headers, text)))
+}
+
 /// Returns the path and the handler of each asset.
-pub(crate) fn all<S: Clone + Send + Sync + 'static>() -> [(&'static str, MethodRouter<S>); 3] {
-    let file = |kind: &'static str, text: &'static str| {
-        let headers = [(CONTENT_TYPE, kind), (CACHE_CONTROL, "max-age=31536000, immutable")];
-        get(move || std::future::ready((headers, text)))
-    };
+pub(crate) fn all<S: Clone + Send + Sync + 'static>() -> [(&'static str, MethodRouter<S>); 4] {
     [
-        ("/console.css", file("text/css; charset=utf-8", STYLES)),
-        ("/console.js", file("text/javascript; charset=utf-8", SCRIPT)),
+        ("/console.css", file(CSS, STYLES)),
+        ("/console.js", file(JAVASCRIPT, SCRIPT)),
         ("/icon.svg", file("image/svg+xml", ICON)),
+        ("/help/{*page}", get(super::help::show)),
     ]
 }
 

@@ -7,6 +7,15 @@ crate::words::words! {
     servers() "Servers" "Serveurs" "Server" "Servidores";
     alarms() "Alarms" "Alertes" "Alarme" "Alarmas";
     people() "Accounts" "Comptes" "Konten" "Cuentas";
+    all_protected(count)
+        "Your {count} applications are protected" "Vos {count} applications sont protégées"
+        "Ihre {count} Anwendungen sind geschützt" "Sus {count} aplicaciones están protegidas";
+    named(name, what) "{name}: {what}" "{name}\u{a0}: {what}" "{name}: {what}" "{name}: {what}";
+    help() "Help" "Aide" "Hilfe" "Ayuda";
+    graphs() "Graphs" "Graphiques" "Diagramme" "Gráficos";
+    manual_in_english()
+        "The manual is available only in English." "Le manuel n’est disponible qu’en anglais."
+        "Das Handbuch gibt es nur auf Englisch." "El manual únicamente está disponible en inglés.";
     pages() "Pages" "Pages" "Seiten" "Páginas";
     skip() "Skip to content" "Aller au contenu" "Zum Inhalt springen" "Ir al contenido";
     language() "Language" "Langue" "Sprache" "Idioma";

@@ -80,7 +80,10 @@ impl ApiOperation {
         let mut all = json!({
             "summary": self.summary,
             "tags": [self.role.map_or(json!("nodes"), |role| json!(role))],
-            "security": [{ self.role.map_or("member", |_| "account"): [] }],
+            "security": match self.role {
+                Some(_) => json!([{ "account": [] }, { "token": [] }]),
+                None => json!([{ "member": [] }]),
+            },
             "parameters": self.parameters(types),
             "responses": {
                 "2XX": { "description": "Done." },
@@ -132,6 +135,7 @@ pub(crate) fn openapi(table: RouteTable) -> String {
             "responses": { "refused": { "description": "Refused.", "content": refused } },
             "securitySchemes": {
                 "account": { "type": "http", "scheme": "basic" },
+                "token": { "type": "http", "scheme": "bearer" },
                 "member": { "type": "mutualTLS" },
             },
         },

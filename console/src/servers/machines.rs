@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use havre_runtime::events::time::{date_of, now_ms};
+use havre_runtime::{
+    api::client::escaped,
+    events::time::{date_of, now_ms},
+};
 use maud::{Markup, html};
 
 use super::{
@@ -48,7 +51,13 @@ pub(super) fn render(
                     facts.and_then(|facts| facts.certificate_end_s).map(|end| certificate(l, end)),
                 ];
                 tr data-node=(node.name) {
-                    th scope="row" { (node.name) }
+                    th scope="row" {
+                        (node.name)
+                        div.help {
+                            @let path = format!("/evacuate?node={}", escaped(&node.name));
+                            a href=(path) { (words::evacuate(l)) }
+                        }
+                    }
                     @for (head, cell) in heads.iter().zip(cells) {
                         td data-l=(head) {
                             (cell.unwrap_or_else(|| html! { span.soft { (words::not_known(l)) } }))

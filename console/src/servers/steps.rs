@@ -1,17 +1,16 @@
-//! Instructions for recovering a server or the witness, and for replacing a server. They use the
-//! actual names, addresses and ports of this cluster. A browser test runs the commands exactly as
-//! they are shown.
+//! Instructions for recovering a server or the witness. They use the actual names, addresses and
+//! ports of this cluster.
 
 use std::collections::BTreeSet;
 
 use havre_runtime::{
     api::remote::ADMIN_PORT_DEFAULT,
-    system::host::{RESTART_DAEMON, SHOW_TRACE, START_DAEMON, either},
+    system::host::{SHOW_TRACE, START_DAEMON},
 };
 use maud::{Markup, html};
 
 use super::{finding::ServerFinding, words::steps as words};
-use crate::{cluster_status::ClusterStatus, context::Console, words::Language};
+use crate::{context::Console, words::Language};
 
 const WITNESS_UNIT: &str = "havre-witness";
 
@@ -70,58 +69,6 @@ pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFindin
                 (service("witness", WITNESS_UNIT))
                 li { (words::open_witness_port(l, witness.port)) }
             }))
-        }
-    }
-}
-
-pub(super) fn replace(l: Language, console: &Console, cluster_status: &ClusterStatus) -> Markup {
-    let own = console.own_name();
-    html! {
-        @if console.nodes().len() > 1 {
-            section.card {
-                h2 { (words::if_lost(l)) }
-                @for node in console.nodes().iter().filter(|node| *node != own) {
-                    details {
-                        summary { (words::replace(l, node)) }
-                        (replacement(l, console, cluster_status, node))
-                    }
-                }
-                p.help { (words::replace_own(l, own)) }
-            }
-        }
-    }
-}
-
-/// Renders the steps that replace a lost server. The steps keep the cluster key. A new key would
-/// need a restart of the witness, at a time when the remaining node depends on it.
-fn replacement(
-    l: Language,
-    console: &Console,
-    cluster_status: &ClusterStatus,
-    lost: &String,
-) -> Markup {
-    let own = console.own_name();
-    let modules = || cluster_status.modules.iter().filter(|module| module.members.contains(lost));
-    let each =
-        |verb: &'static str| modules().map(move |one| format!("havre {verb} -m {}", one.name));
-    let enable = either("systemctl enable havre", "sc.exe config Havre start= auto");
-    html! {
-        ol.todo {
-            li { (words::retire(l, lost)) }
-            li { (words::prepare(l, addresses(console, lost))) }
-            (step(words::new_certificates(l, own), own, ["havre cluster renew", RESTART_DAEMON]))
-            @for node in console.nodes().iter().filter(|node| *node != own) {
-                @let bundle = format!("havre-{node}.bundle");
-                @let join = format!("havre cluster join {bundle}");
-                @let lines = [&join, enable, RESTART_DAEMON];
-                (step(words::join(l, &bundle, node), node, lines))
-            }
-            @if modules().next().is_some() {
-                (step(words::send_settings(l, own), own, each("module config")))
-                (step(words::copy_data(l, lost), lost, each("start")))
-            }
-            (step(words::finish(l, own), own, ["havre cluster renew --finish"]))
-            li { (words::shut_out(l)) " " code { "havre cluster renew --keys" } }
         }
     }
 }

@@ -137,6 +137,9 @@ crate::words::words! {
     data_of(module) "{module} data" "Données de {module}" "Daten von {module}" "Datos de {module}";
     state_and_logs()
         "State and logs" "État et journaux" "Zustand und Protokolle" "Estado y registros";
+    evacuate()
+        "Evacuate or return to service" "Évacuer ou remettre en service"
+        "Evakuieren oder wieder in Betrieb nehmen" "Evacuar o volver a poner en servicio";
     nearly_full()
         "Almost full: free up space." "Presque plein : libérez de l’espace."
         "Fast voll: Geben Sie Speicherplatz frei." "Casi lleno: libere espacio.";

@@ -63,6 +63,21 @@ pub(super) async fn run(
     .await?
 }
 
+/// Waits until a module has stopped on a node, and returns `false` on timeout. Returns `true` if
+/// the node does not respond, because the caller's next request reports that failure.
+pub(super) async fn has_stopped(console: &Console, node: &str, module: &str) -> bool {
+    let wait = async {
+        while let Ok(reply) = console.client(node).status().await {
+            let status = reply.node.modules.iter().find(|one| one.name == module);
+            if status.is_none_or(|status| status.state == State::Stop) {
+                return;
+            }
+            sleep(POLL).await;
+        }
+    };
+    timeout(STOP_LIMIT, wait).await.is_ok()
+}
+
 struct Change<'a> {
     console: &'a Console,
     caller: &'a Caller,
@@ -96,6 +111,11 @@ impl Change<'_> {
     }
 
     async fn apply(&self) -> Result<AppliedSettings, SettingsRefusal> {
+        // The distribution runs `confcheck` itself.
+        let found = self.plan.preflight(self.console, Language::En, &self.nodes, false).await?;
+        if found.obstacles().next().is_some() {
+            return Err(SettingsRefusal::Preflight(found.obstacles().cloned().collect()));
+        }
         let package = self.plan.package.clone();
         let pack = move || package.to_zip().map(|bytes| (bytes, SettingsVersion::of(&package)));
         let (bytes, version) = tokio::task::spawn_blocking(pack).await??;
@@ -130,23 +150,12 @@ impl Change<'_> {
             return Err(SettingsRefusal::Failed(refused.join("\n")));
         }
         for node in to_stop {
-            let stopped = timeout(STOP_LIMIT, self.until_stopped(node)).await;
-            stopped.map_err(|_| SettingsRefusal::DoesNotStop(node.clone()))?;
+            if !has_stopped(self.console, node, &self.plan.module).await {
+                return Err(SettingsRefusal::DoesNotStop(node.clone()));
+            }
         }
         let done = distribution.run().await;
         done.map_err(|refused| SettingsRefusal::Objections(refused.0))
-    }
-
-    /// Waits until the module has stopped on a node. Also returns if the node does not respond.
-    /// That failure is reported later, when the package is distributed.
-    async fn until_stopped(&self, node: &str) {
-        while let Ok(reply) = self.console.client(node).status().await {
-            let status = reply.node.modules.iter().find(|one| one.name == self.plan.module);
-            if status.is_none_or(|status| status.state == State::Stop) {
-                return;
-            }
-            sleep(POLL).await;
-        }
     }
 
     /// Sends a command to the nodes, and returns their refusals.

@@ -170,6 +170,7 @@ fn editor(l: Language, module: &str, stored: &StoredSettings, query: &EditorQuer
                 a.btn href={ "?view=" (word) } aria-current=[current] { (label) }
             }
             a href={ "/api/v1/settings/" (module) "/package" } download { (words::download(l)) }
+            (super::removal::link(l, module))
         }
         @if query.view == EditorView::Scripts { (scripts(l, &names, script)) }
         form #settings .stacked method="post" action=(path) data-check={ (path) "/review" }

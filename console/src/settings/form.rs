@@ -6,14 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use havre_core::config::{
+    self,
     edit::{self, WrittenElement},
     error::TextPosition,
     schema::{AttributePresence, AttributeSpec, ValueKind},
     time::DurationText,
 };
+use havre_runtime::packages::archive::CONFIGURATION;
 use maud::{Markup, html};
 
-use super::{refusal::SettingsRefusal, words::labels};
+use super::{
+    items::{self, ItemChanges},
+    refusal::SettingsRefusal,
+    words::labels,
+};
 use crate::words::Language;
 
 type Label = fn(Language) -> String;
@@ -110,13 +116,16 @@ pub(super) fn fields(text: &str) -> Vec<FormField> {
     found
 }
 
-/// Returns the posted fields whose values differ from their original values.
+/// Returns the posted fields whose values differ from their original values, and the fields that
+/// add or remove items.
 pub(super) fn changed(posted: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let differs = |(key, was): (&String, &String)| {
         let (key, value) = posted.get_key_value(key.strip_prefix(WAS)?)?;
         (value != was).then(|| (key.clone(), value.clone()))
     };
-    posted.iter().filter_map(differs).collect()
+    let of_items = posted.iter().filter(|(key, _)| items::is_key(key));
+    let of_items = of_items.map(|(key, value)| (key.clone(), value.clone()));
+    posted.iter().filter_map(differs).chain(of_items).collect()
 }
 
 /// Returns the text with these values written into it. An empty value resets a setting to its
@@ -125,7 +134,9 @@ pub(super) fn written(
     text: &str,
     values: &BTreeMap<String, String>,
 ) -> Result<String, SettingsRefusal> {
-    values.iter().try_fold(text.to_owned(), |text, (key, value)| {
+    let item_changes = ItemChanges::of(text, values);
+    let mut settings = values.iter().filter(|(key, _)| !items::is_key(key));
+    let text = settings.try_fold(text.to_owned(), |text, (key, value)| {
         // Parse the text again, because each change shifts the positions after it.
         let field = fields(&text).into_iter().find(|field| field.key == *key);
         let written = field.and_then(|FormField { home: (element, attribute), .. }| {
@@ -133,7 +144,8 @@ pub(super) fn written(
             element.with(&text, attribute, (needed || !value.is_empty()).then_some(value))
         });
         written.ok_or_else(|| SettingsRefusal::Unknown(key.clone()))
-    })
+    })?;
+    item_changes.written(text).ok_or_else(|| SettingsRefusal::NotEditable(CONFIGURATION.to_owned()))
 }
 
 pub(super) fn render(l: Language, text: &str) -> Markup {
@@ -144,6 +156,7 @@ pub(super) fn render(l: Language, text: &str) -> Markup {
                 div.fields { @for field in group { (field.render(l)) } }
             }
         }
+        (items::render(l, text, &config::names(text, &BTreeMap::new())))
     }
 }
 

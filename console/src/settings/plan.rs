@@ -18,6 +18,7 @@ use serde::Deserialize;
 
 use super::{
     draft::SettingsDraft,
+    preflight::resources::NewResources,
     refusal::SettingsRefusal,
     stored::{SettingsVersion, StoredSettings, on_disk},
 };
@@ -46,6 +47,7 @@ pub(super) struct ChangePlan {
     pub(super) findings: Vec<Diagnostic>,
     pub(super) changes: Vec<ConfigurationChange>,
     pub(super) needs_stop: bool,
+    pub(super) resources: NewResources,
     /// The module's nodes after the change, in the order of `cluster.xml`.
     pub(super) members: Vec<String>,
 }
@@ -60,10 +62,14 @@ impl ChangePlan {
         on_disk(console, module, move |folders, module, cluster| {
             let stored = StoredSettings::read(folders, module)?;
             let package = draft.edit.package(folders, module, stored.package.clone())?;
+            let mut resources = NewResources::default();
             let (mut findings, changes, needs_stop, members) =
-                match folders.preview_change(module, stored.id, &package, cluster) {
+                match folders.preview(module, stored.id, &package, cluster) {
                     Ok(preview) => {
                         let config = preview.module.config;
+                        if let Some(active) = folders.active_named(module, cluster) {
+                            resources = NewResources::between(&active.config, &config);
+                        }
                         // Any node could run a module of mode `light`. Keep such a module on the
                         // nodes that already have it.
                         let is_light = config.service.mode == ServiceMode::Light;
@@ -79,7 +85,17 @@ impl ChangePlan {
             findings.iter_mut().for_each(|finding| finding.file = CONFIGURATION.into());
             findings.sort_by_key(|finding| finding.severity);
             let (module, base) = (module.to_owned(), draft.base);
-            Ok(Self { module, stored, base, package, findings, changes, needs_stop, members })
+            Ok(Self {
+                module,
+                stored,
+                base,
+                package,
+                findings,
+                changes,
+                needs_stop,
+                resources,
+                members,
+            })
         })
         .await
     }

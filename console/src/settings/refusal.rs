@@ -10,8 +10,11 @@ use havre_runtime::{
 };
 use tokio::task::JoinError;
 
-use super::words;
-use crate::{page, words::Language};
+use super::{preflight::PreflightFinding, words};
+use crate::{
+    page::{self, answer::FormRefusal},
+    words::Language,
+};
 
 #[derive(Debug)]
 pub(crate) enum SettingsRefusal {
@@ -33,6 +36,7 @@ pub(crate) enum SettingsRefusal {
     NeedsStop,
     DoesNotStop(String),
     Objections(Vec<NodeObjection>),
+    Preflight(Vec<PreflightFinding>),
     /// An error from the operating system, or from the module's folders.
     Failed(String),
 }
@@ -54,20 +58,25 @@ impl SettingsRefusal {
             Self::Copying => words::copying(l),
             Self::NeedsStop => words::needs_stop(l),
             Self::DoesNotStop(node) => words::does_not_stop(l, node),
-            Self::Objections(_) => words::objections(l),
+            Self::Objections(_) | Self::Preflight(_) => words::objections(l),
             Self::Failed(_) => words::failed(l),
         }
     }
 
     /// Returns the message, followed by the details from the parser, the nodes or the system.
-    pub(super) fn describe(&self, l: Language) -> String {
+    pub(crate) fn describe(&self, l: Language) -> String {
         let details = match self {
             Self::Errors(errors) => format!("\n{errors}"),
             Self::Objections(objections) => NodeObjection::list(objections),
+            Self::Preflight(all) => all.iter().map(|one| format!("\n{}", one.sentence())).collect(),
             Self::Failed(error) => format!("\n{error}"),
             _ => String::new(),
         };
         self.sentence(l) + &details
+    }
+
+    pub(super) fn in_form(&self, l: Language) -> FormRefusal {
+        FormRefusal::new(self.status(), self.describe(l))
     }
 
     pub(super) const fn status(&self) -> StatusCode {

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use super::{
     correction,
     draft::{DraftEdit, SettingsDraft, as_typed},
-    form,
+    form, items,
     lines::{self, ChangedLine, LINES_MAX},
     path_of,
     plan::{ChangeConsent, ChangePlan},
@@ -31,7 +31,7 @@ use super::{
 use crate::{
     context::Console,
     page::{
-        answer::{FormAnswer, FormRefusal, FormResult},
+        answer::{FormAnswer, FormResult},
         parts::{Tone, command, fact, note},
     },
     visit::Visit,
@@ -71,6 +71,7 @@ pub(super) async fn show(
                     (note(Tone::Warn, words::replicates_other_files(l)))
                 }
                 (changed_lines(l, &plan))
+                div #preflight .stacked data-pending { p.soft { (words::checking(l)) } }
             }
             @if is_edited || !differing.is_empty() {
                 (decision(&visit, &plan, &differing, discard))
@@ -88,8 +89,7 @@ pub(super) async fn apply(
     let (l, path, draft) = (visit.language, path_of(&module), SettingsDraft::posted(posted));
     let console = Arc::clone(&visit.console);
     let applied = super::apply::run(console, visit.caller(), module, draft, consent).await;
-    let applied =
-        applied.map_err(|refusal| FormRefusal::new(refusal.status(), refusal.describe(l)))?;
+    let applied = applied.map_err(|refusal| refusal.in_form(l))?;
     if applied.problems.is_empty() {
         return Ok(FormAnswer::GoTo(format!("{path}?applied={}", applied.version.0)));
     }
@@ -186,7 +186,12 @@ fn described(l: Language, change: &ConfigurationChange) -> [String; 3] {
         (Some(""), None) => (shown(None), words::removed(l)),
         (from, to) => (shown(from), shown(to)),
     };
-    [label.unwrap_or_else(|| place.to_owned()), from, to]
+    // An added or removed element is written as `name key="value">`.
+    let item = || {
+        let title = items::title_of(l, innermost.strip_suffix('>')?.split(' ').next()?)?;
+        Some(format!("{title} {}", innermost.split('"').nth(1).unwrap_or_default()))
+    };
+    [label.or_else(item).unwrap_or_else(|| place.to_owned()), from, to]
 }
 
 fn changed_lines(l: Language, plan: &ChangePlan) -> Markup {

@@ -61,15 +61,32 @@ crate::words::words! {
         "Download as a package" "Télécharger le paquet"
         "Als Paket herunterladen" "Descargar como paquete";
     about_scripts()
-        "Scripts run as {DAEMON_USER}, and their content is not checked. A change takes effect \
-         the next time the script runs. To remove a script, delete its content."
-        "Les scripts s’exécutent en tant que {DAEMON_USER} et leur contenu n’est pas vérifié. Une \
-         modification prend effet à la prochaine exécution. Pour supprimer un script, effacez son \
-         contenu."
-        "Skripte laufen als {DAEMON_USER}; ihr Inhalt wird nicht geprüft. Eine Änderung gilt ab \
-         dem nächsten Aufruf. Um ein Skript zu entfernen, löschen Sie seinen Inhalt."
-        "Los scripts se ejecutan como {DAEMON_USER} y su contenido no se comprueba. Los cambios \
-         surten efecto en la siguiente ejecución. Para eliminar un script, borre su contenido.";
+        "Scripts run as {DAEMON_USER}. A change takes effect the next time the script runs. To \
+         remove a script, delete its content."
+        "Les scripts s’exécutent en tant que {DAEMON_USER}. Une modification prend effet à la \
+         prochaine exécution. Pour supprimer un script, effacez son contenu."
+        "Skripte laufen als {DAEMON_USER}. Eine Änderung gilt ab dem nächsten Aufruf. Um ein \
+         Skript zu entfernen, löschen Sie seinen Inhalt."
+        "Los scripts se ejecutan como {DAEMON_USER}. Los cambios surten efecto en la siguiente \
+         ejecución. Para eliminar un script, borre su contenido.";
+    checking()
+        "The servers are checking this change…" "Les serveurs vérifient cette modification…"
+        "Die Server prüfen diese Änderung…" "Los servidores están comprobando este cambio…";
+    servers_accept()
+        "The checks on the servers found no problem."
+        "Les vérifications sur les serveurs n’ont révélé aucun problème."
+        "Die Prüfungen auf den Servern haben kein Problem ergeben."
+        "Las comprobaciones en los servidores no han encontrado ningún problema.";
+    run_confcheck()
+        "Run the module’s confcheck with this script"
+        "Exécuter le confcheck du module avec ce script"
+        "confcheck des Moduls mit diesem Skript ausführen"
+        "Ejecutar el confcheck del módulo con este script";
+    folder_not_made(path, node, error)
+        "The folder {path} could not be created on {node}: {error}"
+        "Le dossier {path} n’a pas pu être créé sur {node} : {error}"
+        "Der Ordner {path} konnte auf {node} nicht angelegt werden: {error}"
+        "No se ha podido crear la carpeta {path} en {node}: {error}";
     new_script() "New script" "Nouveau script" "Neues Skript" "Nuevo script";
     script_name() "Name" "Nom" "Name" "Nombre";
     write_it() "Create" "Créer" "Erstellen" "Crear";

@@ -222,12 +222,7 @@ impl KnownApplication {
 
     pub(super) fn questions(&self) -> Vec<SetupQuestion> {
         let all = self.questions.iter();
-        all.map(|&(name, kind, usual)| SetupQuestion {
-            name: name.into(),
-            kind,
-            usual: usual.into(),
-        })
-        .collect()
+        all.map(|&(name, kind, usual)| SetupQuestion::new(name, kind, usual)).collect()
     }
 }
 

@@ -2,13 +2,18 @@
 //! servers' surveys (the facts that each server has reported).
 
 mod files;
+mod trial;
 pub(super) mod words;
 
 use std::net::SocketAddr;
 
 use havre_core::config::error::Severity;
+use havre_runtime::system::host::quoted;
 
-pub(super) use self::files::{lacks_room, meaningful_lines};
+pub(super) use self::{
+    files::{lacks_room, meaningful_lines},
+    trial::add as add_tried,
+};
 use super::{
     applications::ServicePart,
     plan::{PlannedModule, virtual_addresses},
@@ -18,6 +23,7 @@ use super::{
 use crate::{
     machine::{AddressUse, ServiceFacts},
     page::parts::Tone,
+    settings::preflight::words::address_taken,
     words::Language,
 };
 
@@ -38,18 +44,31 @@ pub struct RepairOffer {
     pub command: String,
     /// The repairs, each with the node on which it is made.
     pub repairs: Vec<(String, SetupRepair)>,
+    /// The name of a question, and the answer that replaces the user's.
+    pub answer: Option<(String, String)>,
 }
 
 impl RepairOffer {
     fn on_each(nodes: &[&str], label: String, repair: &SetupRepair) -> Self {
         let repairs = nodes.iter().map(|node| ((*node).to_owned(), repair.clone())).collect();
-        Self { label, command: repair.to_string(), repairs }
+        Self { label, command: repair.to_string(), repairs, answer: None }
+    }
+
+    fn of_answer(label: String, name: &str, value: &str) -> Self {
+        let command = format!("havre setup --set {}", quoted(&format!("{name}={value}")));
+        Self { label, command, repairs: Vec::new(), answer: Some((name.into(), value.into())) }
+    }
+
+    /// Returns whether the repair needs no decision, so that `havre setup --repair` may make it.
+    pub fn is_routine(&self) -> bool {
+        let first = self.repairs.first().map(|(_, repair)| repair);
+        matches!(first, Some(SetupRepair::DisableService(_) | SetupRepair::MakeFolder(_)))
     }
 
     /// Returns a digest that identifies the offer in a form. If the repairs change, the digest
     /// changes too.
     pub fn digest(&self) -> String {
-        let json = serde_json::to_vec(&self.repairs).expect("plain values");
+        let json = serde_json::to_vec(&(&self.repairs, &self.answer)).expect("plain values");
         blake3::hash(&json).to_hex()[..32].to_owned()
     }
 }
@@ -79,7 +98,7 @@ pub(super) fn judge(
     checks.addresses();
     if module.is_mirror() {
         let timeout = language.span(module.config.heart.timing.timeout);
-        checks.report(Tone::Ok, words::failover_after(language, timeout));
+        checks.report(Tone::Off, words::failover_after(language, timeout));
     }
     needs.services.iter().for_each(|(name, part)| checks.service(name, *part));
     module.folders().iter().for_each(|path| checks.folder(path));
@@ -89,8 +108,12 @@ pub(super) fn judge(
     }
     let warnings = module.notices.iter().filter(|notice| notice.severity == Severity::Warning);
     warnings.for_each(|warning| checks.warn(warning.to_string()));
-    checks.findings.sort_by_key(|found| (found.tone != Tone::Bad, found.tone != Tone::Warn));
+    sort(&mut checks.findings);
     checks.findings
+}
+
+fn sort(findings: &mut [SetupFinding]) {
+    findings.sort_by_key(|found| (found.tone != Tone::Bad, found.tone != Tone::Warn));
 }
 
 /// Returns the first finding that blocks the set-up.
@@ -139,7 +162,7 @@ impl<'a> SetupChecks<'a> {
             for address in nic.addresses.iter().map(|one| one.addr.to_string()) {
                 let is = |kind| self.those(|survey| survey.addresses.get(&address) == Some(&kind));
                 match (is(AddressUse::Taken), is(AddressUse::Outside)) {
-                    (Some(_), _) => self.report(Tone::Bad, words::address_taken(l, address)),
+                    (Some(_), _) => self.report(Tone::Bad, address_taken(l, address)),
                     // If the configuration names the network interface, the address may be in a
                     // separate network.
                     (None, Some(_)) if nic.name.is_some() => {}

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use havre_core::{
     config::{
         cluster::Lan,
+        edit,
         error::Diagnostic,
         module::{ModuleConfig, ServiceMode},
     },
@@ -17,17 +18,21 @@ use havre_runtime::{
         archive::{CONFIGURATION, Package},
         fill,
     },
-    system::host::quoted,
+    system::host::{HostSystem, either, quoted},
 };
 
 use super::{
     SetupRefusal, SetupResult,
     applications::{ApplicationNeeds, KnownApplication},
     blanks,
-    question::{SetupQuestion, SetupValues},
+    question::{AnswerKind, SetupQuestion, SetupValues},
     site::SetupSite,
     words,
 };
+use crate::words::Language;
+
+/// The macro with which a shipped module allows settings that can lose acknowledged writes.
+pub(super) const ACCEPT_LOSS: &str = "ACCEPT_LOSS";
 
 #[derive(Clone)]
 pub struct SetupPlan {
@@ -66,6 +71,26 @@ impl SetupPlan {
         Ok(Self { application: None, package, name, values: SetupValues::new() })
     }
 
+    /// Fails if the package is written for the other operating system.
+    pub fn check_system(&self, l: Language) -> SetupResult<()> {
+        let starts = self.package.files.keys().filter_map(|path| path.strip_prefix("bin/start_"));
+        let has_windows_ending = |name: &str| {
+            [".cmd", ".bat", ".ps1", ".vbs"].iter().any(|it| name.to_lowercase().ends_with(it))
+        };
+        let mut signs: Vec<bool> = starts.map(has_windows_ending).collect();
+        if signs.is_empty() {
+            let all = edit::elements(&self.text()).unwrap_or_default();
+            let dirs = all.iter().filter_map(|one| one.value("dir"));
+            let has_drive = |dir: &str| dir.get(1..2) == Some(":");
+            signs.extend(dirs.filter(|dir| dir.starts_with('/') || has_drive(dir)).map(has_drive));
+        }
+        if signs.is_empty() || signs.contains(&cfg!(windows)) {
+            return Ok(());
+        }
+        let other = either(HostSystem::Windows, HostSystem::Linux);
+        Err(words::other_system(l, other, HostSystem::OWN).into())
+    }
+
     fn text(&self) -> String {
         let bytes = self.package.files.get(CONFIGURATION).map_or(&[][..], |file| &file.bytes);
         String::from_utf8_lossy(bytes).into_owned()
@@ -76,12 +101,17 @@ impl SetupPlan {
         // still change that name.
         let names = packages::environment(&site.state_dir, &self.name).into_keys();
         let environment: BTreeMap<_, _> = names.map(|n| (n.clone(), format!("%{n}%"))).collect();
-        blanks::of(&self.text(), site.membership.config(), &environment)
+        let cluster = site.membership.config().seen_by(Some(&self.name));
+        blanks::of(&self.text(), &cluster, &environment)
     }
 
     pub fn questions(&self, site: &SetupSite) -> Vec<SetupQuestion> {
         match self.application {
-            Some(application) => application.questions(),
+            Some(application) => {
+                let loss = fill::macros(&self.text()).iter().any(|(name, _)| name == ACCEPT_LOSS);
+                let loss = loss.then(|| SetupQuestion::new(ACCEPT_LOSS, AnswerKind::Loss, "no"));
+                application.questions().into_iter().chain(loss).collect()
+            }
             None => self.blanks(site).into_iter().map(|blank| blank.question).collect(),
         }
     }
@@ -101,7 +131,9 @@ impl SetupPlan {
             values.insert(question.name.clone(), question.take(l, self.answer(&question))?);
         }
         let text = match self.application {
-            Some(application) => from_template(site, application, self.text(), &values)?,
+            Some(application) => {
+                from_template(site, application, &self.name, self.text(), &values)?
+            }
             None => blanks::filled(&self.text(), &self.blanks(site), &values),
         };
         self.package
@@ -139,22 +171,26 @@ impl SetupPlan {
     }
 }
 
-/// Returns a network for a module of this mode. The network must include this node and have the
-/// number of nodes that the mode needs.
-pub(super) fn network_for(site: &SetupSite, mode: ServiceMode) -> Option<&Lan> {
-    let size = if mode == ServiceMode::Mirror { 2 } else { site.nodes().len() };
+/// Returns the name of a network for a module of this mode. The network must include this node and
+/// have the number of nodes that the mode needs, among the nodes on which the module may run.
+fn network_for(site: &SetupSite, module: &str, mode: ServiceMode) -> Option<String> {
+    let cluster = site.membership.config().seen_by(Some(module));
+    let size = if mode == ServiceMode::Mirror { 2 } else { cluster.node_ids().count() };
     let is_here = |lan: &Lan| lan.nodes.iter().any(|one| one.node == site.membership.node());
-    site.membership.config().lans.iter().find(|lan| lan.nodes.len() == size && is_here(lan))
+    let lan = cluster.lans.iter().find(|lan| lan.nodes.len() == size && is_here(lan));
+    lan.map(|lan| lan.name.clone())
 }
 
 fn from_template(
     site: &SetupSite,
     application: &KnownApplication,
+    module: &str,
     text: String,
     values: &SetupValues,
 ) -> SetupResult<String> {
-    let lan = network_for(site, application.mode).ok_or_else(|| words::no_pair(site.language))?;
-    let text = text.replace("name=\"default\"", &format!("name=\"{}\"", lan.name));
+    let lan = network_for(site, module, application.mode)
+        .ok_or_else(|| words::no_pair(site.language, module))?;
+    let text = text.replace("name=\"default\"", &format!("name=\"{lan}\""));
     let text = (application.adapt)(text, values);
     let macros = fill::macros(&text).into_iter();
     let set: Vec<_> = macros.filter_map(|(n, _)| values.get(&n).map(|v| (n, v.clone()))).collect();

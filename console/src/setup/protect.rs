@@ -26,7 +26,11 @@ use super::{
     survey::{self, ServerSurvey},
     words,
 };
-use crate::{quarantine::concern_text, words::Language};
+use crate::{
+    quarantine::concern_text,
+    settings::preflight::{ApplicationRun, Preflight},
+    words::Language,
+};
 
 /// A refused start command is retried for this long. The nodes need that time to learn that their
 /// peers have the new module too.
@@ -73,7 +77,18 @@ impl CheckedPlan {
     pub async fn of(site: &SetupSite, plan: SetupPlan) -> SetupResult<Self> {
         let module = admit(site, plan).await?;
         let surveys = survey::of(site, &module).await?;
-        let findings = checks::judge(site.language, &module, &surveys);
+        let mut findings = checks::judge(site.language, &module, &surveys);
+        let is_shipped = module.application.is_some();
+        let preflight = Preflight {
+            language: site.language,
+            module: &module.name,
+            id: module.id,
+            zip: &module.zip,
+            runs_confcheck: true,
+            application: if is_shipped { ApplicationRun::Shipped } else { ApplicationRun::Unknown },
+        };
+        let nodes: Vec<_> = module.members.iter().map(|n| (n.clone(), site.client(n))).collect();
+        checks::add_tried(site.language, &module, preflight.run(&nodes).await.0, &mut findings);
         Ok(Self { module, surveys, findings })
     }
 

@@ -7,18 +7,10 @@ use std::{collections::BTreeMap, net::IpAddr, num::NonZeroU16, path::Path};
 
 use havre_runtime::system::host::either;
 
-use super::{SetupResult, words};
-use crate::words::Language;
+use super::{SetupResult, blanks::BlankSetting, words};
+use crate::{settings::preflight::resources::is_system_folder, words::Language};
 
 const ANSWER_BYTES_MAX: usize = 1_024;
-/// Folders that must not be replicated, because overwriting one would break the receiving server.
-const SYSTEM_FOLDERS: &str = "/etc /lib /lib64 /root /run /tmp /usr /usr/lib /usr/lib64 /usr/local \
-    /usr/share /var /var/cache /var/lib /var/log /var/run /var/spool";
-/// Likewise, but nothing inside these folders may be replicated either.
-const SYSTEM_TREES: &str = "/bin /boot /dev /proc /sbin /sys /usr/bin /usr/sbin /lib/modules \
-    /lib/systemd /usr/lib/modules /usr/lib/systemd /etc/apt /etc/network /etc/NetworkManager \
-    /etc/netplan /etc/pam.d /etc/security /etc/ssh /etc/sudoers.d /etc/systemd /var/lib/apt \
-    /var/lib/dnf /var/lib/dpkg /var/lib/rpm /var/lib/systemd";
 const WINDOWS_FOLDERS: [&str; 5] =
     ["program files", "program files (x86)", "programdata", "users", "windows"];
 
@@ -34,6 +26,8 @@ pub(super) enum AnswerKind {
     Ports,
     Services,
     Version,
+    /// Whether a failover may lose acknowledged writes: `yes` or `no`.
+    Loss,
     /// A value of an imported package. Only the package's author knows its meaning.
     Text,
 }
@@ -44,9 +38,24 @@ pub struct SetupQuestion {
     pub(super) kind: AnswerKind,
     /// The default answer, which may be empty.
     pub(super) usual: String,
+    /// Whether the default answer is nearly always right, so that the terminal does not ask.
+    pub is_optional: bool,
+    /// For an imported package: the setting that the answer fills.
+    pub(super) setting: Option<BlankSetting>,
+    /// For an imported package: the author's explanation.
+    pub comment: Option<String>,
 }
 
 impl SetupQuestion {
+    pub(super) fn new(name: &str, kind: AnswerKind, usual: &str) -> Self {
+        let (name, usual, is_optional) = (name.into(), usual.into(), kind == AnswerKind::Loss);
+        Self { name, kind, usual, is_optional, setting: None, comment: None }
+    }
+
+    pub(super) fn is_address(&self) -> bool {
+        self.kind == AnswerKind::Address || self.setting.as_ref().is_some_and(|it| it.is_address())
+    }
+
     pub fn label(&self, l: Language) -> String {
         match self.kind {
             AnswerKind::Address => words::address(l),
@@ -56,7 +65,8 @@ impl SetupQuestion {
             AnswerKind::Ports => words::ports(l),
             AnswerKind::Services => words::services(l),
             AnswerKind::Version => words::version(l),
-            AnswerKind::Text => self.name.clone(),
+            AnswerKind::Loss => words::loss(l),
+            AnswerKind::Text => self.setting.as_ref().map_or(self.name.clone(), |it| it.label(l)),
         }
     }
 
@@ -68,7 +78,12 @@ impl SetupQuestion {
             AnswerKind::Port | AnswerKind::Ports => words::port_help(l),
             AnswerKind::Services => words::services_help(l),
             AnswerKind::Version => words::version_help(l),
-            AnswerKind::Text => words::text_help(l),
+            AnswerKind::Loss => words::loss_help(l),
+            AnswerKind::Text if self.is_address() => words::address_help(l),
+            AnswerKind::Text => match self.setting.as_ref().filter(|it| !it.is_variable()) {
+                Some(setting) => setting.about.replace('`', ""),
+                None => words::text_help(l),
+            },
         }
     }
 
@@ -95,6 +110,7 @@ impl AnswerKind {
             Self::Port | Self::Version => number(typed.trim()),
             Self::Ports => each(number),
             Self::Services => each(service),
+            Self::Loss => ["yes", "no"].contains(&typed.trim()).then(|| typed.trim().to_owned()),
             Self::Text => Some(typed.to_owned()),
         }
     }
@@ -133,8 +149,7 @@ fn linux_folder(text: &str) -> Option<String> {
     let path = text.trim_end_matches('/');
     let mut names = path.strip_prefix('/')?.split('/');
     let plain = names.all(|name| is_plain(name, "._-") && ![".", ".."].contains(&name));
-    let is_own = SYSTEM_FOLDERS.split(' ').any(|own| own == path)
-        || SYSTEM_TREES.split(' ').any(|own| Path::new(path).starts_with(own));
+    let is_own = is_system_folder(Path::new(path));
     (plain && !is_own).then(|| path.to_owned())
 }
 

@@ -2,6 +2,8 @@
 //! root and the other nodes can request a repair. Each repair is written to the command log of the
 //! affected server.
 
+mod redis;
+
 use std::{
     fmt, fs,
     io::{self, Write},
@@ -22,9 +24,8 @@ use crate::{
     context::ConsoleState,
     machine::SetupMachine,
     routes::{ApiOperation, RouteTable},
+    settings::preflight::resources::REPAIR,
 };
-
-const PATH: &str = "/api/v1/setup/repair";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -32,6 +33,8 @@ pub enum SetupRepair {
     DisableService(String),
     StopService(String),
     MakeFolder(String),
+    /// Makes the Redis or Valkey server of this service write every change to disk.
+    PersistRedis(String),
     /// Replaces a file, and keeps the old version next to it.
     ReplaceFile {
         path: String,
@@ -40,14 +43,14 @@ pub enum SetupRepair {
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
-    let operation = ApiOperation::post(PATH, "Prepares this node for an application.");
+    let operation = ApiOperation::post(REPAIR, "Prepares this node for an application.");
     table.api(operation.takes::<SetupRepair>().answers::<()>(), post(repair_here));
 }
 
 /// Makes each repair on its node, and stops at the first failure.
 pub async fn make(site: &SetupSite, repairs: &[(String, SetupRepair)]) -> SetupResult<()> {
     for (node, repair) in repairs {
-        let done = site.client(node).post::<()>(PATH, repair).await;
+        let done = site.client(node).post::<()>(REPAIR, repair).await;
         done.map_err(|error| site.failed_on(node, format!("{repair}: {error}")))?;
     }
     Ok(())
@@ -73,6 +76,7 @@ impl SetupRepair {
             Self::DisableService(name) => machine.disable(name),
             Self::StopService(name) => machine.stop(name),
             Self::MakeFolder(path) => fs::create_dir_all(path),
+            Self::PersistRedis(service) => redis::persist(machine, service),
             Self::ReplaceFile { path, text } => replace(Path::new(path), text),
         }
     }
@@ -116,6 +120,14 @@ impl fmt::Display for SetupRepair {
             Self::DisableService(name) => write!(f, "systemctl disable {name}"),
             Self::StopService(name) => write!(f, "systemctl stop {name}"),
             Self::MakeFolder(path) => write!(f, "mkdir -p '{}'", path.replace('\'', r"'\''")),
+            Self::PersistRedis(_) => {
+                write!(
+                    f,
+                    "redis-cli config set {}; ",
+                    redis::SETTINGS.join("; redis-cli config set ")
+                )?;
+                f.write_str("redis-cli config rewrite")
+            }
             Self::ReplaceFile { path, .. } => write!(f, "replace {path}"),
         }
     }

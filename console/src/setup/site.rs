@@ -35,7 +35,7 @@ impl SetupSite {
     }
 
     pub(super) fn nodes(&self) -> &[String] {
-        &self.membership.config().nodes
+        self.membership.node_names()
     }
 
     /// Returns a node's address. The address helps users to recognise a server whose name tells

@@ -33,13 +33,13 @@ use crate::{
     context::ConsoleState,
     machine::{AddressUse, ServiceFacts, SetupMachine},
     routes::{ApiOperation, RouteTable},
+    settings::preflight::resources::SURVEY,
     words::Language,
 };
 
 mod folder;
 
 const FOUND: &str = "/api/v1/setup/applications";
-const SURVEY: &str = "/api/v1/setup/survey";
 pub(super) const USERS: &str = "/etc/passwd";
 pub(super) const GROUPS: &str = "/etc/group";
 /// How long to wait for the daemons of servers that have only just joined.

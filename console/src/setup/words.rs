@@ -80,11 +80,26 @@ crate::words::words! {
          répliqué."
         "Alle Server sind hinter Ihrem Load Balancer aktiv. Dateien werden nicht repliziert."
         "Todos los servidores están activos tras su balanceador de carga. No se replican archivos.";
-    no_pair()
-        "Requires a network of exactly two servers in cluster.xml."
-        "Nécessite un réseau d’exactement deux serveurs dans cluster.xml."
-        "Erfordert in cluster.xml ein Netzwerk mit genau zwei Servern."
-        "Requiere una red de exactamente dos servidores en cluster.xml.";
+    no_pair(module)
+        "Choose the servers of {module} first. A mirror needs exactly two servers on one network, \
+         and this server must be one of them (havre cluster place {module} NODE NODE)."
+        "Choisissez d’abord les serveurs de {module}. Un miroir nécessite exactement deux serveurs \
+         sur un même réseau, dont celui-ci (havre cluster place {module} NODE NODE)."
+        "Wählen Sie zuerst die Server für {module}. Ein Spiegel braucht genau zwei Server in einem \
+         Netzwerk, darunter diesen (havre cluster place {module} NODE NODE)."
+        "Elija primero los servidores de {module}. Un espejo necesita exactamente dos servidores \
+         en una misma red, incluido este (havre cluster place {module} NODE NODE).";
+    choose_servers()
+        "Choose the servers" "Choisir les serveurs" "Server wählen" "Elegir los servidores";
+    about_servers(own)
+        "A mirror runs on two servers, and a farm on two or more. {own} must be one of them. The \
+         choice applies to the application with this name."
+        "Un miroir fonctionne sur deux serveurs, et une ferme sur deux ou plus. {own} doit en \
+         faire partie. Ce choix s’applique à l’application qui porte ce nom."
+        "Ein Spiegel läuft auf zwei Servern, eine Farm auf zwei oder mehr. {own} muss dazugehören. \
+         Die Wahl gilt für die Anwendung mit diesem Namen."
+        "Un espejo funciona en dos servidores, y una granja en dos o más. {own} debe ser uno de \
+         ellos. La elección se aplica a la aplicación con este nombre.";
     package()
         "Import a module (.safe)" "Importer un module (.safe)"
         "Modul importieren (.safe)" "Importar un módulo (.safe)";
@@ -160,6 +175,38 @@ crate::words::words! {
         "Une valeur requise par ce module. Consultez sa documentation."
         "Ein Wert, den dieses Modul benötigt. Siehe die Dokumentation des Moduls."
         "Un valor que requiere este módulo. Consulte su documentación.";
+    loss()
+        "A failover may lose confirmed writes" "Un basculement peut perdre des écritures confirmées"
+        "Ein Failover darf bestätigte Schreibvorgänge verlieren"
+        "Una conmutación por error puede perder escrituras confirmadas";
+    loss_help()
+        "Enter “yes” to allow settings with which the application confirms writes before they are \
+         on disk, and “no” otherwise."
+        "Saisissez « yes » pour autoriser les réglages avec lesquels l’application confirme des \
+         écritures avant qu’elles soient sur le disque, sinon « no »."
+        "Geben Sie „yes“ ein, um Einstellungen zu erlauben, mit denen die Anwendung \
+         Schreibvorgänge vor dem Speichern bestätigt, sonst „no“."
+        "Escriba «yes» para permitir ajustes con los que la aplicación confirma escrituras antes \
+         de que estén en el disco, o «no» en caso contrario.";
+    more_settings() "More settings" "Autres réglages" "Weitere Einstellungen" "Más ajustes";
+    author_says(comment)
+        "Comment in the package: {comment}" "Commentaire du paquet : {comment}"
+        "Kommentar im Paket: {comment}" "Comentario del paquete: {comment}";
+    network() "Heartbeat network" "Réseau de heartbeat" "Heartbeat-Netzwerk" "Red de latidos";
+    its_name() "Name" "Nom" "Name" "Nombre";
+    its_address() "Address" "Adresse" "Adresse" "Dirección";
+    its_script() "Script" "Script" "Skript" "Script";
+    its_arguments() "Arguments" "Arguments" "Argumente" "Argumentos";
+    part_of(whole, part) "{whole}: {part}" "{whole} : {part}" "{whole}: {part}" "{whole}: {part}";
+    other_system(other, own)
+        "This package is written for {other}, but these servers run {own}. Import the package for \
+         {own} instead."
+        "Ce paquet est conçu pour {other}, mais ces serveurs fonctionnent sous {own}. Importez \
+         plutôt le paquet pour {own}."
+        "Dieses Paket ist für {other} geschrieben, diese Server laufen aber unter {own}. \
+         Importieren Sie stattdessen das Paket für {own}."
+        "Este paquete está hecho para {other}, pero estos servidores usan {own}. Importe en su \
+         lugar el paquete para {own}.";
     bad_answer(label, typed, help)
         "{label}: “{typed}” cannot be used. {help}" "{label} : « {typed} » ne convient pas. {help}"
         "{label}: „{typed}“ ist ungültig. {help}" "{label}: «{typed}» no es válido. {help}";
@@ -168,6 +215,13 @@ crate::words::words! {
     check_again() "Check again" "Vérifier à nouveau" "Erneut prüfen" "Volver a comprobar";
     checked_on(nodes)
         "Checked on {nodes}" "Vérifié sur {nodes}" "Geprüft auf {nodes}" "Comprobado en {nodes}";
+    nothing_wrong()
+        "The checks found no problem." "Les vérifications n’ont révélé aucun problème."
+        "Die Prüfungen haben kein Problem ergeben."
+        "Las comprobaciones no han encontrado ningún problema.";
+    passed_checks(count)
+        "Checks that passed: {count}" "Vérifications réussies : {count}"
+        "Bestandene Prüfungen: {count}" "Comprobaciones superadas: {count}";
     correct_first(what)
         "Correct this first: {what}" "Corrigez d’abord ceci : {what}"
         "Beheben Sie zuerst dies: {what}" "Corrija primero esto: {what}";

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{LinkId, NodeId};
+use crate::{
+    config::layout::LayoutHistory,
+    ids::{LinkId, NodeId},
+};
 
 mod parse;
 
@@ -15,13 +18,17 @@ pub use parse::{LANS_MAX, NODES_MAX, parse};
 pub struct ClusterConfig {
     /// The UDP port on which the nodes exchange datagrams. The default is 4800.
     pub port: u16,
-    /// The node names in order of first appearance. A node's index is its [`NodeId`].
+    /// The node names in order of first appearance. A node's index is its [`NodeId`], so a removed
+    /// node leaves an empty name. [`node_names`](Self::node_names) omits those gaps.
     pub nodes: Vec<String>,
     /// The networks. A network's index is its [`LinkId`].
     pub lans: Vec<Lan>,
     /// The witness, a third machine that arbitrates between the nodes, if there is one. It comes
     /// from Havre's own element `<witness addr port>`.
     pub witness: Option<WitnessAddress>,
+    /// Serialisation skips the history, so that the signatures of earlier releases stay valid.
+    #[serde(skip)]
+    pub history: LayoutHistory,
 }
 
 /// One network.
@@ -62,13 +69,17 @@ pub const WITNESS_PORT_DEFAULT: u16 = 4799;
 
 impl ClusterConfig {
     pub fn node_named(&self, name: &str) -> Option<NodeId> {
-        let index = self.nodes.iter().position(|n| n == name)?;
+        let index = self.nodes.iter().position(|n| n == name && !name.is_empty())?;
         u16::try_from(index).ok().map(NodeId)
     }
 
     pub fn node_ids(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let count = u16::try_from(self.nodes.len()).expect("the parser bounds their number");
-        (0..count).map(NodeId)
+        let used = (0..).map(NodeId).zip(&self.nodes).filter(|(_, name)| !name.is_empty());
+        used.map(|(node, _)| node).collect::<Vec<_>>().into_iter()
+    }
+
+    pub fn node_names(&self) -> Vec<String> {
+        self.nodes.iter().filter(|name| !name.is_empty()).cloned().collect()
     }
 
     /// Returns the name of a node. Returns `witness` for the witness, and `?` for an ID that is not
@@ -77,7 +88,8 @@ impl ClusterConfig {
         if node == NodeId::WITNESS {
             return "witness";
         }
-        self.nodes.get(usize::from(node.0)).map_or("?", String::as_str)
+        let name = self.nodes.get(usize::from(node.0)).filter(|name| !name.is_empty());
+        name.map_or("?", String::as_str)
     }
 
     /// Returns the ID of the network with this name.

@@ -1,15 +1,57 @@
 //! Applies new settings to a running module, or explains why they cannot be applied now.
 
 use super::{MirrorOrFarm, Module};
+use std::collections::BTreeSet;
+
 use crate::{
-    effect::Effect,
+    effect::{Effect, NodeRestraint},
+    ids::{ModuleId, NodeId},
     machine::Out,
-    module::{LocalNode, NumberedModule},
+    module::{LocalNode, NumberedModule, mirror::MirrorRestraint},
     status::{Phase, State},
     time::Instant,
 };
 
 impl Module {
+    pub fn restrain(
+        &mut self,
+        now: Instant,
+        restraint: &NodeRestraint,
+        id: ModuleId,
+        out: &mut Out<Effect>,
+    ) {
+        if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
+            let (is_parted, is_held) = (restraint.parted.contains(&id), restraint.is_held);
+            pair.restrain(now, MirrorRestraint { is_parted, is_held }, out);
+            self.watch.settle(now, &mut self.kind, out);
+        }
+    }
+
+    /// Returns whether the module may switch to a new layout.
+    pub fn has_parted(&self) -> bool {
+        match &self.kind {
+            MirrorOrFarm::Mirror(pair) => pair.has_parted(),
+            MirrorOrFarm::Farm(_) => true,
+        }
+    }
+
+    /// Applies the settings of a new layout, in which the members in `arrived` are new machines.
+    pub fn switch_layout(
+        &mut self,
+        now: Instant,
+        module: NumberedModule<'_>,
+        local: LocalNode<'_>,
+        arrived: &BTreeSet<NodeId>,
+        out: &mut Out<Effect>,
+    ) {
+        if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
+            pair.switch_layout(now, module.setup, local, arrived, out);
+        }
+        if self.busy().is_none() {
+            self.configure(now, module, local, out);
+        }
+    }
+
     /// Returns the reason why the module cannot accept new settings now, or `None` if it can.
     pub fn busy(&self) -> Option<&'static str> {
         match self.shown() {

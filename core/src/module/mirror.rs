@@ -35,6 +35,7 @@ mod health;
 mod leaving;
 mod leftovers;
 mod mode;
+mod parting;
 mod primary;
 mod resume;
 mod secondary;
@@ -71,7 +72,6 @@ use crate::{
     wire::message::{Claim, ClaimDecision, MirrorSummary},
 };
 
-pub use self::settings::MirrorSettings;
 use self::{
     deferral::DeferredGeneration,
     directory::DirectoryCheck,
@@ -82,6 +82,7 @@ use self::{
     mode::{Admission, Following, FollowingProgress, MirrorMode, RoleSearch, SecondaryProgress},
     settings::PreferredPrimary,
 };
+pub use self::{parting::MirrorRestraint, settings::MirrorSettings};
 
 #[derive(Debug, Clone)]
 pub enum MirrorInput {
@@ -110,6 +111,7 @@ pub enum MirrorInput {
     Volume(VolumeEvent),
     /// A request from the module's checks.
     Checks(ChecksRequest),
+    Restrained(MirrorRestraint),
 }
 
 #[derive(Debug, Clone)]
@@ -246,6 +248,7 @@ pub struct Mirror {
     /// administrator starts the module again.
     takeover_failure: TakeoverFailure,
     edition: EditionWatch,
+    restraint: MirrorRestraint,
 }
 
 /// The interval at which a waiting module re-evaluates its role.
@@ -304,6 +307,7 @@ impl Mirror {
             is_shut_down: false,
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
             edition: EditionWatch::default(),
+            restraint: MirrorRestraint::default(),
             settings,
         }
     }
@@ -329,6 +333,7 @@ impl Mirror {
             MirrorInput::Completed(op, outcome) => self.completed(now, op, outcome, out),
             MirrorInput::Volume(event) => self.volume_event(now, event, out),
             MirrorInput::Checks(request) => self.on_checks_request(now, request, out),
+            MirrorInput::Restrained(restraint) => self.restrain(restraint, out),
         }
         self.settle(now, out);
     }
@@ -336,6 +341,7 @@ impl Mirror {
     /// Does the work that depends on the current state rather than on a particular input. This
     /// function is called after every input and every timeout.
     fn settle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        self.obey_restraint(now, out);
         self.pursue_failback(now, out);
         self.watch_storage(now, out);
         self.note_reminders(out);
@@ -494,7 +500,10 @@ impl Mirror {
             MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
             | MirrorMode::FailingBack { .. } => self.secondary_heard(now, out),
-            MirrorMode::Secondary { .. } => self.primary_heard(now, out),
+            MirrorMode::Secondary { .. } => {
+                self.primary_heard(now, out);
+                self.reconnect_if_uncounted(now);
+            }
             _ => {}
         }
         if let Some(claim) = self.peer.early.take() {

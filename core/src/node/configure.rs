@@ -57,6 +57,8 @@ impl Node {
                 self.install(now, module, setup, *saved, out)
             }
             Command::Remove { module } => self.remove(now, module),
+            Command::Restrain(restraint) => self.restrain(now, restraint, out),
+            Command::SwitchLayout(switch) => self.switch_layout(now, *switch, out),
             other => Answer::refused(
                 RefusalCode::UnknownCommand,
                 format!("this command does not install, remove or configure a module: {other:?}"),
@@ -125,6 +127,7 @@ impl Node {
         let mut module = self.make(now, id, &beginning);
         let input = module::ModuleInput::Booted { start: false, running: None };
         module.handle(now, input, out);
+        self.restrain_new(now, id, &mut module, out);
         self.modules.insert(id, module);
         self.adjust_pulses(now);
         self.start_farm_sessions(now);
@@ -176,7 +179,7 @@ impl Node {
 
     /// Applies the configured heartbeat intervals. Shorter intervals apply immediately, and longer
     /// intervals apply after [`PULSE_GRACE`].
-    fn adjust_pulses(&mut self, now: Instant) {
+    pub(super) fn adjust_pulses(&mut self, now: Instant) {
         let faster = |now: &BTreeMap<LinkId, Duration>, wanted: BTreeMap<LinkId, Duration>| {
             let least = |(link, pulse): (LinkId, Duration)| {
                 (link, now.get(&link).map_or(pulse, |before| pulse.min(*before)))

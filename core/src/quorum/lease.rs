@@ -193,6 +193,14 @@ impl Lease {
         }
     }
 
+    /// Forgets the previous witness. The holder has one lease length to obtain the lease from the
+    /// new witness, because no other node can obtain it there before then.
+    pub fn change_witness(&mut self, now: Instant) {
+        (self.epoch, self.written, self.next_acquire) = (None, None, now);
+        self.asked.clear();
+        self.witness_until = now + shortened_by_drift(self.length);
+    }
+
     /// Delays the next request for the lease by `span`, but by no more than one lease length.
     pub fn retry_after(&mut self, now: Instant, span: Duration) {
         self.next_acquire = now + span.clamp(Duration::from_millis(1), self.length);

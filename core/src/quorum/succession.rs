@@ -1,10 +1,25 @@
 //! Carries state over from an earlier quorum, when a module is removed from this node and installed
-//! again during the same run of the daemon.
+//! again during the same run of the daemon, or when a membership change replaces the voters.
 
-use super::Quorum;
-use crate::time::Instant;
+use super::{Quorum, policy::PolicyKind};
+use crate::{ids::NodeId, time::Instant};
 
 impl Quorum {
+    /// Continues with other voters. The caller has made sure that the previous peer cannot become
+    /// primary, so a node that holds the permission keeps it.
+    pub fn switch_layout(
+        &mut self,
+        now: Instant,
+        kind: PolicyKind,
+        peer: NodeId,
+        is_new_witness: bool,
+    ) {
+        (self.config.kind, self.config.peer, self.consented) = (kind, peer, None);
+        if is_new_witness && self.held() {
+            self.lease.change_witness(now);
+        }
+    }
+
     /// Continues from an earlier quorum of the same run. That quorum used request numbers up to
     /// `last`, and promised not to ask the witness before `bound_until`.
     #[must_use]

@@ -427,6 +427,7 @@ impl Machine for ReplicationSource {
             SourceInput::Marked { dirty_regions, reason } => {
                 self.marked(now, &dirty_regions, reason, out)
             }
+            SourceInput::Signature(signature) => self.config.signature = signature,
             SourceInput::Barred { reason } => self.barred = reason,
             SourceInput::Verify(body) => {
                 if self.synchronised().is_some_and(|it| it.protocol >= STREAM_PROTOCOL_VERIFY) {

@@ -38,6 +38,8 @@ pub enum Message {
     /// The heartbeat for farms. It is numbered separately from the heartbeat for mirrors, because
     /// farms have their own heartbeat intervals.
     Farms(FarmHeartbeat),
+    /// A step of a membership change. Only a cluster that is changed sends this message.
+    Reconfiguration(super::reconfiguration::ReconfigurationMessage),
 }
 
 /// The periodic liveness message between two nodes that are members of the same farms.

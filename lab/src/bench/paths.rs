@@ -238,7 +238,13 @@ pub(super) fn secured() -> Result<(ConnectionSecurity, ConnectionSecurity)> {
 fn security(streams: &StreamSecurity, peer: NodeId) -> Result<ConnectionSecurity> {
     let peer = streams.name_of(peer).context("the peer has no name")?;
     let (client, server) = (streams.client(), streams.server());
-    Ok(ConnectionSecurity::Tls { client, server, peer, whereabouts: PeerAddresses::default() })
+    Ok(ConnectionSecurity::Tls {
+        client,
+        server,
+        peer,
+        whereabouts: PeerAddresses::default(),
+        renewal: Default::default(),
+    })
 }
 
 fn now_ms() -> u64 {

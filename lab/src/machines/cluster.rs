@@ -276,6 +276,18 @@ impl Cluster {
         Ok(())
     }
 
+    /// Adds a machine that belongs to no cluster, and starts its daemon. Returns its number.
+    ///
+    /// # Errors
+    /// Fails if the machine cannot be built, or if the daemon cannot be started.
+    pub fn add_fresh_machine(&mut self, name: &str) -> Result<usize> {
+        let own = self.spec.own_directories.iter().map(|path| SharedPath { path: path.clone() });
+        let number = self.lab.add_machine(name, &own.collect::<Vec<_>>())?;
+        self.daemons.resize_with(number + 1, || None);
+        self.start(number)?;
+        Ok(number)
+    }
+
     /// Starts a program on a machine.
     ///
     /// # Errors

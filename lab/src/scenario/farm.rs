@@ -199,9 +199,11 @@ impl FarmObserver {
                 }
             }
         }
+        // The filters are read last, so that they already show the node that broke a connection.
+        let events = self.clients.events();
         let mut facts: Vec<Fact> =
             self.filters.look(stage, holds)?.into_iter().map(Fact::Filtered).collect();
-        for event in self.clients.events() {
+        for event in events {
             facts.extend(self.take(stage, event, now));
         }
         facts.extend(self.judge_breaks(now, CLASSIFY_AFTER));

@@ -1,5 +1,5 @@
-//! Test servers that receive alarms in the laboratory's client network: a mail server, a webhook
-//! endpoint and an SNMP trap receiver.
+//! Test servers that receive alarms in the laboratory: a mail server, a webhook endpoint, an OAuth
+//! token endpoint and an SNMP trap receiver.
 
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
@@ -11,12 +11,19 @@ use std::{
     time::Duration,
 };
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use havre_lab::machines::Lab;
 use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
 
 pub(super) const SECRET: &str = "s3cret";
 /// The SMTP command that authenticates the user `havre` with [`SECRET`].
 const SIGN_IN: &str = "AUTH PLAIN AGhhdnJlAHMzY3JldA==";
+const TOKEN_REQUEST: &str = "grant_type=client_credentials&client_id=app&client_secret=s3cret&\
+    scope=https%3A%2F%2Foutlook.office365.com%2F.default";
+const TOKEN_REPLY: &str = r#"{"token_type":"Bearer","access_token":"granted"}"#;
+const TOKEN_REFUSAL: &str = r#"{"error":"invalid_client","error_description":"<b>Bad</b> secret"}"#;
+/// The response of XOAUTH2 that presents the token in [`TOKEN_REPLY`].
+const OAUTH_SIGN_IN: &str = "user=havre@site.example\x01auth=Bearer granted\x01\x01";
 const GREETING: &[u8] = b"220 test\r\n";
 const POLL: Duration = Duration::from_millis(30);
 
@@ -43,27 +50,42 @@ pub(super) struct Receivers {
 }
 
 impl Receivers {
-    /// Starts the servers. They stop when the returned value is dropped.
+    /// Starts the servers in the client network. They stop when the returned value is dropped.
     pub(super) fn start(lab: &Lab) -> Arc<Self> {
         let [a, b, c, _] = Lab::machine_v4(0, 0).octets();
-        let address = Ipv4Addr::new(a, b, c, 254);
+        let this = Self::new(Ipv4Addr::new(a, b, c, 254));
+        lab.as_client(|| this.listen());
+        this
+    }
+
+    /// Like [`Self::start`], but the servers listen on the loopback interface of both nodes.
+    pub(super) fn start_on_loopback(lab: &Lab) -> Arc<Self> {
+        let this = Self::new(Ipv4Addr::LOCALHOST);
+        for node in 0..2 {
+            lab.machine(node).in_network(|| this.listen());
+        }
+        this
+    }
+
+    fn new(address: Ipv4Addr) -> Arc<Self> {
         let made = rcgen::generate_simple_self_signed([address.to_string()]).expect("a key");
         let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
         let tls = ServerConfig::builder().with_no_client_auth();
         let tls = tls.with_single_cert(vec![made.cert.der().clone()], key.into()).expect("fits");
         let (certificate, (bans, banned, got)) = (made.cert.pem(), Default::default());
-        let this = Arc::new(Self { address, certificate, bans, banned, tls: tls.into(), got });
+        Arc::new(Self { address, certificate, bans, banned, tls: tls.into(), got })
+    }
+
+    fn listen(self: &Arc<Self>) {
         let listeners = [Transport::Smtp, Transport::Https, Transport::Tls, Transport::Starttls]
             .map(|transport| {
-                let listener =
-                    lab.as_client(|| TcpListener::bind((address, transport as u16))).expect("free");
+                let listener = TcpListener::bind((self.address, transport as u16)).expect("free");
                 listener.set_nonblocking(true).expect("a socket");
                 (transport, listener)
             });
-        let traps =
-            lab.as_client(|| UdpSocket::bind((address, Transport::Trap as u16))).expect("free");
+        let traps = UdpSocket::bind((self.address, Transport::Trap as u16)).expect("free");
         traps.set_read_timeout(Some(POLL)).expect("a socket");
-        let (weak, mut trap) = (Arc::downgrade(&this), [0; 2_000]);
+        let (weak, mut trap) = (Arc::downgrade(self), [0; 2_000]);
         std::thread::spawn(move || {
             while let Some(this) = weak.upgrade() {
                 if let Ok(size) = traps.recv(&mut trap) {
@@ -76,7 +98,6 @@ impl Receivers {
                 }
             }
         });
-        this
     }
 
     /// Returns the messages that arrived by `transport` and contain `text`.
@@ -114,7 +135,7 @@ impl Receivers {
             Transport::Starttls => {}
             Transport::Smtp | Transport::Trap => return Ok(()),
         }
-        self.smtp(transport, stream, "250-test\r\n250 AUTH PLAIN")
+        self.smtp(transport, stream, "250-test\r\n250 AUTH PLAIN XOAUTH2")
     }
 
     /// Serves an SMTP session until the client sends QUIT or STARTTLS.
@@ -122,7 +143,8 @@ impl Receivers {
         let (mut stream, mut may_send) = (BufReader::new(stream), transport == Transport::Smtp);
         loop {
             let Some(line) = stream.by_ref().lines().next().transpose()? else { return Ok(()) };
-            may_send |= line == SIGN_IN && offer.contains("AUTH");
+            let by_token = format!("AUTH XOAUTH2 {}", BASE64_STANDARD.encode(OAUTH_SIGN_IN));
+            may_send |= (line == SIGN_IN || line == by_token) && offer.contains("AUTH");
             let reply = match line.split(' ').next().unwrap_or_default() {
                 "EHLO" => offer,
                 "STARTTLS" => return stream.get_mut().write_all(GREETING),
@@ -146,12 +168,18 @@ impl Receivers {
         let head = lines_until(&mut stream, "");
         let size = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let body = io::read_to_string(stream.by_ref().take(size.unwrap_or(0)))?;
-        let is_known = head.first() == Some(&format!("POST /{SECRET} HTTP/1.1"));
-        if is_known {
-            self.keep(Transport::Https, &body);
-        }
-        let status = if is_known { 200 } else { 404 };
-        write!(stream.get_mut(), "HTTP/1.1 {status} So\r\ncontent-length: 0\r\n\r\n")
+        let line = head.first().map_or("", |line| line.trim_end_matches(" HTTP/1.1"));
+        let (status, reply) = match line.replace(SECRET, "SECRET").as_str() {
+            "POST /SECRET" | "GET /SECRET" => {
+                self.keep(Transport::Https, if body.is_empty() { line } else { &body });
+                (200, "")
+            }
+            "POST /site.example/oauth2/v2.0/token" if body == TOKEN_REQUEST => (200, TOKEN_REPLY),
+            "POST /site.example/oauth2/v2.0/token" => (401, TOKEN_REFUSAL),
+            _ => (404, ""),
+        };
+        let size = reply.len();
+        write!(stream.get_mut(), "HTTP/1.1 {status} So\r\ncontent-length: {size}\r\n\r\n{reply}")
     }
 }
 

@@ -80,7 +80,16 @@ impl PackageSite {
         need::programs(&["dpkg-deb", "rpmbuild"]);
         let simulator = program().with_file_name("havre-sim");
         need::that(simulator.exists(), "havre-sim, which cargo test --workspace builds");
-        let root = format.root();
+        Self::boot_from(format.root(), format, data)
+    }
+
+    /// Boots servers that have the programs of this machine, for tests that install no package.
+    pub(crate) fn boot_like_host(data: &str) -> Self {
+        need::servers();
+        Self::boot_from("/".into(), PackageFormat::Deb, data)
+    }
+
+    fn boot_from(root: PathBuf, format: PackageFormat, data: &str) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let spec = ServerSpec { root, data: vec![data.into()], ..ServerSpec::default() };
         let servers = Servers::boot(directory.path(), program(), &MACHINES, &spec).expect("boots");

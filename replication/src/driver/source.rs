@@ -18,7 +18,7 @@ use havre_core::{
     time::Instant,
 };
 
-use super::RoleReports;
+use super::{RoleReports, SourceMeter};
 use crate::ReplicationError;
 
 /// The connection to the target, with a buffer of the elements that the target has not yet
@@ -26,6 +26,11 @@ use crate::ReplicationError;
 pub trait SourceLink {
     /// Starts to accept connections from the target.
     fn listen(&mut self) -> Result<(), ReplicationError>;
+    /// Adopts the addresses and certificates of a membership change, if there has been one since
+    /// the last call. Returns the module's new signature in that case.
+    fn renew(&mut self) -> Option<u64> {
+        None
+    }
     /// Sends a message if the target is connected. If the message is an element, it is also
     /// buffered for retransmission.
     fn send(&mut self, message: &ToTarget);
@@ -45,11 +50,13 @@ pub struct SourceDriverState {
     out: Out<SourceAction>,
     spare: Out<SourceAction>,
     pub reports: RoleReports,
+    pub meter: SourceMeter,
 }
 
 impl SourceDriverState {
     pub fn new(machine: ReplicationSource) -> Self {
-        Self { machine, out: Out::new(), spare: Out::new(), reports: RoleReports::default() }
+        let (reports, meter) = (RoleReports::default(), SourceMeter::default());
+        Self { machine, out: Out::new(), spare: Out::new(), reports, meter }
     }
 }
 
@@ -108,6 +115,11 @@ pub trait SourceDriver {
 
     fn obey(&mut self, op: OpId, command: SourceCommand) {
         if let SourceCommand::Admit { .. } = command
+            && let Some(signature) = self.link().renew()
+        {
+            self.input(SourceInput::Signature(signature));
+        }
+        if let SourceCommand::Admit { .. } = command
             && let Err(error) = self.link().listen()
         {
             return self.state().reports.finished.push((op, Outcome::Failed(error.to_string())));
@@ -120,7 +132,13 @@ pub trait SourceDriver {
     #[inline]
     fn feed(&mut self, input: SourceInput) {
         let now = self.now();
-        let SourceDriverState { machine, out, .. } = self.state();
+        let SourceDriverState { machine, out, meter, .. } = self.state();
+        meter.now = Some(now);
+        if let SourceInput::Flushed { ticket, .. } = &input
+            && machine.ships()
+        {
+            meter.flushed(*ticket);
+        }
         machine.handle(now, input, out);
     }
 
@@ -137,9 +155,10 @@ pub trait SourceDriver {
     /// Handles the state machine's timeout if its deadline has passed. Returns whether the deadline
     /// had passed.
     fn handle_timeout(&mut self, now: Instant) -> bool {
-        let SourceDriverState { machine, out, .. } = self.state();
+        let SourceDriverState { machine, out, meter, .. } = self.state();
         let is_due = machine.deadline().is_some_and(|deadline| deadline <= now);
         if is_due {
+            meter.now = Some(now);
             machine.handle_timeout(now, out);
             self.run();
         }
@@ -229,7 +248,10 @@ fn act<D: SourceDriver + ?Sized>(driver: &mut D, action: SourceAction) {
         SourceAction::Apply { ticket } => driver.apply(ticket),
         SourceAction::Flush { ticket } => driver.flush(ticket),
         SourceAction::Ship { ticket, seq, sync } => driver.ship(ticket, seq, sync),
-        SourceAction::Complete { ticket, verdict } => driver.complete(ticket, verdict),
+        SourceAction::Complete { ticket, verdict } => {
+            driver.state().meter.completed(ticket);
+            driver.complete(ticket, verdict);
+        }
         SourceAction::SyncAll => driver.sync_all(),
         SourceAction::Send(mut message) => {
             if let ToTarget::Progress(progress) = &mut message {

@@ -1,6 +1,8 @@
 //! The Linux part of the daemon: clock, signals, service manager, watchdog, and the modules' data
 //! paths.
 
+pub mod features;
+
 use std::{
     path::{Path, PathBuf},
     process::Command,
@@ -14,6 +16,7 @@ use std::{
 use anyhow::{Context, Result};
 use havre_core::{
     config::module::{ModuleConfig, ReplicatedKind},
+    event::{Event, EventKind},
     time::Instant,
 };
 use havre_runtime::{
@@ -71,14 +74,23 @@ impl Platform for LinuxPlatform {
     }
 
     async fn os(&self, context: DaemonContext) -> Result<Rc<Self::Os>> {
+        features::trace_missing();
         priority::serve_file_systems();
         info!(priority = ?priority::raise_thread(), "scheduling priority of the event loop");
         info!(limit = open_files::raise(), "open files");
         let program = std::env::current_exe().context("cannot find the path of this program")?;
         let watchdog = Command::new(&program);
         let volumes = VolumeOpener::new(&context, program);
-        let open: DataPathOpener<_> =
-            Box::new(move |module| volumes.open(module).context("data path"));
+        let reporter = Arc::downgrade(&context.reporter);
+        let open: DataPathOpener<_> = Box::new(move |module| {
+            if let Some(reporter) = reporter.upgrade() {
+                for missing in features::missing_for(&module.config) {
+                    let kind = EventKind::Warning(missing.to_string());
+                    reporter.report(&Event { module: Some(module.id), kind });
+                }
+            }
+            volumes.open(module).context("data path")
+        });
         ServerOs::start(context, watchdog, open).map(Rc::new)
     }
 
@@ -150,11 +162,13 @@ impl Platform for LinuxPlatform {
 
 /// Returns whether this kernel lets replicated applications survive a restart of the daemon.
 pub fn kernel_gives_mounts() -> bool {
-    std::fs::read_to_string("/proc/sys/kernel/osrelease").is_ok_and(|text| gives_mounts(&text))
+    // A security policy may forbid the probe and still allow mounts, so a new release also counts.
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    gives_mounts(&release) || features::fuse_resend().is_ok()
 }
 
 /// Returns whether this kernel release can hand a daemon's mounts over to the next daemon. That
-/// needs Linux 6.9 or newer.
+/// needs Linux 6.9 or newer, or a backport.
 fn gives_mounts(release: &str) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse().unwrap_or(0));
     let version: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));

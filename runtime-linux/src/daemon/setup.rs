@@ -75,6 +75,12 @@ impl SetupMachine for LinuxMachine {
         }))
     }
 
+    fn processes(&self) -> io::Result<Vec<String>> {
+        let entries = fs::read_dir("/proc")?.flatten();
+        let names = entries.filter_map(|entry| fs::read(entry.path().join("comm")).ok());
+        Ok(names.map(|name| String::from_utf8_lossy(&name).trim_end().to_owned()).collect())
+    }
+
     fn disable(&self, service: &str) -> io::Result<()> {
         Unit::named(service)?.enabled()?.iter().try_for_each(|unit| command("disable", unit))
     }

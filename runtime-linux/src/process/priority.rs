@@ -43,11 +43,15 @@ pub fn raise_thread() -> ThreadScheduling {
 }
 
 fn set_real_time() -> io::Result<()> {
-    let parameter = libc::sched_param { sched_priority: REALTIME_PRIORITY };
-    let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
-    // SAFETY: `parameter` is a complete sched_param that lives across the call; 0 names the
+    set_scheduler(libc::SCHED_RR | libc::SCHED_RESET_ON_FORK, REALTIME_PRIORITY)
+}
+
+/// Makes the system call directly, because musl's `sched_setscheduler` always fails.
+fn set_scheduler(policy: i32, priority: i32) -> io::Result<()> {
+    // SAFETY: the kernel's sched_param is one int, which lives across the call; 0 names the
     // calling thread.
-    let result = unsafe { libc::sched_setscheduler(0, policy, &raw const parameter) };
+    let result =
+        unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
@@ -82,13 +86,9 @@ pub fn reset_after_fork() -> io::Result<()> {
     // This fails if the process may not lower its out-of-memory score. In that case someone has
     // raised the score on purpose, so it should stay.
     let _ = set_ordinary_oom_score();
-    let parameter = libc::sched_param { sched_priority: 0 };
-    // SAFETY: `parameter` is a complete sched_param that lives across the call; 0 names the
-    // calling thread. Both calls are plain system calls, allowed between fork and exec.
-    let result = unsafe {
-        libc::sched_setscheduler(0, libc::SCHED_OTHER, &raw const parameter)
-            | libc::setpriority(libc::PRIO_PROCESS, 0, 0)
-    };
+    set_scheduler(libc::SCHED_OTHER, 0)?;
+    // SAFETY: the call takes only integers, and is allowed between fork and exec.
+    let result = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 0) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 

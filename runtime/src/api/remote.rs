@@ -90,21 +90,34 @@ pub struct RemoteAnswer {
 #[derive(Debug, Clone)]
 pub struct RemoteNodes {
     config: ClusterConfig,
+    names: Vec<String>,
     own: NodeId,
     security: StreamSecurity,
     port: u16,
+    /// The client for the next layout, to which this client passes its requests.
+    successor: std::sync::OnceLock<std::sync::Arc<Self>>,
 }
 
 impl RemoteNodes {
     /// Creates a client with which node `own` reaches the other nodes, whose daemons listen on
     /// `port`.
     pub fn new(config: ClusterConfig, own: NodeId, security: StreamSecurity, port: u16) -> Self {
-        Self { config, own, security, port }
+        let (names, successor) = (config.node_names(), Default::default());
+        Self { config, names, own, security, port, successor }
+    }
+
+    /// Passes all further requests to `successor`, after a membership change.
+    pub(crate) fn pass_to(&self, successor: std::sync::Arc<Self>) {
+        let _ = self.current().successor.set(successor);
+    }
+
+    fn current(&self) -> &Self {
+        self.successor.get().map_or(self, |successor| successor.current())
     }
 
     /// Returns the names of all nodes, including this node.
     pub fn names(&self) -> &[String] {
-        &self.config.nodes
+        &self.current().names
     }
 
     pub fn own_name(&self) -> &str {
@@ -114,10 +127,11 @@ impl RemoteNodes {
     /// Returns the name of the node that has `addr` as its name or address, or `None` if the
     /// cluster has no such node.
     pub fn node_at(&self, addr: &str) -> Option<&str> {
+        let config = &self.current().config;
         let has = |node: &NodeId| {
-            self.config.name_of(*node) == addr || addresses(&self.config, *node).contains(&addr)
+            config.name_of(*node) == addr || addresses(config, *node).contains(&addr)
         };
-        self.config.node_ids().find(has).map(|node| self.config.name_of(node))
+        config.node_ids().find(has).map(|node| config.name_of(node))
     }
 
     /// Sends a request to a node and returns the reply. `path` must begin with `/api/`.
@@ -129,12 +143,13 @@ impl RemoteNodes {
         content_type: Option<HeaderValue>,
         body: Bytes,
     ) -> Result<RemoteAnswer, RemoteError> {
-        let id = self.config.node_named(node).ok_or_else(|| RemoteError::UnknownNode {
+        let this = self.current();
+        let id = this.config.node_named(node).ok_or_else(|| RemoteError::UnknownNode {
             name: node.to_owned(),
-            known: self.config.nodes.clone(),
+            known: this.names.clone(),
         })?;
-        let stream = self.connect(id, node).await?;
-        let stream = match timeout(HANDSHAKE_TIMEOUT, self.security.connect(stream, id)).await {
+        let stream = this.connect(id, node).await?;
+        let stream = match timeout(HANDSHAKE_TIMEOUT, this.security.connect(stream, id)).await {
             Ok(stream) => stream?,
             Err(_) => {
                 let limit = HANDSHAKE_TIMEOUT.as_secs();

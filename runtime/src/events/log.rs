@@ -59,6 +59,42 @@ pub struct LogEntry {
     /// output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<Event>,
+    /// What was in effect when the event was logged. Older releases do not log it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub facts: Option<EventFacts>,
+    /// Present if the entry is about the module's settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<SettingsNote>,
+}
+
+/// The circumstances of an event. The history reads them from the log, so that a later change of
+/// the settings or of a clock does not change the past.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct EventFacts {
+    /// The heartbeat timeout.
+    pub timeout_ms: u64,
+    /// The other node, if the module is a mirror.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer: Option<String>,
+    /// Whether the module replicates data.
+    pub replicated: bool,
+    /// How far the clock of each other node was ahead, as far as this node knew.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub clocks_ms: BTreeMap<String, i64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SettingsNote {
+    /// New settings came into force.
+    Changed,
+    /// The running daemon loaded the module. The event's reason reads "daemon started", although
+    /// the daemon did not restart.
+    Loaded,
+    /// A note of a later release.
+    #[serde(other)]
+    Other,
 }
 
 impl LogEntry {
@@ -70,6 +106,8 @@ impl LogEntry {
             source: text::source(event).to_owned(),
             text: text::text(event, names),
             event: Some(event.clone()),
+            facts: None,
+            settings: None,
         }
     }
 
@@ -92,6 +130,8 @@ impl LogEntry {
             source: source.to_owned(),
             text: text.to_owned(),
             event: None,
+            facts: None,
+            settings: None,
         }
     }
 
@@ -222,8 +262,21 @@ pub fn read(state_dir: &Path, log: &str, count: usize, all: bool) -> io::Result<
 /// # Errors
 /// The same as for [`read`].
 pub fn select(state_dir: &Path, log: &str, wanted: &LogSelection) -> io::Result<Vec<LogEntry>> {
-    let events = select_events(state_dir, log, wanted)?;
-    let output = select_events(state_dir, &format!("{log}{OUTPUT}"), wanted)?;
+    select_where(state_dir, log, wanted, &|_| true)
+}
+
+/// Like [`select`], but counts and returns only the entries that also pass `test`.
+///
+/// # Errors
+/// The same as for [`read`].
+pub fn select_where(
+    state_dir: &Path,
+    log: &str,
+    wanted: &LogSelection,
+    test: &dyn Fn(&LogEntry) -> bool,
+) -> io::Result<Vec<LogEntry>> {
+    let events = select_in_files(state_dir, log, wanted, test)?;
+    let output = select_in_files(state_dir, &format!("{log}{OUTPUT}"), wanted, test)?;
     let mut merged = merged(events, output);
     Ok(merged.split_off(merged.len().saturating_sub(wanted.count)))
 }
@@ -252,6 +305,15 @@ pub fn select_events(
     log: &str,
     wanted: &LogSelection,
 ) -> io::Result<Vec<LogEntry>> {
+    select_in_files(state_dir, log, wanted, &|_| true)
+}
+
+fn select_in_files(
+    state_dir: &Path,
+    log: &str,
+    wanted: &LogSelection,
+    test: &dyn Fn(&LogEntry) -> bool,
+) -> io::Result<Vec<LogEntry>> {
     let path = dir_in(state_dir).join(format!("{log}.jsonl"));
     let mut entries = std::collections::VecDeque::new();
     for path in [path.with_extension("jsonl.1"), path] {
@@ -267,7 +329,7 @@ pub fn select_events(
             }
             // Skip a line that was truncated by a crash.
             let Ok(entry) = serde_json::from_slice::<LogEntry>(&line) else { continue };
-            if wanted.takes(&entry) {
+            if wanted.takes(&entry) && test(&entry) {
                 if entries.len() == wanted.count {
                     entries.pop_front();
                 }

@@ -4,7 +4,7 @@
 //! If that thread falls too far behind, new entries are dropped and counted.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::Path,
     sync::{
@@ -18,11 +18,12 @@ use std::{
 use havre_core::{
     event::{Event, EventKind, EventLevel},
     ids::ModuleId,
+    status::StateReason,
 };
 use tracing::{debug, error, info, warn};
 
 use super::{
-    log::{LogEntry, LogWriter, NODE_LOG},
+    log::{EventFacts, LogEntry, LogWriter, NODE_LOG, SettingsNote},
     text::{self, EventNames},
 };
 use crate::system::host::HostSystem;
@@ -30,10 +31,16 @@ use crate::system::host::HostSystem;
 /// The maximum number of entries that wait to be written.
 const WAITING_MAX: usize = 4096;
 
+/// The facts that are logged with each event, by the name of the module.
+type SharedFacts = Arc<Mutex<BTreeMap<String, EventFacts>>>;
+
 #[derive(Debug)]
 pub struct Reporter {
-    names: EventNames,
+    names: Mutex<EventNames>,
     modules: Mutex<BTreeMap<ModuleId, String>>,
+    /// The modules that the running daemon has loaded, and that have not reached STOP yet.
+    loading: Mutex<BTreeSet<ModuleId>>,
+    facts: SharedFacts,
     sender: Option<Arc<SyncSender<(String, LogEntry)>>>,
     dropped: AtomicU64,
     writer: Option<JoinHandle<()>>,
@@ -56,15 +63,25 @@ impl Reporter {
             .name("log".to_owned())
             .spawn(move || write_all(log, &modules_dir, &receiver))?;
         let (sender, writer) = (Some(Arc::new(sender)), Some(writer));
-        let modules = Mutex::new(modules);
-        Ok(Self { names, modules, sender, dropped: AtomicU64::new(0), writer })
+        let (names, modules) = (Mutex::new(names), Mutex::new(modules));
+        let (loading, facts) = (Mutex::default(), Arc::default());
+        Ok(Self { names, modules, loading, facts, sender, dropped: AtomicU64::new(0), writer })
     }
 
     /// Logs an event without blocking.
     pub fn report(&self, event: &Event) {
-        let entry = LogEntry::of(event, &self.names);
+        let mut entry =
+            LogEntry::of(event, &self.names.lock().unwrap_or_else(PoisonError::into_inner));
         let module = self.log_of(event.module);
         let module = module.as_str();
+        entry.facts =
+            self.facts.lock().unwrap_or_else(PoisonError::into_inner).get(module).cloned();
+        if let EventKind::StateChanged { reason: StateReason::DaemonStarted, .. } = event.kind
+            && let Some(id) = event.module
+            && self.loading.lock().unwrap_or_else(PoisonError::into_inner).remove(&id)
+        {
+            entry.settings = Some(SettingsNote::Loaded);
+        }
         match event.kind.level() {
             // The writer thread traces this event, after it has checked whether the module has the
             // script.
@@ -83,11 +100,19 @@ impl Reporter {
 
     /// Returns a handle with which other code can write to the same logs.
     pub fn handle(&self) -> LogHandle {
-        LogHandle { sender: self.sender.as_ref().map_or_else(Weak::new, Arc::downgrade) }
+        let sender = self.sender.as_ref().map_or_else(Weak::new, Arc::downgrade);
+        LogHandle { sender, facts: Arc::clone(&self.facts) }
     }
 
-    /// Sets or changes the name of a module, which is also the name of its log.
+    /// Replaces the names of the nodes, after a membership change.
+    pub fn name_nodes(&self, names: EventNames) {
+        *self.names.lock().unwrap_or_else(PoisonError::into_inner) = names;
+    }
+
+    /// Announces a module that the running daemon is about to load. The module's name is also the
+    /// name of its log.
     pub fn name(&self, module: ModuleId, name: &str) {
+        self.loading.lock().unwrap_or_else(PoisonError::into_inner).insert(module);
         let mut modules = self.modules.lock().unwrap_or_else(PoisonError::into_inner);
         modules.insert(module, name.to_owned());
     }
@@ -115,9 +140,15 @@ impl Reporter {
 #[derive(Debug, Clone, Default)]
 pub struct LogHandle {
     sender: Weak<SyncSender<(String, LogEntry)>>,
+    facts: SharedFacts,
 }
 
 impl LogHandle {
+    /// Sets the facts that are logged with the following events of each module.
+    pub fn set_facts(&self, facts: BTreeMap<String, EventFacts>) {
+        *self.facts.lock().unwrap_or_else(PoisonError::into_inner) = facts;
+    }
+
     /// Queues an entry for a log without blocking. Returns `false` if the entry is lost because the
     /// log is closed or the disk is too slow.
     pub fn write(&self, log: &str, entry: LogEntry) -> bool {

@@ -12,6 +12,7 @@
 pub mod authority;
 pub mod bundle;
 pub mod change;
+pub(crate) mod layout;
 
 use std::{
     fs, io,
@@ -23,8 +24,10 @@ use havre_core::{
     config::{
         cluster::{self, ClusterConfig},
         error::ConfigErrors,
+        layout::ClusterLayout,
     },
     ids::{ClusterId, NodeId},
+    reconfiguration::LayoutRecord,
 };
 use thiserror::Error;
 
@@ -98,6 +101,7 @@ pub enum ClusterError {
 pub struct ClusterMembership {
     bundle: Bundle,
     config: ClusterConfig,
+    names: Vec<String>,
     node: NodeId,
     /// The key change that is in progress, if any.
     change: Option<Arc<KeyChange>>,
@@ -140,9 +144,12 @@ impl ClusterMembership {
     /// # Errors
     /// The bundle's `cluster.xml` is invalid or does not list the bundle's node.
     pub fn of(bundle: Bundle) -> Result<Self, ClusterError> {
-        let config = cluster::parse(Path::new("cluster.xml"), &bundle.cluster_xml)?.value;
+        let config = match &bundle.layout {
+            Some(record) => record.applied.0.clone(),
+            None => cluster::parse(Path::new("cluster.xml"), &bundle.cluster_xml)?.value,
+        };
         let node = node_of(&config, &bundle.name)?;
-        Ok(Self { bundle, config, node, change: None })
+        Ok(Self { bundle, names: config.node_names(), config, node, change: None })
     }
 
     /// Checks that this membership may be installed in a state directory.
@@ -212,6 +219,11 @@ impl ClusterMembership {
         &self.config
     }
 
+    /// Returns the names of all nodes, including this node.
+    pub fn node_names(&self) -> &[String] {
+        &self.names
+    }
+
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -243,7 +255,7 @@ impl ClusterMembership {
                 MemberIdentity::of_node(self.cluster(), self.node, key)
             }
         };
-        let identity = with(&self.bundle.key);
+        let identity = with(&self.bundle.key).with_arrivals(&self.config);
         match (&self.bundle.earlier, &self.change) {
             (Some(earlier), Some(change)) if earlier.key != self.bundle.key => {
                 identity.changed(with(&earlier.key), Arc::clone(change))
@@ -261,12 +273,22 @@ impl ClusterMembership {
         let names = self.config.nodes.clone();
         let members = self.config.lans.iter().flat_map(|lan| &lan.nodes);
         let member_addresses = members.filter_map(|member| member.addr.parse().ok()).collect();
-        let mut security =
-            StreamSecurity::new(authority, certificate, private_key, names, self.name())?;
+        let mut security = StreamSecurity::new(
+            &self.trusted_with(authority),
+            certificate,
+            private_key,
+            names,
+            self.name(),
+        )?;
         if let (Some(earlier), Some(change)) = (&self.bundle.earlier, &self.change) {
-            security = security.changed(earlier, Arc::clone(change))?;
+            let authority = self.trusted_with(&earlier.authority);
+            let earlier = change::EarlierKeys { authority, ..(**earlier).clone() };
+            security = security.changed(&earlier, Arc::clone(change))?;
         }
-        Ok(security.at(member_addresses))
+        let certified = |node| (node, layout::certified_name(&self.config, node));
+        Ok(security
+            .at(member_addresses)
+            .certifying(self.config.node_ids().map(certified).collect()))
     }
 
     pub fn bundle(&self) -> &Bundle {
@@ -337,9 +359,11 @@ fn issue(
     let authority = ClusterCa::create(id, authority::year_of(now_ms))?;
     let mut own = None;
     let mut others = Vec::new();
-    let witness = config.witness.iter().map(|_| WITNESS_NAME);
-    for member in config.nodes.iter().map(String::as_str).chain(witness) {
-        let certificate = authority.issue(member)?;
+    let witness = config.witness.iter().map(|_| NodeId::WITNESS);
+    let record = || Box::new(LayoutRecord::of(ClusterLayout(config.clone())));
+    for node in config.node_ids().chain(witness) {
+        let member = config.name_of(node);
+        let certificate = authority.issue(&layout::certified_name(config, node))?;
         let key = if member == WITNESS_NAME { witness_key(&key) } else { key.clone() };
         let bundle = Bundle {
             cluster: id,
@@ -351,6 +375,7 @@ fn issue(
             private_key: certificate.key_pem,
             run_floor: now_ms,
             earlier: None,
+            layout: config.history.founding.is_some().then(record),
         };
         if member == name {
             own = Some(ClusterMembership::of(bundle)?);
@@ -382,7 +407,7 @@ fn node_of(config: &ClusterConfig, name: &str) -> Result<NodeId, ClusterError> {
     }
     config.node_named(name).ok_or_else(|| ClusterError::UnknownNode {
         name: name.to_owned(),
-        known: config.nodes.clone(),
+        known: config.node_names(),
     })
 }
 

@@ -31,6 +31,7 @@ use std::{
 };
 
 use havre_core::{
+    config::cluster::ClusterConfig,
     ids::{ClusterId, NodeId},
     wire::{
         frame::{self, DatagramHeader, DecodeError, HEADER_BYTES, MessageTooLarge},
@@ -78,6 +79,9 @@ pub struct MemberIdentity {
     pub witness_key: ClusterKey,
     /// The identity with the old keys, while a key change is in progress.
     pub earlier: Option<Arc<EarlierIdentity>>,
+    /// The revision in which each machine joined that is not a founding member. The keys of a
+    /// machine's runs depend on that number, so the datagrams of a replaced machine are rejected.
+    pub arrivals: BTreeMap<NodeId, u64>,
 }
 
 /// A member's identity with the old keys. Those keys are valid only until `change` is finished.
@@ -91,12 +95,32 @@ impl MemberIdentity {
     /// Creates the identity of a node from the cluster's key.
     pub fn of_node(cluster: ClusterId, node: NodeId, cluster_key: &ClusterKey) -> Self {
         let witness_key = witness_key(cluster_key);
-        Self { cluster, node, nodes_key: Some(cluster_key.clone()), witness_key, earlier: None }
+        Self {
+            node,
+            nodes_key: Some(cluster_key.clone()),
+            ..Self::of_witness(cluster, witness_key)
+        }
     }
 
     /// Creates the identity of a cluster's witness.
     pub fn of_witness(cluster: ClusterId, witness_key: ClusterKey) -> Self {
-        Self { cluster, node: NodeId::WITNESS, nodes_key: None, witness_key, earlier: None }
+        let (node, arrivals) = (NodeId::WITNESS, BTreeMap::new());
+        Self { cluster, node, nodes_key: None, witness_key, earlier: None, arrivals }
+    }
+
+    /// Sets [`arrivals`](Self::arrivals) from the cluster's layout.
+    #[must_use]
+    pub fn with_arrivals(self, cluster: &ClusterConfig) -> Self {
+        let arrivals = cluster.history.arrivals.iter().map(|(member, it)| (*member, it.revision));
+        // The ID of a removed node gets a number that no machine has.
+        let ids = (0..havre_core::config::cluster::NODES_MAX as u16).map(NodeId);
+        let removed = ids
+            .filter(|id| cluster.history.founding.is_some() && cluster.arrival_of(*id).is_none());
+        Self { arrivals: arrivals.chain(removed.map(|id| (id, u64::MAX))).collect(), ..self }
+    }
+
+    fn run_key(&self, master: &ClusterKey, from: NodeId, run: u64) -> LessSafeKey {
+        run_key(master, from, run, self.arrivals.get(&from).copied())
     }
 
     /// Adds the identity with the old keys, which stay valid while `change` is in progress.
@@ -143,7 +167,10 @@ pub enum Rejected {
     /// The datagram is addressed to another member, or claims to come from this node.
     #[error("addressed to another node: check the addresses in cluster.xml")]
     Misaddressed,
-    #[error("sealed with a wrong key, or altered: repeat `havre cluster join` on the sender")]
+    #[error(
+        "sealed with a wrong key, or altered: repeat `havre cluster join` on the sender, or switch \
+         the sender off if it was removed or replaced"
+    )]
     Seal,
     /// The datagram was already received, or is too old for the anti-replay window.
     #[error("repeated datagram")]
@@ -234,6 +261,13 @@ impl Sealer {
         Self { identity, ours, run, counter: first_counter(), to_witness: 0, own_keys, heard }
     }
 
+    /// Continues with the members of a new layout, and forgets the keys of machines that have left.
+    pub(crate) fn switch_layout(&mut self, cluster: &ClusterConfig) {
+        let identity = self.identity.clone().with_arrivals(cluster);
+        let before = std::mem::replace(&mut self.identity, identity).arrivals;
+        self.heard.retain(|member, _| before.get(member) == self.identity.arrivals.get(member));
+    }
+
     pub(crate) const fn run(&self) -> u64 {
         self.run
     }
@@ -280,7 +314,10 @@ impl Sealer {
         let kind = (to == NodeId::WITNESS, earlier.is_some());
         let master = earlier.or_else(|| self.identity.key_between(from, to));
         let master = master.expect("a witness never writes to a witness");
-        let key = self.own_keys.entry(kind).or_insert_with(|| run_key(master, from, self.run));
+        let key = self
+            .own_keys
+            .entry(kind)
+            .or_insert_with(|| self.identity.run_key(master, from, self.run));
         let clear = header.encode();
         let mut datagram = Vec::with_capacity(HEADER_BYTES + content.len() + 16);
         datagram.extend_from_slice(&clear);
@@ -352,7 +389,8 @@ impl Sealer {
             }
         }
         for (master, is_present) in [(Some(present), true), (earlier, false)] {
-            let Some(key) = master.map(|master| run_key(master, from, header.run)) else {
+            let Some(key) = master.map(|master| self.identity.run_key(master, from, header.run))
+            else {
                 continue;
             };
             if let Some(content) = open(&key) {
@@ -408,11 +446,12 @@ fn first_counter() -> u64 {
     u64::from_be_bytes(random().expect("the system has random numbers")) >> 1
 }
 
-fn run_key(master: &ClusterKey, from: NodeId, run: u64) -> LessSafeKey {
+fn run_key(master: &ClusterKey, from: NodeId, run: u64, arrival: Option<u64>) -> LessSafeKey {
     let mut material = Vec::with_capacity(KEY_BYTES + 10);
     material.extend_from_slice(master.expose());
     material.extend_from_slice(&from.0.to_be_bytes());
     material.extend_from_slice(&run.to_be_bytes());
+    material.extend(arrival.into_iter().flat_map(u64::to_be_bytes));
     let bytes = blake3::derive_key("havre 2026-11 datagrams of one run", &material);
     let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).expect("the key has the cipher's length");
     LessSafeKey::new(key)

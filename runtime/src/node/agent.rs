@@ -28,6 +28,7 @@ use havre_core::{
     ids::{Incarnation, NodeId, OpId, RequestId},
     machine::{Machine, Out},
     time::Instant,
+    wire::message::Message,
 };
 use tokio::{
     sync::oneshot,
@@ -40,7 +41,7 @@ pub(crate) use self::rejections::Rejections;
 use self::{
     held::HeldDatagrams,
     identity::IdentityCheck,
-    inbox::InboxMessage,
+    inbox::{InboxMessage, ReconfigurationSink, layout_in},
     lanes::{CommandQueues, CommandSequence},
 };
 use crate::{
@@ -87,6 +88,7 @@ struct Agent<M, N, O> {
     commands: JoinSet<(OpId, Option<CommandSequence>, Outcome)>,
     rejections: Rejections,
     identity: IdentityCheck,
+    reconfiguration: Option<ReconfigurationSink>,
 }
 
 /// Runs a node until [`Inbox::stop`] is called or every [`Inbox`] is dropped. Effects that are
@@ -125,6 +127,7 @@ where
         commands: JoinSet::new(),
         rejections: Rejections::default(),
         identity: IdentityCheck::new(config.incarnation),
+        reconfiguration: None,
     };
     let now = agent.os.now();
     agent.check_identity(now);
@@ -278,7 +281,12 @@ where
             Ok(Some((from, message))) => {
                 let link = datagram.link;
                 self.peers.heard(from, link, datagram.from);
-                self.step(now, NodeInput::Received { from, link, message });
+                match (message, &self.reconfiguration) {
+                    (Message::Reconfiguration(message), Some(sink)) => {
+                        let _ = sink.try_send((from, message));
+                    }
+                    (message, _) => self.step(now, NodeInput::Received { from, link, message }),
+                }
             }
             Err(reason) => {
                 debug!(from = %datagram.from, link = %datagram.link, %reason, "datagram refused");
@@ -310,10 +318,27 @@ where
                     self.answer(now, answer, Answer::Status(status));
                     return true;
                 }
-                let request = self.next_request;
-                self.next_request = request.next();
-                self.asked.insert(request, answer);
-                self.step(now, NodeInput::Asked { request, command });
+                let Some(cluster) = layout_in(&command) else {
+                    self.ask(now, command, answer);
+                    return true;
+                };
+                // The keys and addresses change before the machine handles its next input.
+                let (reply, mut replied) = oneshot::channel();
+                self.ask(now, command, reply);
+                let Ok(reply) = replied.try_recv() else { return true };
+                if reply == Answer::Accepted {
+                    self.sealer.switch_layout(&cluster);
+                    self.net.switch_layout(&cluster);
+                }
+                self.answer(now, answer, reply);
+                true
+            }
+            Some(InboxMessage::Send { to, message }) => {
+                self.send(now, to, Route::All, &message);
+                true
+            }
+            Some(InboxMessage::Subscribe(sink)) => {
+                self.reconfiguration = Some(sink);
                 true
             }
             Some(InboxMessage::Volume { module, event }) => {
@@ -330,6 +355,13 @@ where
             }
             Some(InboxMessage::Stop) | None => false,
         }
+    }
+
+    fn ask(&mut self, now: Instant, command: Command, answer: oneshot::Sender<Answer>) {
+        let request = self.next_request;
+        self.next_request = request.next();
+        self.asked.insert(request, answer);
+        self.step(now, NodeInput::Asked { request, command });
     }
 
     /// Executes the effects of the machine's last step.
@@ -389,13 +421,7 @@ where
         let _ = asker.send(answer);
     }
 
-    fn send(
-        &mut self,
-        now: Instant,
-        to: NodeId,
-        route: Route,
-        message: &havre_core::wire::message::Message,
-    ) {
+    fn send(&mut self, now: Instant, to: NodeId, route: Route, message: &Message) {
         trace!(%now, %to, ?route, ?message, "send");
         for (link, address) in self.peers.along(to, route) {
             match self.sealer.seal(to, message) {

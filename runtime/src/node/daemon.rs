@@ -6,7 +6,9 @@
 //! its modules or leaves them running for the next daemon ([`end`]).
 
 mod end;
+pub mod layout;
 mod live;
+mod services;
 
 use std::{
     collections::BTreeMap,
@@ -27,16 +29,19 @@ use havre_core::{
     time::Instant,
 };
 use tokio::{runtime::LocalOptions, sync::mpsc};
-use tracing::{error, info};
+use tracing::info;
 
 pub use self::end::STOP_TIMEOUT;
-use self::live::RunningModules;
+use self::{
+    layout::{LayoutDesk, LayoutDriver, SwitchRequest},
+    live::RunningModules,
+    services::DaemonServices,
+};
 use crate::{
     api::{
         health::{self, HealthBoard},
-        local,
-        remote::{self, RemoteNodes},
-        routes::{self, Api, Reload},
+        remote::RemoteNodes,
+        routes::{Api, Reload},
         thread::ServiceThread,
     },
     events::{
@@ -47,7 +52,7 @@ use crate::{
         cluster::{self, ClusterMembership},
         expiry,
         seal::Sealer,
-        transport::{names::HostNames, tls::StreamSecurity, udp::UdpNet},
+        transport::{names::HostNames, udp::UdpNet},
     },
     node::{
         agent::{self, AgentConfig, Inbox, InboxReceiver},
@@ -57,6 +62,7 @@ use crate::{
     },
     packages::{InstalledModule, ModuleFolders},
     system::store::{ModuleRecords, StateLock, next_run},
+    volume::link::PeerLinks,
 };
 
 /// The interval between keep-alive notifications to the service manager.
@@ -131,7 +137,7 @@ pub struct DaemonContext {
     pub membership: ClusterMembership,
     /// The modules that are active at startup, with their script folders.
     pub modules: BTreeMap<ModuleId, InstalledModule>,
-    pub security: StreamSecurity,
+    pub links: PeerLinks,
     /// The client for the other nodes. It is `None` if the daemon runs with `--admin-port off`.
     pub neighbours: Option<Arc<RemoteNodes>>,
     /// The addresses of the cluster's members, including this node.
@@ -150,6 +156,7 @@ pub struct ConsoleContext {
     pub api: Api,
     pub membership: ClusterMembership,
     pub ports: Ports,
+    pub layouts: LayoutDesk,
 }
 
 /// A running console, which stops when `thread` is dropped.
@@ -200,7 +207,8 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     let serving = ports.health.map(|port| health::start(port, board.clone()));
     let _serving = serving.transpose().context("cannot start the health check")?;
     let (inbox, letters) = agent::inbox();
-    let neighbours = neighbours(&membership, ports)?.map(Arc::new);
+    let neighbours = services::neighbours(&membership, ports)?;
+    layout::retire_moved_modules(state_dir, &membership)?;
 
     let machine = platform.machine_start();
     let left = machine.as_ref().map(|machine| end::left_by_earlier(state_dir, machine));
@@ -217,7 +225,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     tokio::task::spawn_local(end::go_on(inbox.clone(), left));
     tokio::task::spawn_local(health::keep(board, inbox.clone()));
     let (reload, reloads) = mpsc::unbounded_channel();
-    let mut api = Api {
+    let api = Api {
         inbox: inbox.clone(),
         state_dir: state_dir.to_owned(),
         clock: platform.clock(),
@@ -227,13 +235,26 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         neighbours,
         console: Router::new(),
     };
-    let console = start_console(platform, &mut api, &membership, ports);
-    let serving = (serve_api::<P>(api, membership.stream_security()?, ports)?, console);
+    let (switch, switches) = mpsc::unbounded_channel();
+    let record = membership.layout_record();
+    let restraint = record.boot_restraint(live.modules.keys().copied());
+    let driver = LayoutDriver {
+        state_dir: state_dir.to_owned(),
+        clock: platform.clock(),
+        inbox: inbox.clone(),
+        log: log.clone(),
+        peers: live.links.peers(),
+        switches: switch,
+        node: membership.node(),
+        running: membership.config().clone(),
+    };
+    let mut services = DaemonServices::new(api, driver.start(record, restraint), ports);
+    services.start(platform, &membership)?;
     platform.ready();
     tokio::select! {
         biased;
         ended = &mut agent => return agent_ended(ended),
-        () = attend(platform, reloads, &mut live) => {}
+        () = attend(platform, reloads, switches, &mut live, &mut services) => {}
     }
     let end = end::end(platform, &inbox, &live.modules, &log).await;
     if !end.left.is_empty() {
@@ -242,7 +263,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     }
     inbox.stop();
     let ended = agent.await;
-    drop(serving);
+    drop(services);
     // Mark the stopped modules as started, so that a restarted daemon resumes them. Stopping a
     // module clears that mark, so this must run after the agent has exited.
     end::note(platform, state_dir, &end).await;
@@ -265,26 +286,6 @@ async fn membership<P: Platform>(
         }
     }
     Ok(Some(ClusterMembership::load(state_dir)?))
-}
-
-/// Starts the console. A failure is only logged, because it must not prevent the daemon from
-/// protecting the applications.
-fn start_console<P: Platform>(
-    platform: &P,
-    api: &mut Api,
-    membership: &ClusterMembership,
-    ports: Ports,
-) -> Option<ServiceThread> {
-    let context = ConsoleContext { api: api.clone(), membership: membership.clone(), ports };
-    let started = platform.console(context).inspect_err(|error| {
-        error!(
-            "cannot start the console, so the console and alarms are unavailable until the \
-            daemon is restarted: {error:#}"
-        );
-    });
-    let RunningConsole { routes, thread } = started.ok()??;
-    api.console = routes;
-    Some(thread)
 }
 
 /// A started agent, with its log and its modules.
@@ -310,7 +311,6 @@ async fn start_agent<P: Platform>(
     let run = next_run(state_dir, membership.run_floor())?;
     let seed = u64::from_be_bytes(cluster::random()?);
     let incarnation = Incarnation(u64::from_be_bytes(cluster::random()?));
-    let security = membership.stream_security()?;
     let hosts = HostNames::remembered(&state_dir.join("names"));
     let net = UdpNet::open(config, membership.node(), &hosts);
     let peers = net.peers();
@@ -332,11 +332,12 @@ async fn start_agent<P: Platform>(
     });
     let watched = Rc::new(membership.stream_security()?);
     tokio::task::spawn_local(expiry::keep(watched, Arc::downgrade(&reporter)));
+    let links = PeerLinks::start(membership.clone(), peers.clone(), membership.stream_security()?);
     let context = DaemonContext {
         state_dir: state_dir.to_owned(),
         membership: membership.clone(),
         modules: modules.clone(),
-        security,
+        links: links.clone(),
         neighbours,
         peers: peers.clone(),
         incarnation,
@@ -348,7 +349,8 @@ async fn start_agent<P: Platform>(
     let sealer = Sealer::new(membership.identity(), run);
     let journal = Some(InputJournal::begin(state_dir)?);
     let agent_config = AgentConfig { incarnation, peers, sealer, journal };
-    let node = Node::new(node_config, Rng::new(seed));
+    let restraint = membership.layout_record().boot_restraint(modules.keys().copied());
+    let node = Node::new(node_config, Rng::new(seed)).restrained(restraint);
     let agent =
         tokio::task::spawn_local(agent::run(node, net, Rc::clone(&os), agent_config, letters));
     let live = RunningModules {
@@ -358,31 +360,41 @@ async fn start_agent<P: Platform>(
         os,
         inbox: inbox.clone(),
         reporter: weak_reporter,
+        links,
     };
     Ok(StartedAgent { agent, log, live })
 }
 
-/// Handles requests to reload the modules, until the daemon is asked to stop.
+/// Handles requests to reload the modules or to switch to a new layout, until the daemon is asked
+/// to stop.
 async fn attend<P: Platform>(
     platform: &P,
     mut reloads: mpsc::UnboundedReceiver<Reload>,
+    mut switches: mpsc::UnboundedReceiver<SwitchRequest>,
     live: &mut RunningModules<P::Os>,
+    services: &mut DaemonServices,
 ) {
-    loop {
-        let asked = tokio::select! {
-            biased;
-            () = platform.stop_requested() => None,
-            reload = reloads.recv() => reload,
-            () = watch(platform) => None,
-        };
-        let Some(reply) = asked else { return };
-        let changed = tokio::select! {
-            biased;
-            changed = live.change() => changed,
-            () = watch(platform) => unreachable!("it never returns"),
-        };
-        // The caller may no longer be waiting.
-        let _ = reply.send(changed);
+    // Errors of `send` are ignored, because the caller may no longer be waiting.
+    let work = async {
+        loop {
+            tokio::select! {
+                biased;
+                () = platform.stop_requested() => return,
+                Some(reply) = switches.recv() => {
+                    let switched = match live.switch_layout().await {
+                        Ok(()) => services.restart(platform, &live.membership).await,
+                        failed => failed,
+                    };
+                    drop(reply.send(switched));
+                }
+                Some(reply) = reloads.recv() => drop(reply.send(live.change().await)),
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = work => {}
+        () = watch(platform) => unreachable!("it never returns"),
     }
 }
 
@@ -403,55 +415,4 @@ fn agent_ended(ended: Result<Result<()>, tokio::task::JoinError>) -> Result<()> 
             Err(error) => Err(error).context("the agent was cancelled"),
         },
     }
-}
-
-fn neighbours(membership: &ClusterMembership, ports: Ports) -> Result<Option<RemoteNodes>> {
-    let Some(port) = ports.admin else { return Ok(None) };
-    let security = membership.stream_security()?;
-    let (config, node) = (membership.config().clone(), membership.node());
-    Ok(Some(RemoteNodes::new(config, node, security, port)))
-}
-
-/// Starts the API on a separate thread, so that TLS handshakes and large replies do not stall the
-/// agent.
-#[cfg_attr(unix, expect(clippy::extra_unused_type_parameters, reason = "only Windows uses `P`"))]
-fn serve_api<P: Platform>(
-    api: Api,
-    security: StreamSecurity,
-    ports: Ports,
-) -> Result<ServiceThread> {
-    let socket = local::socket(&api.state_dir);
-    let runtime = ServiceThread::runtime()?;
-    let listener = {
-        let _inside = runtime.enter();
-        local::listen(
-            &socket,
-            #[cfg(windows)]
-            P::PIPES,
-        )
-    };
-    let listener = match listener {
-        Ok(listener) => listener,
-        Err(error) => {
-            // Dropping a runtime inside another runtime would panic.
-            runtime.shutdown_background();
-            return Err(error).with_context(|| format!("cannot open {}", socket.display()));
-        }
-    };
-    Ok(ServiceThread::start_on(runtime, "interface", async move {
-        let for_nodes = async {
-            match ports.admin {
-                Some(port) => remote::serve(port, security, routes::node_routes(api.clone())).await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            served = axum::serve(listener, routes::routes(api.clone())) => {
-                if let Err(error) = served {
-                    error!(%error, "the API server has stopped");
-                }
-            }
-            () = for_nodes => error!("the API for other nodes has stopped"),
-        }
-    })?)
 }

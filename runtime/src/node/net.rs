@@ -9,7 +9,7 @@ mod whereabouts;
 
 use std::net::SocketAddr;
 
-use havre_core::ids::LinkId;
+use havre_core::{config::cluster::ClusterConfig, ids::LinkId};
 
 pub use peers::Peers;
 pub use whereabouts::PeerAddresses;
@@ -68,6 +68,9 @@ pub trait Net {
     fn problems(&self) -> Vec<String> {
         Vec::new()
     }
+
+    /// Continues with the networks and addresses of a new layout.
+    fn switch_layout(&mut self, _cluster: &ClusterConfig) {}
 
     fn own_addresses(&self) -> OwnAddresses {
         OwnAddresses::default()

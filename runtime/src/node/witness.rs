@@ -15,14 +15,17 @@ use std::{
 };
 
 use havre_core::{
+    config::{cluster::ClusterConfig, layout::ClusterLayout},
     effect::WitnessRecord,
     ids::{ClusterId, LinkId, ModuleId, NodeId, OpId},
     machine::{Machine, Out, earliest},
     quorum::witness::{Witness, WitnessAction, WitnessInput},
+    reconfiguration::witness_reply,
     time::Instant,
     wire::{
         frame::DatagramHeader,
         message::{Message, WitnessVerb},
+        reconfiguration::ReconfigurationMessage,
     },
 };
 use tokio::task::JoinSet;
@@ -70,6 +73,15 @@ pub trait WitnessOs: 'static {
     /// Writes a record durably. Returns whether the write succeeded.
     async fn persist(&self, key: WitnessKey, record: WitnessRecord) -> bool;
 
+    /// Returns the layout of a cluster, or `None` if this witness takes no part in membership
+    /// changes.
+    fn layout(&self, _cluster: ClusterId) -> Option<ClusterConfig> {
+        None
+    }
+
+    /// Replaces the layout of a cluster durably. After a failure, the old layout stays.
+    async fn store_layout(&self, _cluster: ClusterId, _layout: ClusterLayout) {}
+
     /// Returns whether the last write succeeded.
     fn can_record(&self) -> bool {
         true
@@ -110,6 +122,8 @@ struct WitnessProcess<N, O> {
     /// The link and source address of each node's last datagram.
     addresses: BTreeMap<(ClusterId, NodeId), (LinkId, SocketAddr)>,
     records: JoinSet<(OpId, bool)>,
+    /// The write of a new layout, which yields the cluster. Only one runs at a time.
+    layouts: JoinSet<ClusterId>,
     out: Out<WitnessAction<WitnessKey>>,
     rejections: Rejections,
 }
@@ -139,6 +153,7 @@ pub async fn run<N: Net, O: WitnessOs>(
         modules,
         addresses: BTreeMap::new(),
         records: JoinSet::new(),
+        layouts: JoinSet::new(),
         out: Out::new(),
         rejections: Rejections::default(),
     };
@@ -149,6 +164,7 @@ pub async fn run<N: Net, O: WitnessOs>(
 
 enum WitnessWakeup {
     Recorded(OpId, bool),
+    LayoutStored(ClusterId),
     Datagram(Datagram),
     Time,
 }
@@ -160,6 +176,13 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
         match woken {
             WitnessWakeup::Recorded(op, ok) => self.step(now, WitnessInput::Persisted { op, ok }),
             WitnessWakeup::Datagram(datagram) => self.received(now, &datagram),
+            WitnessWakeup::LayoutStored(cluster) => {
+                if let (Some((sealer, _)), Some(layout)) =
+                    (self.clusters.get_mut(&cluster), self.os.layout(cluster))
+                {
+                    sealer.switch_layout(&layout);
+                }
+            }
             WitnessWakeup::Time => {}
         }
         let mut now = now;
@@ -191,6 +214,7 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
                     Err(_) => WitnessWakeup::Time,
                 },
             },
+            Some(Ok(cluster)) = self.layouts.join_next() => WitnessWakeup::LayoutStored(cluster),
             datagram = self.net.receive() => WitnessWakeup::Datagram(datagram),
             () = os.sleep_until(deadline.unwrap_or(Instant::FAR_FUTURE)), if deadline.is_some() => {
                 WitnessWakeup::Time
@@ -203,7 +227,13 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
             Ok(None) => {}
             Ok(Some((cluster, from, message))) => {
                 self.addresses.insert((cluster, from), (datagram.link, datagram.from));
-                let Message::Witness { module, request } = message else { return };
+                let (module, request) = match message {
+                    Message::Witness { module, request } => (module, request),
+                    Message::Reconfiguration(message) => {
+                        return self.reconfigure(cluster, from, message);
+                    }
+                    _ => return,
+                };
                 // Secondaries send `TEST` to learn whether the witness could grant a failover.
                 // Without a working disk it could not, so it does not reply. It still renews a
                 // primary's lease.
@@ -223,6 +253,24 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
                 debug!(from = %datagram.from, %reason, "datagram refused");
                 self.rejections.count(now, reason, datagram.from);
             }
+        }
+    }
+
+    fn reconfigure(&mut self, cluster: ClusterId, from: NodeId, message: ReconfigurationMessage) {
+        // The node repeats its message, so it can be dropped while a layout is being stored.
+        let Some(current) = self.os.layout(cluster).filter(|_| self.layouts.is_empty()) else {
+            return;
+        };
+        let (reply, layout) = witness_reply(&current, message);
+        if let Some(reply) = reply {
+            self.send(cluster, from, &Message::Reconfiguration(reply));
+        }
+        if let Some(layout) = layout {
+            let os = Rc::clone(&self.os);
+            self.layouts.spawn_local(async move {
+                os.store_layout(cluster, layout).await;
+                cluster
+            });
         }
     }
 

@@ -7,27 +7,24 @@ use std::{
 };
 
 use havre_core::{
-    config::{
-        cluster::ClusterConfig,
-        error::{ConfigErrors, Diagnostic, Severity},
-        module::ModuleConfig,
-    },
+    config::{cluster::ClusterConfig, error::Diagnostic},
     ids::ModuleId,
 };
 
 use super::{
     ConfigurationPreview, EXPANDED, EarlierConfiguration, ModuleError, ModuleFolders, check_name,
-    choose_id, failed, fit, numbered,
+    choose_id, failed, numbered,
 };
 use crate::packages::{
     ModuleText,
-    archive::{CONFIGURATION, Package},
-    fit::ConfigText,
+    archive::Package,
+    setup::{self, SetupReport, SetupScript},
 };
 
 /// Lets only one preview run at a time. The lock is needed because all previews use the same
 /// temporary folder. With a single folder, crashes cannot fill the disk with leftovers.
 static PREVIEW: Mutex<()> = Mutex::new(());
+static CONFCHECK: Mutex<()> = Mutex::new(());
 
 impl ModuleFolders {
     /// Packs the active folder of a module. Returns `None` if the module is not active.
@@ -81,53 +78,25 @@ impl ModuleFolders {
         self.preview_of(unpacked.path(), name, id, cluster)
     }
 
-    /// Like [`preview`](Self::preview), but for a change to the active module `name`.
+    /// Checks a package as staging would, and runs its script `confcheck`. Unlike staging, this
+    /// cannot disturb a change that is being applied at the same time.
     ///
     /// # Errors
-    /// The package could not be applied on this node, or it adds a replicated directory that does
-    /// not exist.
-    pub fn preview_change(
+    /// The package could not be applied on this node.
+    pub fn confcheck(
         &self,
         name: &str,
         id: ModuleId,
         package: &Package,
         cluster: &ClusterConfig,
-    ) -> Result<ConfigurationPreview, ModuleError> {
-        let preview = self.preview(name, id, package, cluster)?;
-        let Some(active) = self.active_named(name, cluster) else { return Ok(preview) };
-        let text =
-            package.files.get(CONFIGURATION).map(|file| String::from_utf8_lossy(&file.bytes));
-        let source = ConfigText {
-            file: Path::new(CONFIGURATION),
-            text: text.as_deref().unwrap_or_default(),
-        };
-        let missing = missing_directories(source, &active.config, &preview.module.config);
-        if missing.is_empty() {
-            Ok(preview)
-        } else {
-            Err(ModuleError::Config(ConfigErrors(missing)))
-        }
+    ) -> Result<SetupReport, ModuleError> {
+        check_name(name)?;
+        // This has its own lock and folder, so that a slow script delays no preview.
+        let _lock = CONFCHECK.lock().unwrap_or_else(PoisonError::into_inner);
+        let unpacked = self.unpack(".confcheck", package)?;
+        let module = self.preview_of(unpacked.path(), name, id, cluster)?.module;
+        Ok(setup::run(&self.state_dir, &module, &[SetupScript::Confcheck]))
     }
-}
-
-/// Reports newly replicated directories that do not exist. With a misspelt directory, the
-/// application would be stopped for the change and could not start again. Directories that are
-/// already replicated are not checked, because they are this daemon's own mounts.
-fn missing_directories(
-    source: ConfigText<'_>,
-    old: &ModuleConfig,
-    new: &ModuleConfig,
-) -> Vec<Diagnostic> {
-    fn directories(config: &ModuleConfig) -> impl Iterator<Item = &Path> {
-        config.rfs.iter().flat_map(|rfs| &rfs.directories).map(|one| one.dir.as_path())
-    }
-    let added = directories(new).filter(|dir| !directories(old).any(|old| dir.starts_with(old)));
-    let finding = |dir: &Path| {
-        let message = format!("there is no directory {} on this node", dir.display());
-        let remedy = "correct the name, or create the directory on both nodes first";
-        fit::finding(source, &dir.to_string_lossy(), Severity::Error, message, remedy)
-    };
-    added.filter(|dir| !dir.is_dir()).map(finding).collect()
 }
 
 impl EarlierConfiguration {

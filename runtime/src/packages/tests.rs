@@ -345,17 +345,17 @@ fn what_is_staged_is_applied_or_forgotten_as_a_whole() {
     assert!(modules.stage("../x", 9, &package, &cluster()).is_err());
 }
 
+#[cfg(unix)]
 #[test]
-fn a_preview_refuses_a_new_directory_that_does_not_exist() {
-    let (state, data) = (tempfile::tempdir().expect("a directory"), folder(GOOD));
+fn a_confcheck_on_trial_leaves_the_staged_package_alone() {
+    let state = tempfile::tempdir().expect("a directory");
     let modules = ModuleFolders::of(state.path());
-    let id = modules.install("db", data.path(), None, &cluster()).expect("installs").id;
-    modules.apply("db", &cluster()).expect("applies");
-    let preview = |name: &str| {
-        let rfs = format!("<rfs><replicated dir=\"{}\"/></rfs>", data.path().join(name).display());
-        let package = Package::of_folder(folder(&GOOD.replace("<user/>", &rfs)).path());
-        modules.preview_change("db", id, &package.expect("packs"), &cluster()).map(drop)
-    };
-    preview("bin").expect("it exists");
-    assert!(preview("bni").expect_err("misspelt").to_string().contains("there is no directory"));
+    let good = Package::of_folder(folder(GOOD).path()).expect("packs");
+    modules.stage("db", 9, &good, &cluster()).expect("stages");
+    let (mut tried, bytes) = (good.clone(), b"#!/bin/sh\necho error: no\nexit 1\n".to_vec());
+    tried.files.insert("bin/confcheck".into(), archive::PackedFile { bytes, executable: true });
+    let report = modules.confcheck("db", ModuleId(9), &tried, &cluster()).expect("runs");
+    assert!(report.failure.is_some() && report.lines == ["confcheck: error: no"], "{report:?}");
+    let (applied, _) = modules.apply_staged("db", &cluster()).expect("applies");
+    assert!(!applied.dir.join("bin/confcheck").exists());
 }

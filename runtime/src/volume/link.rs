@@ -2,12 +2,16 @@
 //! authenticate each other.
 
 use std::{
+    cell::RefCell,
+    collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr},
+    rc::Rc,
+    sync::{Arc, OnceLock},
 };
 
 use anyhow::{Context as _, Result};
-use havre_core::ids::{LinkId, NodeId};
+use havre_core::ids::{LinkId, ModuleId, NodeId};
 
 use super::stream::ConnectionSecurity;
 use crate::{
@@ -36,21 +40,79 @@ impl PeerLink {
     pub const fn plain(listen: SocketAddr, peer: SocketAddr) -> Self {
         Self { listen, peer, security: ConnectionSecurity::Plain }
     }
+
+    /// Returns the link and the module's signature after the latest membership change, or `None` if
+    /// there has been none since this link was made.
+    pub fn renewed(&self) -> Option<(Self, u64)> {
+        let ConnectionSecurity::Tls { renewal, .. } = &self.security else { return None };
+        let (link, signature) = renewal.0.get()?;
+        link.renewed().or_else(|| Some((link.clone(), *signature)))
+    }
 }
 
-/// Builds the [`PeerLink`] of each module on this node.
-pub struct PeerLinks {
+/// Leads from a link to its successor, so that an open data path can follow a membership change.
+#[derive(Debug, Clone, Default)]
+pub struct LinkRenewal(Arc<OnceLock<(PeerLink, u64)>>);
+
+/// Builds the [`PeerLink`] of each module on this node. Clones share their state.
+#[derive(Debug, Clone)]
+pub struct PeerLinks(Rc<RefCell<LayoutLinks>>);
+
+#[derive(Debug)]
+struct LayoutLinks {
     membership: ClusterMembership,
     peers: Peers,
     security: StreamSecurity,
+    renewals: BTreeMap<ModuleId, LinkRenewal>,
 }
 
 impl PeerLinks {
-    pub fn new(DaemonContext { membership, peers, security, .. }: &DaemonContext) -> Self {
-        Self { membership: membership.clone(), peers: peers.clone(), security: security.clone() }
+    pub(crate) fn start(
+        membership: ClusterMembership,
+        peers: Peers,
+        security: StreamSecurity,
+    ) -> Self {
+        let renewals = BTreeMap::new();
+        Self(Rc::new(RefCell::new(LayoutLinks { membership, peers, security, renewals })))
+    }
+
+    pub(crate) fn peers(&self) -> Peers {
+        self.0.borrow().peers.clone()
+    }
+
+    pub fn new(context: &DaemonContext) -> Self {
+        context.links.clone()
     }
 
     pub fn of(&self, module: &InstalledModule) -> Result<PeerLink> {
+        let mut links = self.0.borrow_mut();
+        let renewal = links.renewals.entry(module.id).or_default().clone();
+        links.of(module, renewal)
+    }
+
+    /// Continues with a new layout, and gives the open data paths of `modules` their new links.
+    pub(crate) fn switch_layout<'a>(
+        &self,
+        membership: ClusterMembership,
+        security: StreamSecurity,
+        modules: impl Iterator<Item = &'a InstalledModule>,
+    ) {
+        let mut links = self.0.borrow_mut();
+        (links.membership, links.security) = (membership, security);
+        for module in modules {
+            // A module that has no link under the new layout is about to leave this node.
+            let next = LinkRenewal::default();
+            if let Ok(link) = links.of(module, next.clone())
+                && let Some(renewal) = links.renewals.insert(module.id, next)
+            {
+                let _ = renewal.0.set((link, module.signature));
+            }
+        }
+    }
+}
+
+impl LayoutLinks {
+    fn of(&self, module: &InstalledModule, renewal: LinkRenewal) -> Result<PeerLink> {
         let cluster = self.membership.config();
         let heartbeats = &module.config.heart.heartbeats;
         let flow = heartbeats.iter().find(|h| h.ident == "flow").or_else(|| heartbeats.first());
@@ -62,7 +124,8 @@ impl PeerLinks {
         let own = self.membership.node();
         let mine = lan.nodes.iter().find(|n| n.node == own);
         let mine = mine.with_context(|| format!("this node is not on the network {}", lan.name))?;
-        let peer = lan.nodes.iter().find(|n| n.node != own);
+        let peer =
+            lan.nodes.iter().find(|n| n.node != own && module.config.members.contains(&n.node));
         let peer = peer.with_context(|| format!("no other node is on the network {}", lan.name))?;
         let mine = udp::literal(mine.local_addr.as_deref().unwrap_or(&mine.addr));
         let (expected, whereabouts) = match (udp::literal(&peer.addr), link) {
@@ -77,6 +140,7 @@ impl PeerLinks {
                 .name_of(peer.node)
                 .context("cannot find the name of the other node")?,
             whereabouts: whereabouts.of_member(self.peers.clone(), peer.node),
+            renewal,
         };
         // If this node is configured by host name, it listens on every address, because the name
         // may resolve to another address later. That is safe because every client must present a

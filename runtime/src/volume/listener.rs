@@ -82,6 +82,16 @@ impl TargetConnection {
         self.look_at = Instant::ZERO;
     }
 
+    /// Adopts the link of the latest membership change, if there is a newer one. Returns the
+    /// module's new signature in that case.
+    pub fn renew(&mut self) -> Option<u64> {
+        let (listen, peer, security) = (self.address, self.expected, self.security.clone());
+        let (link, signature) = PeerLink { listen, peer, security }.renewed()?;
+        // A connection that is still open is kept, so that the source's state machine sees its end.
+        *self = Self { connection: self.connection.take(), ..Self::new(link) };
+        Some(signature)
+    }
+
     /// Starts to accept connections from the target.
     pub fn listen(&mut self) -> Result<(), ReplicationError> {
         if self.listener.is_none() {

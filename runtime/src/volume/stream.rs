@@ -29,7 +29,7 @@ use rustls::{
 };
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 
-use crate::{network::transport::tls, node::net::PeerAddresses};
+use crate::{network::transport::tls, node::net::PeerAddresses, volume::link::LinkRenewal};
 
 mod outgoing;
 #[cfg(test)]
@@ -71,6 +71,7 @@ pub enum ConnectionSecurity {
         peer: ServerName<'static>,
         /// The current addresses of the peer, if its address can change.
         whereabouts: PeerAddresses,
+        renewal: LinkRenewal,
     },
 }
 

@@ -323,6 +323,7 @@ fn cluster_config(setup: &ClusterSetup) -> ClusterConfig {
         lans,
         witness: (setup.policy == Policy::Lease)
             .then(|| WitnessAddress { addr: "10.0.0.3".into(), port: 4799 }),
+        history: Default::default(),
     }
 }
 

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail};
 use super::{KernelTestResult, LIBRARY, Test, ask, packages::DebianKernel};
 
 /// The kernel modules that the tests need, unless they are built into the kernel.
-const MODULES: [&str; 5] = ["virtio_pci", "virtio_blk", "ext4", "fuse", "loop"];
+const MODULES: [&str; 6] = ["virtio_pci", "virtio_blk", "ext4", "fuse", "loop", "tcp_diag"];
 /// The size of the disk, which holds the programs and the files that the tests write.
 const DISK_BYTES: u64 = 3 << 30;
 /// If a virtual machine runs longer than this, it is assumed to hang.
@@ -28,8 +28,8 @@ pub(crate) struct VirtualMachine {
 }
 
 impl VirtualMachine {
-    /// Builds the programs of `tests` and puts them on a disk.
-    pub(crate) fn make(root: &Path, place: &Path, tests: &[Test]) -> Result<Self> {
+    /// Puts programs on a disk. Each program is given with its name in the virtual machine.
+    pub(crate) fn make(root: &Path, place: &Path, programs: &[(String, PathBuf)]) -> Result<Self> {
         let tree = place.join("disk");
         let _ = fs::remove_dir_all(&tree);
         // The tests create their files in cargo's temporary directory, `target/tmp`.
@@ -40,10 +40,10 @@ impl VirtualMachine {
             fs::create_dir_all(tree.join(directory))?;
         }
         fs::create_dir_all(tree.join(temporary))?;
-        for (name, program) in build(root, tests)? {
+        for (name, program) in programs {
             let copy = tree.join("bin").join(name);
-            ask(Command::new("strip").arg("-o").arg(&copy).arg(&program))?;
-            for library in libraries(&program)? {
+            ask(Command::new("strip").arg("-o").arg(&copy).arg(program))?;
+            for library in libraries(program)? {
                 let to = tree.join(library.strip_prefix("/").unwrap_or(&library));
                 fs::create_dir_all(to.parent().context("the library's path has no directory")?)?;
                 fs::copy(&library, to)?;
@@ -63,7 +63,35 @@ impl VirtualMachine {
         tests: &[Test],
         asked: impl Fn(&Test) -> bool,
     ) -> Result<Vec<KernelTestResult>> {
-        let start = self.start(kernel, tests, &asked)?;
+        let printed = self.boot(kernel, &script(tests, &asked))?;
+        let ended: Vec<KernelTestResult> = tests
+            .iter()
+            .enumerate()
+            .map(
+                |(number, test)| {
+                    if asked(test) { ended(&printed, number) } else { KernelTestResult::TooOld }
+                },
+            )
+            .collect();
+        if ended
+            .iter()
+            .any(|ended| matches!(ended, KernelTestResult::Failed | KernelTestResult::Missing))
+        {
+            println!("{printed}");
+        }
+        Ok(ended)
+    }
+
+    /// Boots a kernel, and returns the report of `havre selftest`.
+    pub(crate) fn selftest(&self, kernel: &DebianKernel) -> Result<String> {
+        let printed = self.boot(kernel, "selftest\n")?;
+        let report = printed.split("SELFTEST\n").nth(1).map(str::to_owned);
+        report.with_context(|| format!("the self-test did not start:\n{printed}"))
+    }
+
+    /// Boots a kernel, runs shell commands, and returns everything that the machine printed.
+    fn boot(&self, kernel: &DebianKernel, commands: &str) -> Result<String> {
+        let start = self.start(kernel, commands)?;
         let output = Command::new("timeout")
             .args(["-k", "10", &MACHINE_SECONDS.to_string(), "qemu-system-x86_64"])
             .args(["-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", "2048"])
@@ -87,31 +115,11 @@ impl VirtualMachine {
         if !output.status.success() {
             eprintln!("{}", String::from_utf8_lossy(&output.stderr));
         }
-        let ended: Vec<KernelTestResult> = tests
-            .iter()
-            .enumerate()
-            .map(
-                |(number, test)| {
-                    if asked(test) { ended(&printed, number) } else { KernelTestResult::TooOld }
-                },
-            )
-            .collect();
-        if ended
-            .iter()
-            .any(|ended| matches!(ended, KernelTestResult::Failed | KernelTestResult::Missing))
-        {
-            println!("{printed}");
-        }
-        Ok(ended)
+        Ok(printed)
     }
 
-    /// Builds the initramfs for a kernel. It loads the kernel modules and runs the tests.
-    fn start(
-        &self,
-        kernel: &DebianKernel,
-        tests: &[Test],
-        asked: &impl Fn(&Test) -> bool,
-    ) -> Result<PathBuf> {
+    /// Builds the initramfs for a kernel. It loads the kernel modules and runs `commands`.
+    fn start(&self, kernel: &DebianKernel, commands: &str) -> Result<PathBuf> {
         let tree = self.place.join("start");
         let _ = fs::remove_dir_all(&tree);
         for directory in ["bin", "dev", "proc", "sys", "disk", "modules"] {
@@ -123,7 +131,7 @@ impl VirtualMachine {
             fs::write(tree.join(format!("modules/{number:03}.ko")), module)?;
         }
         let init = tree.join("init");
-        fs::write(&init, script(tests, asked))?;
+        fs::write(&init, format!("{}{commands}poweroff -f\n", include_str!("start.sh")))?;
         fs::set_permissions(&init, fs::Permissions::from_mode(0o755))?;
         let image = self.place.join("start.cpio");
         let pack = "find . | busybox cpio -o -H newc >\"$0\"";
@@ -132,13 +140,13 @@ impl VirtualMachine {
     }
 }
 
-/// Returns the init script, which runs the tests and powers the machine off.
+/// Returns the commands that run the tests.
 fn script(tests: &[Test], asked: &impl Fn(&Test) -> bool) -> String {
-    let mut text = include_str!("start.sh").to_owned();
+    let mut text = String::new();
     for (number, test) in tests.iter().enumerate().filter(|(_, test)| asked(test)) {
         text += &format!("ask {number} {} {}\n", test.program, test.name);
     }
-    text + "poweroff -f\n"
+    text
 }
 
 fn ended(printed: &str, number: usize) -> KernelTestResult {
@@ -151,7 +159,7 @@ fn ended(printed: &str, number: usize) -> KernelTestResult {
 }
 
 /// Builds the test programs, and returns the name and the path of each.
-fn build(root: &Path, tests: &[Test]) -> Result<Vec<(String, PathBuf)>> {
+pub(super) fn build(root: &Path, tests: &[Test]) -> Result<Vec<(String, PathBuf)>> {
     let mut names: Vec<&str> = tests.iter().map(|test| test.program).collect();
     names.sort_unstable();
     names.dedup();

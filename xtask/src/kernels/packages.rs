@@ -16,6 +16,8 @@ use super::ask;
 
 /// The Debian releases that are searched for kernels.
 const SUITES: [&str; 4] = ["bookworm", "bookworm-backports", "trixie", "trixie-backports"];
+/// The release with Linux 5.10. It is searched only on request, because mirrors drop old releases.
+const OLD_SUITE: &str = "bullseye";
 /// The kernel flavour. It is the smallest one with all the features that the tests need.
 const FLAVOUR: &str = "-cloud-amd64";
 
@@ -77,8 +79,8 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    /// Downloads the package lists.
-    pub(crate) fn open(place: &Path) -> Result<Self> {
+    /// Downloads the package lists that may have kernels of these series.
+    pub(crate) fn open(place: &Path, series: &[&str]) -> Result<Self> {
         let format = "$(REPO_URI) $(CODENAME)";
         let filter = ["Created-By: Packages", "Origin: Debian"];
         let known =
@@ -93,7 +95,10 @@ impl Archive {
         fs::create_dir_all(lists.join("partial"))?;
         fs::create_dir_all(place.join("packages/partial"))?;
         let key = "[arch=amd64 signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]";
-        let sources = SUITES.map(|suite| format!("deb {key} {mirror} {suite} main\n")).concat();
+        let old = series.iter().any(|series| series.starts_with("5.")).then_some(OLD_SUITE);
+        let suites = SUITES.into_iter().chain(old);
+        let sources: String =
+            suites.map(|suite| format!("deb {key} {mirror} {suite} main\n")).collect();
         let list = place.join("sources.list");
         fs::write(&list, sources)?;
         let options = [
@@ -101,6 +106,8 @@ impl Archive {
             format!("Dir::Cache={}", place.display()),
             format!("Dir::Etc::SourceList={}", list.display()),
             "Dir::Etc::SourceParts=/dev/null".to_owned(),
+            // Hide the installed kernels, because these lists may not offer them.
+            "Dir::State::status=/dev/null".to_owned(),
             "APT::Sandbox::User=root".to_owned(),
         ];
         let archive = Self { place: place.to_owned(), options: options.to_vec() };

@@ -1,7 +1,7 @@
 #!/bin/busybox sh
 # shellcheck shell=dash
-# The init script of the virtual machine. machine.rs appends one `ask` line for each test, and a
-# final line that powers the machine off.
+# The init script of the virtual machine. machine.rs appends one `ask` line for each test, or
+# `selftest`, and a final line that powers the machine off.
 /bin/busybox --install -s /bin
 export PATH=/bin
 mount -t proc proc /proc
@@ -28,4 +28,13 @@ ask() {
         tail -n 60 /said
         echo "RESULT $1 failed"
     fi
+}
+
+# Runs `havre selftest`, with the control groups and the directory that systemd would create.
+selftest() {
+    mount -t cgroup2 groups /disk/sys/fs/cgroup
+    mkdir -p /disk/sys/fs/cgroup/system.slice /disk/run/systemd/system
+    echo SELFTEST
+    chroot /disk /bin/havre selftest
+    echo SELFTEST
 }

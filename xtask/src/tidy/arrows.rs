@@ -26,7 +26,7 @@ const CRATES: [(&str, &str); 12] = [
 
 /// The modules of the console in layers, lowest first. A module may use only modules of lower
 /// layers.
-const CONSOLE_LAYERS: [&str; 11] = [
+const CONSOLE_LAYERS: [&str; 12] = [
     "words shared machine outgoing_tls",
     "cluster_status",
     "context",
@@ -34,15 +34,17 @@ const CONSOLE_LAYERS: [&str; 11] = [
     "routes",
     "page exchange watcher commands",
     "access card history quarantine servers verification",
-    "alarms application live settings",
+    "alarms application graphs live settings",
     "choice metrics",
     "overview setup",
+    "members",
     "service lib",
 ];
 
 /// The *parts* of core. A part may use the *vocabulary* modules, which are all modules that are
 /// neither parts nor [`ROOTS`]. A part may never use another part.
-const PARTS: [&str; 6] = ["membership", "quorum", "replication", "farm", "checks", "verdict"];
+const PARTS: [&str; 7] =
+    ["membership", "quorum", "replication", "farm", "checks", "verdict", "reconfiguration"];
 /// The modules of core above the parts, lowest first.
 const ROOTS: [&str; 3] = ["module", "node", "driver"];
 

@@ -40,7 +40,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, PATH, get(show).post(take));
 }
 
-fn field(label: String, name: &str, value: &str, help: &str) -> Markup {
+pub(in crate::access) fn field(label: String, name: &str, value: &str, help: &str) -> Markup {
     html! {
         label {
             (label)

@@ -79,7 +79,7 @@ fn password_fields(l: Language) -> Markup {
     }
 }
 
-fn role_fields(l: Language, chosen: AccountRole) -> Markup {
+pub(in crate::access) fn role_fields(l: Language, chosen: AccountRole) -> Markup {
     html! {
         fieldset {
             legend { (words::may(l)) }

@@ -11,6 +11,8 @@ use crate::history::story::{StoryEntry, StoryEvidence};
 /// only after it has been accepted.
 const NOTED_BEFORE_MS: u64 = 60_000;
 const NOTED_AFTER_MS: u64 = 2_000;
+/// Settings that need no restart are applied on all nodes within this time.
+const APPLIED_MS: u64 = 5_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
@@ -32,6 +34,10 @@ pub(crate) enum IncidentCause {
         action: ModuleAction,
         person: Option<String>,
     },
+    /// A change of the module's settings, with the stop and start that it needed.
+    Reconfigured {
+        person: Option<String>,
+    },
     /// A checker or a failover rule triggered an action.
     Found {
         action: ModuleAction,
@@ -47,7 +53,7 @@ pub(crate) enum IncidentCause {
 
 impl IncidentCause {
     pub(crate) fn is_failure(&self) -> bool {
-        !matches!(self, Self::Commanded { .. })
+        !matches!(self, Self::Commanded { .. } | Self::Reconfigured { .. })
     }
 
     /// Returns whether this cause is often only the first symptom of another cause.
@@ -109,6 +115,23 @@ fn person(evidence: &StoryEvidence, event: &StoryEntry, action: ModuleAction) ->
         let is_match = command.split(' ').take(3).eq([word.as_str(), "-m", &evidence.module]);
         is_match.then_some((note.at_ms.abs_diff(event.at_ms), caller))
     });
-    let (_, caller) = callers.min()?;
-    Some(caller.rsplit_once(", from ").map_or(caller, |(name, _)| name).to_owned())
+    callers.min().map(|(_, caller)| name_of(caller))
+}
+
+/// Returns the user who applied settings at about this time, from a line of the command log such as
+/// `module config -m db | anna, from 192.0.2.7 | accepted`.
+pub(super) fn author_of_settings(evidence: &StoryEvidence, at_ms: u64) -> Option<String> {
+    let notes = evidence.commands.iter().filter(|note| note.at_ms.abs_diff(at_ms) < APPLIED_MS);
+    let callers = notes.filter_map(|note| {
+        let (command, caller) = note.entry.text.strip_suffix(" | accepted")?.split_once(" | ")?;
+        let words: Vec<&str> = command.split(' ').collect();
+        let is_match =
+            matches!(words[..], ["module", _, "-m", name, ..] if name == evidence.module);
+        is_match.then_some((note.at_ms.abs_diff(at_ms), caller))
+    });
+    callers.min().map(|(_, caller)| name_of(caller))
+}
+
+fn name_of(caller: &str) -> String {
+    caller.rsplit_once(", from ").map_or(caller, |(name, _)| name).to_owned()
 }

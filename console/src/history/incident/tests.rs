@@ -7,7 +7,7 @@ use havre_core::{
     ids::{Epoch, NodeId},
     status::{Phase, State, StateReason},
 };
-use havre_runtime::events::log::LogEntry;
+use havre_runtime::events::log::{EventFacts, LogEntry, SettingsNote};
 
 use super::*;
 use crate::{
@@ -85,6 +85,22 @@ impl Logs {
         self.log(second, node, EventKind::ActionCalled { action, by: Actor::Administrator })
     }
 
+    /// Changes the entry that was logged last.
+    fn amend(mut self, change: impl FnOnce(&mut LogEntry)) -> Self {
+        change(Arc::make_mut(&mut self.0.events.last_mut().expect("an entry").entry));
+        self
+    }
+
+    fn with_timeout(self, timeout_ms: u64) -> Self {
+        let facts = EventFacts { timeout_ms, replicated: true, ..EventFacts::default() };
+        self.amend(|entry| entry.facts = Some(facts))
+    }
+
+    fn changes_settings(self, second: u64, node: usize) -> Self {
+        let logs = self.log(second, node, EventKind::Message(String::new()));
+        logs.amend(|entry| entry.settings = Some(SettingsNote::Changed))
+    }
+
     fn without(mut self, node: usize) -> Self {
         self.0.events.retain(|event| event.node != node);
         self.0.members[node].known_ms = 0..0;
@@ -129,7 +145,7 @@ fn a_forced_start_on_an_old_copy_is_not_called_lossless() {
     let logs = logs.state(200, A, STOP).boots(220, B).command(229, B, ModuleAction::Prim);
     let logs = logs.log(229, B, EventKind::LeaseObtained { epoch: Some(Epoch(3)) });
     logs.state(230, B, ALONE).assert_summaries(&[
-        "b failed. The application kept running.",
+        "b failed. The application kept running. Its writes were paused for up to 3 s.",
         "Stop on a, requested by anna; b took over. Users waited 30 s. The logs do not show \
          whether changes were lost.",
     ]);
@@ -144,7 +160,8 @@ fn a_switchover_and_a_stop_of_both_are_one_incident_each_and_name_the_user() {
     logs.state(55, B, STOP).assert_summaries(&[
         "Switchover, requested by anna; b took over. Users waited 2 s. No acknowledged change was \
          lost.",
-        "Stop on a, b, requested by anna. According to the logs, the application is still down.",
+        "Stop on a, b, requested by anna. The application has been down since 1970-01-01 00:00:55 \
+         UTC.",
     ]);
 }
 
@@ -212,4 +229,62 @@ fn the_failure_of_the_last_node_is_an_incident_although_no_peer_logged_it() {
     assert_eq!(telling::headline(Language::En, second), "b failed; a took over");
     assert_eq!((second.waited_ms, second.precision), (31_000, WaitPrecision::AtLeast));
     assert_eq!(second.loss, Some(IncidentLoss::NotKnown));
+}
+
+#[test]
+fn an_incident_keeps_the_timeout_and_the_replication_of_its_time() {
+    let logs = Logs::pair().misses(130, B).with_timeout(30_000).state(131, B, ALONE).boots(200, A);
+    let mut logs = logs.state(209, A, SECOND).state(210, B, PRIM).with_timeout(3_000);
+    // The module has since been removed from this node.
+    (logs.0.timeout_ms, logs.0.is_replicated) = (0, false);
+    let all = logs.assert_summaries(&[
+        "a failed; b took over. Users waited about 31 s. No acknowledged change was lost.",
+    ]);
+    assert_eq!(all[0].began_ms, 100_000);
+}
+
+#[test]
+fn two_failures_a_minute_apart_are_two_incidents() {
+    let paused = "b failed. The application kept running. Its writes were paused for up to 3 s.";
+    let alone = || Logs::pair().misses(53, A).state(53, A, ALONE);
+    let resyncs = EventKind::ResyncStarted { target: true, full: true };
+    let again = alone().boots(70, B).log(71, B, resyncs).misses(113, A);
+    again.assert_summaries(&[paused, "b failed. The application kept running."]);
+    alone().state(5_000, A, BUSY).state(5_179, A, ALONE).assert_summaries(&[
+        paused,
+        "The application stopped on a. Users waited at least 2 min 59 s.",
+    ]);
+}
+
+#[test]
+fn a_pause_counts_from_the_cut_cable_and_until_the_application_runs_again() {
+    let logs = Logs::pair().misses(103, B).misses(103, A).state(103, A, BUSY).state(104, B, ALONE);
+    logs.assert_summaries(&[
+        "Heartbeats between a and b were lost; b took over. Users waited about 4 s. No \
+         acknowledged change was lost.",
+    ]);
+    let logs = Logs::pair().command(50, A, ModuleAction::Restart).state(50, A, BUSY);
+    logs.misses(83, A)
+        .state(90, A, ALONE)
+        .assert_summaries(&["Restart on a, requested by anna. Users waited 40 s.", "b failed."]);
+}
+
+#[test]
+fn only_the_log_of_the_running_node_proves_that_the_application_kept_running() {
+    let logs = Logs::pair().without(A).command(50, B, ModuleAction::Stop).state(50, B, STOP);
+    logs.assert_summaries(&[
+        "Stop on b, requested by anna. The logs do not show whether the application kept running.",
+    ]);
+}
+
+#[test]
+fn a_change_of_settings_is_called_so_with_or_without_a_restart() {
+    let logs = Logs::pair().changes_settings(20, A).changes_settings(21, B);
+    let logs = logs.command(50, B, ModuleAction::Stop).state(50, B, STOP).state(50, A, ALONE);
+    let logs = logs.command(51, A, ModuleAction::Stop).state(51, A, STOP).changes_settings(52, A);
+    let logs = logs.command(53, A, ModuleAction::Start).state(54, A, ALONE).state(55, B, SECOND);
+    logs.state(55, A, PRIM).changes_settings(56, B).assert_summaries(&[
+        "Change of settings on a, b. The application kept running.",
+        "Change of settings on b, a, requested by anna. Users waited 3 s.",
+    ]);
 }

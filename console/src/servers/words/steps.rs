@@ -49,87 +49,15 @@ crate::words::words! {
         "Si le témoin reste injoignable, ouvrez son port UDP {udp} aux serveurs."
         "Antwortet der Witness weiterhin nicht, öffnen Sie seinen UDP-Port {udp} für die Server."
         "Si el testigo sigue sin responder, abra su puerto UDP {udp} a los servidores.";
-    if_lost()
-        "If a server has failed permanently" "Si un serveur est définitivement hors service"
-        "Wenn ein Server dauerhaft ausgefallen ist" "Si un servidor ha fallado definitivamente";
-    replace(node) "Replace {node}" "Remplacer {node}" "{node} ersetzen" "Sustituir {node}";
-    replace_own(node)
-        "To replace {node}, open this page on a server that you are keeping."
-        "Pour remplacer {node}, ouvrez cette page sur un serveur que vous conservez."
-        "Um {node} zu ersetzen, öffnen Sie diese Seite auf einem der verbleibenden Server."
-        "Para sustituir {node}, abra esta página en un servidor que vaya a conservar.";
-    retire(node)
-        "Check in the overview that every application is running on another server. Then shut \
-         down the old {node} permanently."
-        "Vérifiez dans la vue d’ensemble que chaque application fonctionne sur un autre serveur. \
-         Éteignez ensuite définitivement l’ancien {node}."
-        "Prüfen Sie in der Übersicht, ob jede Anwendung auf einem anderen Server läuft. Schalten \
-         Sie dann den alten Server {node} endgültig aus."
-        "Compruebe en el resumen que todas las aplicaciones se ejecutan en otro servidor. \
-         Después, apague definitivamente el antiguo {node}.";
-    prepare(addresses)
-        "Give the new machine the same addresses ({addresses}). Install the same versions of \
-         Havre and the applications, and create the replicated folders. Their content will be \
-         overwritten."
-        "Attribuez les mêmes adresses à la nouvelle machine ({addresses}). Installez les mêmes \
-         versions de Havre et des applications, puis créez les dossiers répliqués. Leur contenu \
-         sera écrasé."
-        "Geben Sie dem neuen Rechner dieselben Adressen ({addresses}). Installieren Sie Havre und \
-         die Anwendungen in denselben Versionen und legen Sie die replizierten Ordner an. Ihr \
-         Inhalt wird überschrieben."
-        "Asigne las mismas direcciones al equipo nuevo ({addresses}). Instale las mismas \
-         versiones de Havre y de las aplicaciones, y cree las carpetas replicadas. Su contenido \
-         se sobrescribirá.";
-    new_certificates(node)
-        "On {node}, create new certificates and restart the Havre service. Applications pause \
-         during the restart. On Linux older than 6.9, applications with replicated folders are \
-         restarted."
-        "Sur {node}, générez de nouveaux certificats et redémarrez le service Havre. Les \
-         applications sont suspendues pendant le redémarrage. Avant Linux 6.9, celles qui ont des \
-         dossiers répliqués sont redémarrées."
-        "Erzeugen Sie auf {node} neue Zertifikate und starten Sie den Havre-Dienst neu. Die \
-         Anwendungen pausieren währenddessen. Vor Linux 6.9 werden Anwendungen mit replizierten \
-         Ordnern neu gestartet."
-        "En {node}, genere certificados nuevos y reinicie el servicio Havre. Las aplicaciones se \
-         pausan durante el reinicio. En Linux anterior a 6.9, se reinician las que tienen \
-         carpetas replicadas.";
-    join(file, node)
-        "Copy {file} to {node}, and run these commands there:"
-        "Copiez {file} sur {node}, puis exécutez-y ces commandes :"
-        "Kopieren Sie {file} auf {node} und führen Sie dort diese Befehle aus:"
-        "Copie {file} a {node} y ejecute allí estos comandos:";
-    send_settings(node)
-        "Deploy the settings from {node}, or from another server that has the application:"
-        "Déployez les réglages depuis {node}, ou depuis un autre serveur qui a l’application :"
-        "Verteilen Sie die Einstellungen von {node} aus oder von einem anderen Server mit dieser \
-         Anwendung:"
-        "Distribuya los ajustes desde {node} o desde otro servidor que tenga la aplicación:";
-    copy_data(node)
-        "On {node}, start the applications. The initial sync begins, and the overview shows its \
-         progress."
-        "Sur {node}, démarrez les applications. La synchronisation initiale commence ; la vue \
-         d’ensemble en indique la progression."
-        "Starten Sie die Anwendungen auf {node}. Die Erstsynchronisierung beginnt; die Übersicht \
-         zeigt den Fortschritt."
-        "En {node}, inicie las aplicaciones. Comienza la sincronización inicial; el resumen \
-         muestra su progreso.";
-    finish(node)
-        "Delete all bundle files, because they contain secrets. Then run this on {node} and on \
-         every other server that you kept:"
-        "Supprimez tous les fichiers bundle, car ils contiennent des secrets. Exécutez ensuite \
-         ceci sur {node} et sur chaque autre serveur conservé :"
-        "Löschen Sie alle Bundle-Dateien, da sie geheime Schlüssel enthalten. Führen Sie dann auf \
-         {node} und jedem anderen verbliebenen Server Folgendes aus:"
-        "Borre todos los archivos bundle, ya que contienen secretos. Después, ejecute lo \
-         siguiente en {node} y en los demás servidores que haya conservado:";
-    shut_out()
-        "If someone else may have access to the old disks, change all passwords and the cluster \
-         key. This command creates a new key and lists the next steps:"
-        "Si un tiers a pu accéder aux anciens disques, changez tous les mots de passe et la clé \
-         du cluster. Cette commande génère une nouvelle clé et indique les étapes suivantes :"
-        "Falls Dritte Zugriff auf die alten Datenträger haben könnten, ändern Sie alle Passwörter \
-         und den Clusterschlüssel. Dieser Befehl erzeugt einen neuen Schlüssel und nennt die \
-         weiteren Schritte:"
-        "Si un tercero puede tener acceso a los discos antiguos, cambie todas las contraseñas y \
-         la clave del clúster. Este comando genera una clave nueva e indica los pasos siguientes:";
+    change_cluster()
+        "Change the cluster" "Modifier le cluster" "Cluster ändern" "Modificar el clúster";
+    about_changes()
+        "Replace a server that has failed, add or remove a server or the witness, or change an \
+         address. The applications keep running."
+        "Remplacez un serveur hors service, ajoutez ou retirez un serveur ou le témoin, ou changez \
+         une adresse. Les applications continuent de tourner."
+        "Ersetzen Sie einen ausgefallenen Server, fügen Sie einen Server oder den Witness hinzu, \
+         entfernen Sie ihn oder ändern Sie eine Adresse. Die Anwendungen laufen weiter."
+        "Sustituya un servidor averiado, añada o retire un servidor o el testigo, o cambie una \
+         dirección. Las aplicaciones siguen funcionando.";
 }

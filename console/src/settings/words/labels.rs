@@ -14,6 +14,10 @@ pub(crate) fn of_choice(l: Language, attribute: &str, value: &str) -> String {
         ("onstartfailure", "stop") => stop(l),
         ("onstartfailure", "failover") => hand_over(l),
         ("onstartfailure", "ignore") => go_on(l),
+        ("action", "restart") => restart(l),
+        ("action", "stopstart") => hand_over(l),
+        ("action", "wait") => wait(l),
+        ("action", "noaction") => only_report(l),
         _ => value.to_owned(),
     }
 }
@@ -96,4 +100,83 @@ crate::words::words! {
         "De {least} à {most}. Unité par défaut : {unit}."
         "Von {least} bis {most}. Standardeinheit: {unit}."
         "De {least} a {most}. Unidad por defecto: {unit}.";
+    resources()
+        "Add or remove folders, addresses and ports"
+        "Ajouter ou retirer des dossiers, des adresses et des ports"
+        "Ordner, Adressen und Ports hinzufügen oder entfernen"
+        "Añadir o quitar carpetas, direcciones y puertos";
+    checkers() "Checkers" "Contrôles" "Prüfungen" "Comprobaciones";
+    add(what) "Add: {what}" "Ajouter : {what}" "Hinzufügen: {what}" "Añadir: {what}";
+    remove() "Remove" "Retirer" "Entfernen" "Quitar";
+    path() "Absolute path" "Chemin absolu" "Absoluter Pfad" "Ruta absoluta";
+    folder_help()
+        "The primary’s files are copied to the secondary. If you remove a folder later, its files \
+         stay on both servers."
+        "Les fichiers du primaire sont copiés sur le secondaire. Si vous retirez un dossier par la \
+         suite, ses fichiers restent sur les deux serveurs."
+        "Die Dateien des Primärservers werden auf den Sekundärserver kopiert. Wenn Sie einen \
+         Ordner später entfernen, bleiben seine Dateien auf beiden Servern."
+        "Los archivos del primario se copian al secundario. Si más adelante quita una carpeta, sus \
+         archivos permanecen en ambos servidores.";
+    ip_address() "IP address" "Adresse IP" "IP-Adresse" "Dirección IP";
+    address_help()
+        "Enter a free address in the servers’ network."
+        "Saisissez une adresse libre du réseau des serveurs."
+        "Geben Sie eine freie Adresse aus dem Netzwerk der Server ein."
+        "Escriba una dirección libre de la red de los servidores.";
+    port() "Port" "Port" "Port" "Puerto";
+    protocol() "Protocol" "Protocole" "Protokoll" "Protocolo";
+    shared_port_help()
+        "The servers share the clients of this port. Each client stays on one server."
+        "Les serveurs se répartissent les clients de ce port. Chaque client reste sur un serveur."
+        "Die Server teilen sich die Clients dieses Ports. Jeder Client bleibt auf einem Server."
+        "Los servidores se reparten los clientes de este puerto. Cada cliente permanece en un \
+         servidor.";
+    process_check()
+        "Process check" "Contrôle de processus" "Prozessprüfung" "Comprobación de proceso";
+    process_name() "Process name" "Nom du processus" "Prozessname" "Nombre del proceso";
+    process_help()
+        "The check fails if no process of this name is running."
+        "Le contrôle échoue si aucun processus de ce nom ne s’exécute."
+        "Die Prüfung schlägt fehl, wenn kein Prozess dieses Namens läuft."
+        "La comprobación falla si no hay ningún proceso con este nombre en ejecución.";
+    port_check()
+        "TCP port check" "Contrôle de port TCP" "TCP-Portprüfung" "Comprobación de puerto TCP";
+    port_check_help()
+        "The check fails if the port accepts no connection."
+        "Le contrôle échoue si le port n’accepte aucune connexion."
+        "Die Prüfung schlägt fehl, wenn der Port keine Verbindung annimmt."
+        "La comprobación falla si el puerto no acepta conexiones.";
+    host()
+        "IP address or host name" "Adresse IP ou nom d’hôte"
+        "IP-Adresse oder Hostname" "Dirección IP o nombre de host";
+    ping_check() "Ping check" "Contrôle par ping" "Ping-Prüfung" "Comprobación de ping";
+    ping_help()
+        "The check fails if the host, usually your router, does not reply to ping."
+        "Le contrôle échoue si l’hôte, en général votre routeur, ne répond pas au ping."
+        "Die Prüfung schlägt fehl, wenn der Host, meist Ihr Router, nicht auf Ping antwortet."
+        "La comprobación falla si el host, normalmente su router, no responde al ping.";
+    script_check()
+        "Custom check" "Contrôle personnalisé" "Eigene Prüfung" "Comprobación personalizada";
+    script() "Script name" "Nom du script" "Skriptname" "Nombre del script";
+    script_help()
+        "The check fails if the script exits with an error. Create the script under Scripts first."
+        "Le contrôle échoue si le script se termine en erreur. Créez-le d’abord dans Scripts."
+        "Die Prüfung schlägt fehl, wenn das Skript mit einem Fehler endet. Erstellen Sie es zuerst \
+         unter Skripte."
+        "La comprobación falla si el script termina con un error. Créelo primero en Scripts.";
+    action()
+        "If the check fails" "Si le contrôle échoue"
+        "Wenn die Prüfung fehlschlägt" "Si la comprobación falla";
+    restart()
+        "Restart the application" "Redémarrer l’application"
+        "Anwendung neu starten" "Reiniciar la aplicación";
+    wait()
+        "Stop on this server until the check passes"
+        "Arrêter sur ce serveur jusqu’à ce que le contrôle réussisse"
+        "Auf diesem Server stoppen, bis die Prüfung besteht"
+        "Detener en este servidor hasta que se supere la comprobación";
+    only_report()
+        "Only report the failure" "Signaler l’échec uniquement"
+        "Fehler nur melden" "Únicamente notificar el fallo";
 }

@@ -79,6 +79,7 @@ pub(super) fn check(checks: &mut SetupChecks<'_>) {
         label: words::admit_neighbours(l),
         command: format!("echo '{NEIGHBOURS}' >>{path}"),
         repairs: repairs.collect(),
+        answer: None,
     });
 }
 

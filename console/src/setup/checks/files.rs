@@ -4,6 +4,7 @@
 use super::{RepairOffer, SetupChecks, SetupFinding, words};
 use crate::{
     page::parts::Tone,
+    settings::preflight::words::make_folder,
     setup::{
         repair::SetupRepair,
         survey::{FolderFacts, GROUPS, ServerSurvey, USERS},
@@ -26,7 +27,7 @@ impl<'a> SetupChecks<'a> {
         if let Some(nodes) = self.those(|survey| !survey.folders.contains_key(path)) {
             let repair = SetupRepair::MakeFolder(path.to_owned());
             self.report(Tone::Bad, words::no_folder(l, path, nodes.join(", ")));
-            return self.offer(RepairOffer::on_each(&nodes, words::make_folder(l), &repair));
+            return self.offer(RepairOffer::on_each(&nodes, make_folder(l), &repair));
         }
         if path.starts_with("/etc/") || path.starts_with("/usr/") {
             self.warn(words::belongs_to_packages(l, path));

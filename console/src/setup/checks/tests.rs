@@ -23,7 +23,10 @@ fn faults<T>(key: &str, fault: impl FnOnce(&mut ServerSurvey) -> T) -> Vec<Setup
     };
     let mut surveys = [("a".to_owned(), good.clone()), ("b".to_owned(), good)];
     fault(&mut surveys[1].1);
-    judge(Language::En, &module, &surveys).into_iter().filter(|f| f.tone != Tone::Ok).collect()
+    judge(Language::En, &module, &surveys)
+        .into_iter()
+        .filter(|f| matches!(f.tone, Tone::Warn | Tone::Bad))
+        .collect()
 }
 
 #[track_caller]

@@ -27,11 +27,6 @@ crate::words::words! {
         "{address} est libre : aucune machine ne répond à cette adresse."
         "{address} ist frei: Unter dieser Adresse antwortet kein Gerät."
         "{address} está libre: ningún equipo responde en esa dirección.";
-    address_taken(address)
-        "{address} is already in use. Choose a free address."
-        "{address} est déjà utilisée. Choisissez une adresse libre."
-        "{address} wird bereits verwendet. Wählen Sie eine freie Adresse."
-        "{address} ya está en uso. Elija una dirección libre.";
     address_outside(address, nodes)
         "{address} cannot be used in the networks of {nodes}. Choose an address in the same \
          subnet as the servers."
@@ -74,7 +69,6 @@ crate::words::words! {
     no_folder(path, nodes)
         "There is no folder {path} on {nodes}." "Le dossier {path} n’existe pas sur {nodes}."
         "Den Ordner {path} gibt es auf {nodes} nicht." "La carpeta {path} no existe en {nodes}.";
-    make_folder() "Create the folder" "Créer le dossier" "Ordner anlegen" "Crear la carpeta";
     belongs_to_packages(path)
         "System updates may write to {path}. They will fail on the standby server, where the \
          folder is read-only."
@@ -140,4 +134,17 @@ crate::words::words! {
     admit_neighbours()
         "Allow the local network, with passwords" "Autoriser le réseau local, avec mot de passe"
         "Lokales Netzwerk mit Passwort zulassen" "Permitir la red local, con contraseña";
+    watch_process(name)
+        "Monitor {name} instead" "Surveiller plutôt {name}"
+        "Stattdessen {name} überwachen" "Supervisar {name} en su lugar";
+    persist_redis()
+        "Write every change to disk (recommended)"
+        "Écrire chaque modification sur le disque (recommandé)"
+        "Jede Änderung auf den Datenträger schreiben (empfohlen)"
+        "Escribir cada cambio en el disco (recomendado)";
+    accept_loss()
+        "Accept that a failover may lose writes"
+        "Accepter qu’un basculement puisse perdre des écritures"
+        "Akzeptieren, dass ein Failover Schreibvorgänge verlieren kann"
+        "Aceptar que una conmutación por error pueda perder escrituras";
 }

@@ -8,10 +8,11 @@
 use std::{net::IpAddr, path::Path};
 
 use futures_util::future::join_all;
+use havre_core::ids::ClusterId;
 use havre_runtime::{
     api::NodeDescription,
     events::time::now_ms,
-    network::cluster::{self, ClusterMembership, NewCluster, bundle::WITNESS_NAME},
+    network::cluster::{self, Bundle, ClusterMembership, NewCluster, bundle::WITNESS_NAME},
 };
 use tracing::warn;
 
@@ -57,11 +58,44 @@ impl InvitedMachine {
         let code = SetupCode::typed(code).ok_or_else(|| words::wrong_code(l, &address))?;
         Ok(Self { address, code })
     }
+
+    /// Gives the machine its bundle, which it stores but does not install yet. `port` is the
+    /// console's port.
+    pub(crate) async fn offer(&self, l: Language, port: u16, bundle: &Bundle) -> SetupResult<()> {
+        let bundle = bundle.text().expose().clone();
+        self.visit(l, port, Some(InvitationStep::Offer { bundle })).await.map(drop)
+    }
+
+    /// Tells the machine to install the bundle that it was offered.
+    pub(crate) async fn confirm(
+        &self,
+        l: Language,
+        port: u16,
+        cluster: ClusterId,
+    ) -> SetupResult<()> {
+        self.visit(l, port, Some(InvitationStep::Confirm { cluster: cluster.0 })).await.map(drop)
+    }
+
+    async fn visit(
+        &self,
+        l: Language,
+        port: u16,
+        step: Option<InvitationStep>,
+    ) -> SetupResult<ProvenMachine> {
+        let Self { address, code } = self;
+        let visited = handshake::visit((address, port), code, step).await;
+        Ok(visited.map_err(|error| match error {
+            HandshakeError::Unreachable(why) => words::unreachable(l, address, why, port),
+            HandshakeError::WrongCode => words::wrong_code(l, address),
+            HandshakeError::NotWaiting => words::not_waiting(l, address),
+            HandshakeError::Refused(why) => crate::setup::words::failed_on(l, address, why),
+        })?)
+    }
 }
 
 /// Extracts the host from a typed address. Users may also paste the whole URL that `havre setup`
 /// prints, such as `https://192.0.2.12:9452`.
-fn host_in(typed: &str) -> Option<&str> {
+pub(crate) fn host_in(typed: &str) -> Option<&str> {
     let text = typed.trim().trim_start_matches("https://").trim_end_matches('/');
     let host = match text.strip_prefix('[') {
         Some(rest) => rest.split_once(']')?.0,
@@ -79,8 +113,8 @@ impl ClusterFounding<'_> {
         accounts::check(self.admin.0, self.admin.1).map_err(|error| error.sentence(l))?;
         let cookie = self.until_installed().await;
         let (cluster, cookie) = cookie.map_err(|why| words::nothing_joined(l, why))?;
-        let confirm = |machine| self.visit(machine, Some(InvitationStep::Confirm { cluster }));
-        let confirming: Vec<_> = self.invited().map(confirm).collect();
+        let confirming: Vec<_> =
+            self.invited().map(|machine| machine.confirm(l, self.port, cluster)).collect();
         for error in join_all(confirming).await.into_iter().filter_map(Result::err) {
             warn!(%error, "cannot confirm the join to an invited machine; that machine will join \
                 as soon as it reaches this node");
@@ -93,15 +127,14 @@ impl ClusterFounding<'_> {
         self.servers.iter().chain(&self.witness)
     }
 
-    async fn until_installed(&self) -> SetupResult<(u64, String)> {
+    async fn until_installed(&self) -> SetupResult<(ClusterId, String)> {
         let NewCluster { own, others } = self.create(&self.greet().await?)?;
         own.check_installable(self.state_dir, false).map_err(SetupRefusal::quoting)?;
         for (machine, bundle) in self.invited().zip(others) {
-            let bundle = bundle.text().expose().clone();
-            self.visit(machine, Some(InvitationStep::Offer { bundle })).await?;
+            machine.offer(self.language, self.port, &bundle).await?;
         }
         let cookie = self.first_admin(&own).await.map_err(SetupRefusal::quoting)?;
-        let (cluster, dir) = (own.cluster().0, self.state_dir.to_owned());
+        let (cluster, dir) = (own.cluster(), self.state_dir.to_owned());
         blocking(move || own.install(&dir, false)).await?;
         Ok((cluster, cookie))
     }
@@ -109,7 +142,7 @@ impl ClusterFounding<'_> {
     async fn greet(&self) -> SetupResult<Vec<ProvenMachine>> {
         let mut all = Vec::new();
         for machine in self.invited() {
-            let proven = self.visit(machine, None).await?;
+            let proven = machine.visit(self.language, self.port, None).await?;
             // Compare the setup codes to detect a machine that was named twice. Comparing addresses
             // would not be enough, because one machine may have several.
             let is_twice = self.invited().take(all.len()).any(|other| other.code == machine.code);
@@ -142,21 +175,6 @@ impl ClusterFounding<'_> {
         let ((name, password), shared) = (self.admin, SharedSettings::open(self.state_dir, own)?);
         accounts::create(&shared, name, AccountRole::Admin, password).await?;
         Ok(access::hand_over(self.state_dir, own, &shared, name).await?)
-    }
-
-    async fn visit(
-        &self,
-        InvitedMachine { address, code }: &InvitedMachine,
-        step: Option<InvitationStep>,
-    ) -> SetupResult<ProvenMachine> {
-        let l = self.language;
-        let visited = handshake::visit((address, self.port), code, step).await;
-        Ok(visited.map_err(|error| match error {
-            HandshakeError::Unreachable(why) => words::unreachable(l, address, why, self.port),
-            HandshakeError::WrongCode => words::wrong_code(l, address),
-            HandshakeError::NotWaiting => words::not_waiting(l, address),
-            HandshakeError::Refused(why) => crate::setup::words::failed_on(l, address, why),
-        })?)
     }
 }
 

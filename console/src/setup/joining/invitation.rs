@@ -117,6 +117,11 @@ pub(super) async fn watch_founder(this: &UnjoinedMachine, port: Option<u16>) {
 /// cluster.
 async fn founded(offer: PathBuf, port: Option<u16>) -> Option<u64> {
     let offered = blocking(move || cluster::open_bundle(&offer, None)).await.ok()?;
+    // A running cluster responds whether or not it has committed the change that invites this
+    // machine, so only its confirmation counts.
+    if offered.bundle().layout.is_some() {
+        return None;
+    }
     let founder = offered.config().lans.first()?.nodes.first()?;
     let stream = TcpStream::connect((founder.addr.as_str(), port?)).await.ok()?;
     offered.stream_security().ok()?.connect(stream, founder.node).await.ok()?;

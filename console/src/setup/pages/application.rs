@@ -20,9 +20,9 @@ use crate::{
     setup::{
         applications::{APPLICATIONS, KnownApplication},
         blocking,
-        plan::{SetupPlan, command_for, network_for},
+        plan::{SetupPlan, command_for},
         protect,
-        question::AnswerKind,
+        question::{AnswerKind, SetupQuestion},
         site::SetupSite,
         survey::FoundApplications,
         words,
@@ -66,11 +66,11 @@ pub(super) async fn list(visit: Visit) -> Markup {
 }
 
 fn tile(site: &SetupSite, known: &KnownApplication, found: &FoundApplications) -> Markup {
-    let (l, is_possible) = (site.language, network_for(site, known.mode).is_some());
+    let l = site.language;
     html! {
-        button.tile name="application" value=(known.key) disabled[!is_possible] {
+        button.tile name="application" value=(known.key) {
             strong.role { ((known.title)(l)) }
-            span.help { @if is_possible { ((known.about)(l)) } @else { (words::no_pair(l)) } }
+            span.help { ((known.about)(l)) }
             @if let Some(servers) = found.servers(known) {
                 strong { (words::found_on(l, servers)) }
             }
@@ -88,6 +88,7 @@ pub(super) async fn choose(visit: Visit, Form(chosen): Form<ChosenApplication>) 
 
 pub(super) async fn upload(visit: Visit, package: Bytes) -> FormResult {
     let plan = blocking(move || SetupPlan::of_package(&package, String::new())).await?;
+    plan.check_system(visit.language)?;
     Ok(FormAnswer::GoTo(DraftQuery::save(&SetupSite::of(&visit), plan).await?.path("settings")))
 }
 
@@ -100,31 +101,73 @@ fn form(site: &SetupSite, plan: &SetupPlan, draft: DraftQuery) -> Markup {
     let l = site.language;
     let title = plan.application.map_or_else(|| words::package(l), |known| (known.title)(l));
     let servers: Vec<_> = site.nodes().iter().map(|node| site.address_of(node)).collect();
-    html! {
-        form.card method="post" action=(draft.path("settings")) autocomplete="off" {
-            h1 { (words::few_questions(l, title)) }
-            @for question in plan.questions(site) {
-                label {
-                    (question.label(l))
-                    input name={ (VALUE) (question.name) } value=(plan.answer(&question))
-                        required[question.kind != AnswerKind::Text] autocapitalize="none"
-                        spellcheck="false";
+    let field = |question: &SetupQuestion| {
+        html! {
+            label {
+                (question.label(l))
+                input name={ (VALUE) (question.name) } value=(plan.answer(question))
+                    required[question.kind != AnswerKind::Text] autocapitalize="none"
+                    spellcheck="false";
+                @if question.comment.is_none() || question.is_address() {
                     span.help {
                         (question.help(l))
-                        @if question.kind == AnswerKind::Address {
+                        @if question.is_address() {
                             " " (words::servers_have(l, servers.join(", ")))
                         }
                     }
                 }
+                @if let Some(comment) = &question.comment {
+                    span.help { (words::author_says(l, comment)) }
+                }
             }
+        }
+    };
+    let (optional, needed): (Vec<_>, Vec<_>) =
+        plan.questions(site).into_iter().partition(|question| question.is_optional);
+    html! {
+        @if site.nodes().len() > 2 { (placement(site, &plan.name)) }
+        form #questions .card method="post" action=(draft.path("settings")) autocomplete="off" {
+            h1 { (words::few_questions(l, title)) }
+            @for question in &needed { (field(question)) }
             label {
                 (words::name(l))
                 input name="name" value=(plan.name) required autocapitalize="none";
                 span.help { (words::name_help(l)) }
             }
+            @if !optional.is_empty() {
+                details {
+                    summary { (words::more_settings(l)) }
+                    div.stacked { @for question in &optional { (field(question)) } }
+                }
+            }
             div.acts { button.main { (words::check(l)) } a.btn href="/setup" { (words::back(l)) } }
             div.answer {}
             (command(l, &format!("{} --set NAME=VALUE", command_for(plan.application))))
+        }
+    }
+}
+
+/// Renders the choice of the module's nodes, which is a membership change.
+fn placement(site: &SetupSite, module: &str) -> Markup {
+    let (l, seen) = (site.language, site.membership.config().seen_by(Some(module)));
+    html! {
+        form #placement .card method="post" action="/members" autocomplete="off" {
+            input type="hidden" name="change" value="place";
+            input type="hidden" name="stay" value="true";
+            fieldset {
+                legend { (page::words::servers(l)) }
+                p.help { (words::about_servers(l, site.membership.name())) }
+                @for node in site.nodes() {
+                    label.choice {
+                        input type="checkbox" name="nodes" value=(node)
+                            checked[seen.node_named(node).is_some()];
+                        " " (node)
+                    }
+                }
+            }
+            label { (words::name(l)) input name="module" value=(module) required; }
+            div.acts { button { (words::choose_servers(l)) } }
+            div.answer {}
         }
     }
 }

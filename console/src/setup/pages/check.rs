@@ -9,7 +9,7 @@ use super::{DraftQuery, SetupStep};
 use crate::{
     page::{
         answer::{FormAnswer, FormResult},
-        parts::{Tone, command, fact},
+        parts::{Tone, command, fact, note},
     },
     setup::{checks::SetupFinding, repair, site::SetupSite, words},
     visit::Visit,
@@ -27,7 +27,18 @@ pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Marku
         html! {
             section.card {
                 h1 { (words::checked_on(l, checked.module.members.join(", "))) }
-                @for one in &checked.findings { (finding(l, one, draft)) }
+                @let those = |tones: &'static [Tone]| {
+                    checked.findings.iter().filter(|one| tones.contains(&one.tone))
+                };
+                @for one in those(&[Tone::Bad, Tone::Warn]) { (finding(l, one, draft)) }
+                @if those(&[Tone::Bad, Tone::Warn]).count() == 0 {
+                    (note(Tone::Ok, words::nothing_wrong(l)))
+                }
+                @for one in those(&[Tone::Off]) { p { (one.sentence) } }
+                details {
+                    summary { (words::passed_checks(l, those(&[Tone::Ok]).count())) }
+                    @for one in those(&[Tone::Ok]) { (fact(Tone::Ok, &one.sentence)) }
+                }
                 @let passed = checked.check_passed(&site);
                 div.acts {
                     @if passed.is_ok() {
@@ -47,13 +58,9 @@ pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Marku
 }
 
 fn finding(l: Language, finding: &SetupFinding, draft: DraftQuery) -> Markup {
-    let sentence = fact(finding.tone, &finding.sentence);
-    if finding.tone == Tone::Ok {
-        return sentence;
-    }
     html! {
-        form.srv method="post" action=(draft.path("check")) {
-            (sentence)
+        form.srv.finding method="post" action=(draft.path("check")) {
+            (fact(finding.tone, &finding.sentence))
             @if !finding.lines.is_empty() { pre { (finding.lines.join("\n")) } }
             @for offer in &finding.offers {
                 div.acts {
@@ -77,5 +84,10 @@ pub(super) async fn repair(
     let offer = findings.iter().flat_map(|f| &f.offers).find(|o| o.digest() == chosen.offer);
     let offer = offer.ok_or_else(|| words::changed_meanwhile(site.language))?;
     repair::make(&site, &offer.repairs).await?;
-    Ok(FormAnswer::GoTo(draft.path("check")))
+    let Some(answer) = offer.answer.clone() else {
+        return Ok(FormAnswer::GoTo(draft.path("check")));
+    };
+    let mut plan = draft.plan(&site).await?;
+    plan.values.extend([answer]);
+    Ok(FormAnswer::GoTo(DraftQuery::save(&site, plan).await?.path("check")))
 }

@@ -69,3 +69,48 @@ fn the_macros_and_blanks_of_a_package_become_questions_and_answers_are_escaped()
     assert_eq!(module.folders(), ["/opt/postgresql", "/data"]);
     assert_eq!(module.config.user.expect("it has one").variables[0].1, "'/><x>\"&$(id)");
 }
+
+fn imported(text: &str, scripts: &[&str]) -> SetupPlan {
+    let paths = scripts.iter().map(|name| format!("bin/{name}")).chain([CONFIGURATION.into()]);
+    let file = packages::archive::PackedFile { bytes: text.into(), executable: true };
+    let package =
+        Package { files: paths.map(|path| (path, file.clone())).collect(), notices: Vec::new() };
+    SetupPlan { application: None, package, name: "own".into(), values: SetupValues::new() }
+}
+
+#[test]
+fn the_questions_of_a_package_have_labels_and_the_comments_of_its_author() {
+    let text = "<!-- About the file. --><safe><macro name='DIR' value='/srv/a'/> <!-- The data. -->
+        <macro name='WORD' value='x'/>
+        <service mode='mirror'><heart><heartbeat name='own' ident='flow'/></heart>
+        <!-- ***** -->\n<!-- The address\n of the clients. -->\n<!-- Ask your admin. -->
+        <vip><interface_list><interface><real_interface>
+        <virtual_addr addr='VIRTUAL_TO_BE_DEFINED' where='one_side_alias'/>
+        </real_interface></interface></interface_list></vip>
+        <rfs><replicated dir='%DIR%'/></rfs>
+        <errd><!-- <proc name='old'/> -->\n<proc name='mysqld' class='prim'/></errd>
+        <check><custom ident='' when='prim' exec='probe'/></check><user/></service></safe>";
+    let questions = imported(text, &[]).questions(&site());
+    let shown = |one: &SetupQuestion| {
+        format!("{} | {}", one.label(Language::En), one.comment.as_deref().unwrap_or_default())
+    };
+    let expected = [
+        "Replicated folder | The data.",
+        "WORD | ",
+        "Virtual IP address | The address of the clients. Ask your admin.",
+        "Process check: Name | ",
+        "Custom check: Name | ",
+    ];
+    assert_eq!(questions.iter().map(shown).collect::<Vec<_>>(), expected);
+    assert!(questions[3].is_optional && questions[3].usual == "mysqld");
+}
+
+#[test]
+fn a_package_for_windows_is_recognised_by_its_scripts_or_its_folders() {
+    let fits = |dir: &str, scripts| {
+        let text = format!("<safe><service><rfs><replicated dir='{dir}'/></rfs></service></safe>");
+        imported(&text, scripts).check_system(Language::En).is_ok()
+    };
+    assert!(!fits("", &["start_prim.CMD", "stop_prim.cmd"]) && !fits(r"c:\data", &[]));
+    assert!(fits("", &["start_prim.cmd", "start_prim"]) && fits("/srv", &[]) && fits("", &[]));
+}

@@ -60,6 +60,7 @@ fn build(cluster: ElementReader<'_>, report: &mut DiagnosticReport<'_>) -> Clust
         nodes: Vec::new(),
         lans: Vec::new(),
         witness: None,
+        history: Default::default(),
     };
     for view in lans_view.iter().flat_map(|lans| lans.children("lan")) {
         lan(view, &mut config, report);

@@ -49,7 +49,8 @@ pub(super) fn build(
         let lan = &config.heartbeats[0].name;
         let message =
             format!("a mirror needs exactly 2 nodes, the network {lan} has {}", members.len());
-        let remedy = "use a <lan> of cluster.xml that contains only the two nodes of this module";
+        let remedy = "choose its two nodes with `havre cluster place MODULE NODE NODE`, or use a \
+            <lan> of cluster.xml that contains only those two nodes";
         report.error(view.at(), message, remedy);
     }
     Some((config, members))

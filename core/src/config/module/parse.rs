@@ -51,7 +51,7 @@ pub fn parse_beside(
     let value = tree(text, environment, &mut report).and_then(|safe| {
         read::check(&safe, &SAFE, false, &mut report);
         let service = ElementReader::new(&safe, &SAFE).child("service")?;
-        let config = build(service, cluster, &mut report)?;
+        let config = build(service, &cluster.seen_by(None), &mut report)?;
         neighbours::check(service, &config, neighbours, &mut report);
         Some(config)
     });

@@ -317,7 +317,7 @@ fn a_mirror_of_a_larger_cluster_has_the_two_nodes_of_its_networks() {
     assert_eq!(good(&with("ab", "")).members, [NodeId(0), NodeId(1)]);
     has(
         &findings(&with("default", "")),
-        "a mirror needs exactly 2 nodes, the network default has 3 (use a <lan> of cluster.xml",
+        "a mirror needs exactly 2 nodes, the network default has 3 (choose its two nodes with",
     );
     has(&findings(&with("ab", "defaultprim=\"c\"")), "\"c\" is not a node of this module");
     let both = with("ab", "").replace("</heart>", "<heartbeat name=\"default\"/></heart>");

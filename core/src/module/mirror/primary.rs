@@ -113,6 +113,7 @@ impl Mirror {
             parting.ends_by(now + STOPPED_SECONDARY_WAIT);
         }
         match link {
+            SecondaryProgress::Absent if self.is_parted() => {}
             SecondaryProgress::Absent if follows && !ready && now >= self.admission.again_at => {
                 self.admit(now, full, out)
             }

@@ -17,6 +17,7 @@ use crate::{
         runner::ModuleKind,
     },
     mutant::{self, Mutant},
+    quorum::policy::PolicyKind,
     status::{State, StateReason, WaitReason},
     time::Instant,
 };
@@ -92,8 +93,10 @@ impl Mirror {
             return;
         };
         let Some(summary) = self.summary() else { return };
-        let Some(generation) =
-            summary.lineage.current.filter(|_| summary.open && self.is_healthy())
+        let Some(generation) = summary
+            .lineage
+            .current
+            .filter(|_| summary.open && self.is_healthy() && !self.is_parted())
         else {
             self.following.again_at = Some(now + FOLLOW_PERIOD);
             return;
@@ -124,7 +127,8 @@ impl Mirror {
         // Resynchronise again if the primary has begun another generation in the meantime, or if a
         // full comparison has become necessary.
         let needs_full_comparison = self.must_compare_all() && !self.edition.compares_all;
-        if self.outdated || current != Some(generation) || needs_full_comparison {
+        if self.outdated || current != Some(generation) || needs_full_comparison || self.is_parted()
+        {
             self.following.again_at = Some(now + FOLLOW_PERIOD);
             return;
         }
@@ -241,7 +245,24 @@ impl Mirror {
         }
     }
 
-    /// Handles a heartbeat from the primary.
+    /// Reconnects after a short delay if the stream broke before the primary recorded this copy as
+    /// in sync, because no new generation may come that would cause a reconnection.
+    ///
+    /// Call this function only for a heartbeat that has just arrived. An earlier one may predate
+    /// the primary's record, and reconnecting would make this copy unfit for a failover.
+    pub(super) fn reconnect_if_uncounted(&mut self, now: Instant) {
+        let own = &self.runner.record_writer.durable().lineage;
+        let is_uncounted = self.summary().is_some_and(|it| {
+            it.open && !it.lineage.peer_in_sync && compare(own, &it.lineage) == Relation::Same
+        });
+        if is_uncounted
+            && self.mode == (MirrorMode::Secondary { data: FollowingProgress::Detached })
+        {
+            self.following.again_at.get_or_insert(now + FOLLOW_PERIOD);
+        }
+    }
+
+    /// Acts on the latest heartbeat from the primary.
     pub(super) fn primary_heard(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Secondary { data } = self.mode else { return };
         if self.stop_if_due(now, out) {
@@ -255,7 +276,7 @@ impl Mirror {
             return;
         }
         let relation = compare(&self.runner.record_writer.durable().lineage, &summary.lineage);
-        let (open, is_counted) = (summary.open, summary.lineage.peer_in_sync);
+        let open = summary.open;
         match data {
             // The primary has continued without this copy.
             FollowingProgress::Ready | FollowingProgress::Detached
@@ -273,12 +294,6 @@ impl Mirror {
                     self.following.again_at = Some(now);
                 }
             }
-            // The stream broke before the primary recorded this copy as in sync. Normally this node
-            // reconnects when the primary begins a new generation. Here no new generation may come,
-            // so reconnect after a short delay.
-            FollowingProgress::Detached if open && relation == Relation::Same && !is_counted => {
-                self.following.again_at.get_or_insert(now + FOLLOW_PERIOD);
-            }
             FollowingProgress::Ready | FollowingProgress::Detached
                 if matches!(relation, Relation::Diverged | Relation::Unrelated) =>
             {
@@ -286,6 +301,15 @@ impl Mirror {
             }
             _ => {}
         }
+    }
+
+    /// Returns whether a silent primary may not have recorded this copy as in sync. It would then
+    /// start by itself after a reboot, and without a witness nothing could tell it of a failover.
+    fn primary_may_restart_alone(&self) -> bool {
+        self.settings.procedure_options.replicated
+            && self.settings.policy != PolicyKind::Lease
+            && !self.peer.alive
+            && self.peer.summary.as_ref().is_some_and(|it| !it.lineage.peer_in_sync)
     }
 
     /// Handles a primary that has stopped responding or has reported that it stopped. Starts a
@@ -300,7 +324,7 @@ impl Mirror {
         let record = self.runner.record_writer.durable();
         let usable = self.lineage().copy == CopyState::Consistent
             || mutant::active(Mutant::OutdatedMayPromote);
-        let usable = usable && !self.outdated;
+        let usable = usable && !self.outdated && !self.primary_may_restart_alone();
         let ready = matches!(data, FollowingProgress::Ready | FollowingProgress::Detached);
         if !(usable && ready) {
             let reason = match record.lineage.copy {

@@ -101,7 +101,7 @@ impl Mirror {
             yielding: self.yields(),
             swap_wanted: self.following.swap_until.is_some()
                 && matches!(self.mode, MirrorMode::Secondary { data: FollowingProgress::Ready }),
-            failover: self.settings.failover && self.is_healthy(),
+            failover: self.settings.failover && self.is_healthy() && !self.is_held(),
             full_resync: self.full_resync,
             // The module's checks fill in this field.
             resources: Vec::new(),
@@ -202,7 +202,7 @@ impl Mirror {
             witness_behind: false,
             peer_overdue: false,
             replicated: self.settings.procedure_options.replicated,
-            failover: self.settings.failover,
+            failover: self.settings.failover && !self.is_held(),
             peer_failover: self.summary().map(|summary| summary.failover),
             timeout: self.settings.timeout,
             address_problem: self.no_address.clone(),

@@ -44,7 +44,7 @@ impl Mirror {
                 && now >= self.runner.since + self.settings.timeout * WAIT_LIMIT,
             lost_primary_in_sync: self.search.lost_primary_in_sync,
         });
-        match self.limit_to_possible(decision) {
+        match self.restrained(self.limit_to_possible(decision)) {
             // Insert the module's name, so that users can copy the commands in the message.
             Decision::Wait(WaitReason::Volume(text)) => {
                 let option = format!("-m {}", self.settings.name);

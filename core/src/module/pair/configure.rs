@@ -1,14 +1,64 @@
 //! Applies new settings to a running mirror: heartbeats, time limits and the hosts that the quorum
 //! pings.
 
+use std::collections::BTreeSet;
+
 use super::{MirrorModule, mirror};
 use crate::{
     config::module::QuorumPolicy,
+    effect::Effect,
+    ids::NodeId,
+    machine::Out,
+    membership::Membership,
     module::{LocalNode, ModuleSetup},
+    quorum::QuorumInput,
     time::Instant,
 };
 
 impl MirrorModule {
+    pub fn restrain(
+        &mut self,
+        now: Instant,
+        restraint: mirror::MirrorRestraint,
+        out: &mut Out<Effect>,
+    ) {
+        self.expire(now, out);
+        let steps = self.send_to_mirror(now, mirror::MirrorInput::Restrained(restraint));
+        self.route(now, steps, out);
+        self.watchdog(now, out);
+    }
+
+    pub fn has_parted(&self) -> bool {
+        self.mirror.has_parted()
+    }
+
+    /// Changes the peer and the witness. The members in `arrived` are new machines.
+    pub fn switch_layout(
+        &mut self,
+        now: Instant,
+        setup: &ModuleSetup,
+        LocalNode { cluster, node }: LocalNode<'_>,
+        arrived: &BTreeSet<NodeId>,
+        out: &mut Out<Effect>,
+    ) {
+        self.expire(now, out);
+        let settings = mirror::MirrorSettings::new(self.id, setup, cluster, node);
+        let is_new_peer = settings.peer != self.peer || arrived.contains(&settings.peer);
+        self.peer = settings.peer;
+        let is_new_witness = arrived.contains(&NodeId::WITNESS);
+        self.quorum.switch_layout(now, settings.policy, self.peer, is_new_witness);
+        self.mirror.switch_layout(settings, is_new_peer);
+        if is_new_peer {
+            // `configure` adds the networks again, and they count as down until the new peer
+            // speaks.
+            self.membership = Membership::new([]);
+            let steps = self.send_to_quorum(now, QuorumInput::PeerAlive(false));
+            self.route(now, steps, out);
+        }
+        self.configure(now, setup, LocalNode { cluster, node });
+        self.watchdog(now, out);
+    }
+
     /// Applies the settings that may change while the module runs. Under the policy `lease`, the
     /// timeouts are fixed, because the length of the lease is derived from them.
     pub fn configure(

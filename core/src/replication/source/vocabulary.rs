@@ -146,6 +146,8 @@ pub enum SourceInput {
         /// A description of what changed the regions.
         reason: String,
     },
+    /// A membership change has given the module this signature.
+    Signature(u64),
     /// Refuse targets for now, because the data could change unnoticed after a resync has compared
     /// them. A `reason` of `None` lifts the restriction.
     Barred {

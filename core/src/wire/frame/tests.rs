@@ -148,6 +148,29 @@ fn the_bytes_of_version_1_never_change() {
 }
 
 #[test]
+fn the_bytes_of_membership_changes_never_change() {
+    use crate::{
+        config::layout::{LayoutEdit, LayoutId},
+        wire::reconfiguration::{LayoutStage, ReconfigurationMessage},
+    };
+    let xml = r#"<cluster><lans><lan name="a"><node name="b" addr="c"/><node name="d" addr="e"/>
+        </lan></lans></cluster>"#;
+    let cluster = crate::config::cluster::parse("c".as_ref(), xml).expect("valid").value;
+    let edit = LayoutEdit::SetWitness { address: "w".to_owned() };
+    let layout = Box::new(edit.apply(&cluster, 7).expect("a layout"));
+    let (id, stage) = (layout.id(), LayoutStage::Parted);
+    let messages = [
+        ReconfigurationMessage::Propose { base: LayoutId::default(), layout },
+        ReconfigurationMessage::Vote { id, objection: Some("no".to_owned()) },
+        ReconfigurationMessage::Report { id, stage, layout: None, wants_reply: true },
+    ];
+    let encoded = |message| hex(&encode(1, &Message::Reconfiguration(message)).expect("it fits"));
+    let proposal = "06000000fbc012020162016401016100020001630001016500010177fbbf12010701fbc01202016\
+        20164010161000200016300010165000001fbffff0100000000";
+    assert_eq!(messages.map(encoded), [proposal, "0601010701026e6f", "06020107020001"]);
+}
+
+#[test]
 fn version_2_only_adds_editions_to_each_mirror_of_a_heartbeat() {
     assert_eq!(VERSION_NEWEST, 2);
     let found: Vec<String> =

@@ -149,8 +149,10 @@ impl SourceDataPath {
                 let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
                 let machine = ReplicationSource::new(config, generation, intent, rng);
                 let files = FileSource::new(places.clone(), table);
+                let mut state = SourceDriverState::new(machine);
+                state.meter.counters = havre_runtime::volume::traffic::of(settings.module);
                 Ok(Self {
-                    state: SourceDriverState::new(machine),
+                    state,
                     copying: ItemCopying::new(places.clone(), files.history.counter(), waker),
                     files,
                     offline_scan,

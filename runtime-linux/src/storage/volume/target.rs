@@ -122,9 +122,11 @@ impl TargetDataPath {
             return Err((table, VolumeError::Unsynced));
         }
         let offline_scan = BackgroundSearch::begin(&mut table, applier.places(), waker);
+        let (link, signature) =
+            settings.link().renewed().unwrap_or((settings.link(), settings.signature));
         let config = TargetConfig {
             module: settings.module,
-            signature: settings.signature,
+            signature,
             generation,
             answer_timeout: ANSWER_LIMIT,
         };
@@ -142,7 +144,7 @@ impl TargetDataPath {
             files: FileTarget::new(table, applier),
             quarantine,
             settings: settings.clone(),
-            peer: SourceConnection::new(settings.link()),
+            peer: SourceConnection::new(link),
             waiting: VecDeque::new(),
             ring,
             flushes: 0,

@@ -36,7 +36,7 @@ impl Replacer {
     pub fn of(state_dir: &Path) -> Self {
         let mut names: Vec<(String, String)> = Vec::new();
         if let Ok(membership) = ClusterMembership::load(state_dir) {
-            let nodes = membership.config().nodes.iter();
+            let nodes = membership.node_names().iter();
             names.extend(nodes.zip(1..).map(|(name, at)| (name.clone(), format!("anon-node{at}"))));
         }
         let host = NodeDescription::own().host;

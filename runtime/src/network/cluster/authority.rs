@@ -3,8 +3,6 @@
 //! Certificates are valid from 1975 until twenty years after they were issued. The early start lets
 //! a machine with a dead clock battery keep replicating. The late end keeps unattended clusters
 //! from stopping when a certificate expires.
-//!
-//! The set of members is fixed. To change it, create a new cluster with `havre cluster init`.
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 use havre_core::ids::ClusterId;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER_PERMISSIVE;
-use havre_core::ids::ClusterId;
+use havre_core::{ids::ClusterId, reconfiguration::LayoutRecord};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -14,7 +14,9 @@ use crate::network::{redacted::Redacted, seal::ClusterKey};
 /// The member name in the witness's bundle.
 pub const WITNESS_NAME: &str = "witness";
 
-const FORMAT: u32 = 1;
+/// The format of a bundle with a layout. Older releases must refuse such a bundle, because they
+/// would derive wrong node IDs and keys from it. A bundle without a layout keeps format 1.
+const FORMAT: u32 = 2;
 
 /// Everything that a machine needs to be a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +40,9 @@ pub struct Bundle {
     /// The old keys and certificates, while a key change is in progress. Only the installed file
     /// contains them. A bundle that is copied to another machine never does.
     pub earlier: Option<Box<EarlierKeys>>,
+    /// The state of membership changes, or `None` if there has been none. If it is set,
+    /// `cluster_xml` is only a copy for people to read.
+    pub layout: Option<Box<LayoutRecord>>,
 }
 
 #[derive(Debug, Error)]
@@ -78,6 +83,8 @@ struct BundleText {
     cluster_xml: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     earlier: Option<EarlierText>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    layout: Option<Box<LayoutRecord>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,7 +99,8 @@ impl Bundle {
     /// Serialises the bundle, including its secrets.
     pub fn text(&self) -> Redacted<String> {
         let text = BundleText {
-            havre_bundle: FORMAT,
+            havre_bundle: if self.layout.is_some() { FORMAT } else { 1 },
+            layout: self.layout.clone(),
             cluster: format!("{:016x}", self.cluster.0),
             name: self.name.clone(),
             key: HEXLOWER_PERMISSIVE.encode(self.key.expose()),
@@ -118,7 +126,7 @@ impl Bundle {
     pub fn parse(path: &Path, text: &str) -> Result<Self, BundleError> {
         let damaged = |why: String| BundleError::Damaged { path: path.to_owned(), why };
         let text: BundleText = serde_json::from_str(text).map_err(|e| damaged(e.to_string()))?;
-        if text.havre_bundle != FORMAT {
+        if !(1..=FORMAT).contains(&text.havre_bundle) {
             return Err(BundleError::Format { path: path.to_owned(), found: text.havre_bundle });
         }
         let cluster = from_hex(&text.cluster).ok_or_else(|| damaged("cluster".to_owned()))?;
@@ -143,6 +151,7 @@ impl Bundle {
             private_key: Redacted::new(text.private_key),
             run_floor: text.run_floor,
             earlier,
+            layout: text.layout,
         })
     }
 

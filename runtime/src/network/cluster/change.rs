@@ -84,6 +84,11 @@ impl Bundle {
     /// Prepares this bundle to replace `installed`. The old keys are carried over, so that this
     /// member can still communicate with members that do not have the new keys yet.
     pub(super) fn after(mut self, installed: &Self) -> Self {
+        // A bundle from before a membership change must not undo that change.
+        let id = |bundle: &Self| bundle.layout.as_ref().map(|record| record.newest().id());
+        if self.cluster == installed.cluster && id(installed) >= id(&self) {
+            self.layout.clone_from(&installed.layout);
+        }
         let same_keys = (&self.key, &self.authority) == (&installed.key, &installed.authority);
         if same_keys {
             self.earlier.clone_from(&installed.earlier);

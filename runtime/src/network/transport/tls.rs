@@ -3,7 +3,7 @@
 
 mod change;
 
-use std::{net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use havre_core::ids::NodeId;
 use rustls::{
@@ -83,6 +83,8 @@ pub struct StreamSecurity {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
     nodes: Vec<String>,
+    /// The name for which each node's certificate is issued.
+    certified: BTreeMap<NodeId, String>,
     present: Arc<Credentials>,
     member_addresses: Vec<IpAddr>,
 }
@@ -97,7 +99,8 @@ struct Credentials {
 }
 
 impl Credentials {
-    /// Parses the PEM texts. `own` is the member's name, for error messages.
+    /// Parses the PEM texts. Further trusted CAs may follow the first one in `authority`. `own` is
+    /// the member's name, for error messages.
     fn read(
         authority: &str,
         certificate: &str,
@@ -105,14 +108,19 @@ impl Credentials {
         own: &str,
     ) -> Result<Self, TlsError> {
         let damaged = |what: &str| TlsError::Damaged(format!("{what} of {own}"));
-        let authority = CertificateDer::from_pem_slice(authority.as_bytes())
-            .map_err(|_| damaged("CA certificate"))?;
+        let trusted: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(authority.as_bytes()).collect();
+        let trusted = trusted.map_err(|_| damaged("CA certificate"))?;
+        let authority = trusted.first().cloned().ok_or_else(|| damaged("CA certificate"))?;
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes())
             .map_err(|_| damaged("certificate"))?;
         let key = PrivateKeyDer::from_pem_slice(private_key.expose().as_bytes())
             .map_err(|_| damaged("private key"))?;
         let mut roots = RootCertStore::empty();
-        roots.add(authority.clone()).map_err(|_| damaged("CA certificate"))?;
+        trusted
+            .into_iter()
+            .try_for_each(|it| roots.add(it))
+            .map_err(|_| damaged("CA certificate"))?;
         Ok(Self { authority, roots: Arc::new(roots), certificate, key })
     }
 
@@ -173,7 +181,15 @@ impl StreamSecurity {
             .map_err(damaged)?;
         client.alpn_protocols = vec![change::knows(&present.authority)];
         let (client, server, present) = (Arc::new(client), Arc::new(server), Arc::new(present));
-        Ok(Self { client, server, nodes, present, member_addresses: Vec::new() })
+        let certified = (0..).map(NodeId).zip(nodes.iter().cloned()).collect();
+        Ok(Self { client, server, nodes, certified, present, member_addresses: Vec::new() })
+    }
+
+    /// Sets the names for which the nodes' certificates are issued. By default, they are the nodes'
+    /// own names.
+    #[must_use]
+    pub fn certifying(self, certified: BTreeMap<NodeId, String>) -> Self {
+        Self { certified, ..self }
     }
 
     /// Returns the configuration for use during a key change. It uses the `earlier` certificates
@@ -249,7 +265,7 @@ impl StreamSecurity {
 
     /// Returns the name that the certificate of `node` must contain.
     pub fn name_of(&self, node: NodeId) -> Option<ServerName<'static>> {
-        server_name(self.nodes.get(usize::from(node.0))?)
+        server_name(self.certified.get(&node)?)
     }
 
     /// Returns the name of `node` for use in messages.
@@ -331,10 +347,8 @@ impl StreamSecurity {
 
     fn node_in(&self, certificate: &CertificateDer<'_>) -> Option<NodeId> {
         let parsed = ParsedCertificate::try_from(certificate).ok()?;
-        let index = self.nodes.iter().position(|name| {
-            server_name(name).is_some_and(|name| verify_server_name(&parsed, &name).is_ok())
-        })?;
-        u16::try_from(index).ok().map(NodeId)
+        let is_shown = |name: ServerName<'_>| verify_server_name(&parsed, &name).is_ok();
+        self.certified.keys().copied().find(|node| self.name_of(*node).is_some_and(is_shown))
     }
 }
 

@@ -280,6 +280,15 @@ impl UdpNet {
 }
 
 impl Net for UdpNet {
+    fn switch_layout(&mut self, cluster: &ClusterConfig) {
+        let Some(lans) = self.lans.as_ref().map(|lans| lans.switched(cluster)) else { return };
+        self.links = lans.sockets().map(|id| NetworkSocket::new(id, None)).collect();
+        self.lans = Some(lans);
+        self.first.set(0);
+        self.look_at.set(Instant::now() + RETRY_PERIOD);
+        self.refresh();
+    }
+
     fn send(&self, link: LinkId, to: SocketAddr, bytes: &[u8]) {
         for link in self.links.iter().filter(|known| known.id == link) {
             // Each IP family has its own socket.

@@ -2,11 +2,13 @@
 //! data paths, packet filters and checkers. Only datagrams reach the agent by another route.
 
 use havre_core::{
+    config::cluster::ClusterConfig,
     effect::{Answer, Command, VolumeEvent},
     filter::FilterEvent,
-    ids::{CheckerId, ModuleId},
+    ids::{CheckerId, ModuleId, NodeId},
     probe::Finding,
     status::NodeStatus,
+    wire::{message::Message, reconfiguration::ReconfigurationMessage},
 };
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -22,7 +24,17 @@ pub(super) enum InboxMessage {
     Volume { module: ModuleId, event: VolumeEvent },
     Filter { module: ModuleId, event: FilterEvent },
     Checked { module: ModuleId, checker: CheckerId, finding: Finding },
+    Send { to: NodeId, message: Message },
+    Subscribe(ReconfigurationSink),
     Stop,
+}
+
+/// Receives the messages of membership changes, each with its sender.
+pub(super) type ReconfigurationSink = mpsc::Sender<(NodeId, ReconfigurationMessage)>;
+
+/// Returns the layout that `command` puts into effect, if any.
+pub(super) fn layout_in(command: &Command) -> Option<ClusterConfig> {
+    if let Command::SwitchLayout(switch) = command { Some(switch.cluster.clone()) } else { None }
 }
 
 /// The sending end of an agent's inbox. It is cheap to clone and can be used from any thread.
@@ -93,6 +105,22 @@ impl Inbox {
     /// exited.
     pub fn checked(&self, module: ModuleId, checker: CheckerId, finding: Finding) {
         let _ = self.sender.send(InboxMessage::Checked { module, checker, finding });
+    }
+
+    /// Sends a datagram to a member on all networks. Does nothing if the agent has exited.
+    pub(crate) fn send(&self, to: NodeId, message: Message) {
+        let _ = self.sender.send(InboxMessage::Send { to, message });
+    }
+
+    /// Returns the messages of membership changes that arrive from now on. If more than `limit` are
+    /// waiting, further ones are dropped, and their senders repeat them.
+    pub(crate) fn reconfiguration_messages(
+        &self,
+        limit: usize,
+    ) -> mpsc::Receiver<(NodeId, ReconfigurationMessage)> {
+        let (sink, messages) = mpsc::channel(limit);
+        let _ = self.sender.send(InboxMessage::Subscribe(sink));
+        messages
     }
 
     /// Stops the agent without stopping its modules.

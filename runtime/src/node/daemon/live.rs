@@ -7,8 +7,8 @@
 use std::{collections::BTreeMap, path::PathBuf, rc::Rc, sync::Weak, time::Duration};
 
 use havre_core::{
-    config::difference::needs_stop,
-    effect::{Answer, Command},
+    config::{difference::needs_stop, module::ServiceMode},
+    effect::{Answer, Command, LayoutSwitch},
     ids::ModuleId,
     module::ModuleSetup,
     status::State,
@@ -17,11 +17,12 @@ use tracing::{info, warn};
 
 use crate::{
     api::routes::ReloadError,
-    events::report::Reporter,
+    events::{report::Reporter, text::EventNames},
     network::cluster::ClusterMembership,
-    node::{agent::Inbox, os::Os},
+    node::{agent::Inbox, os::Os, server::on_a_thread},
     packages::{InstalledModule, ModuleFolders},
     system::store::ModuleRecords,
+    volume::link::PeerLinks,
 };
 
 /// Before a stopped module is removed, it gets this long to make its records durable. A newly added
@@ -37,6 +38,7 @@ pub(super) struct RunningModules<O> {
     pub(super) os: Rc<O>,
     pub(super) inbox: Inbox,
     pub(super) reporter: Weak<Reporter>,
+    pub(super) links: PeerLinks,
 }
 
 /// The change that a reload makes to one module.
@@ -108,6 +110,40 @@ impl<O: Os> RunningModules<O> {
             }
         }
         Ok(())
+    }
+
+    /// Makes the node use the layout that is on its disk. The call can be repeated after a failure.
+    pub(super) async fn switch_layout(&mut self) -> anyhow::Result<()> {
+        let state_dir = self.state_dir.clone();
+        let (membership, wanted) = on_a_thread(move || {
+            let membership = ClusterMembership::load(&state_dir)?;
+            let wanted = ModuleFolders::of(&state_dir).active(membership.config())?;
+            anyhow::Ok((membership, wanted))
+        })
+        .await?;
+        let (cluster, security) = (membership.config(), membership.stream_security()?);
+        if cluster != self.membership.config() {
+            let setups = wanted.iter().map(|(id, module)| (*id, module.setup())).collect();
+            let switch = LayoutSwitch::new(self.membership.config(), cluster, setups);
+            self.submit(Command::SwitchLayout(Box::new(switch))).await?;
+            self.links.switch_layout(membership.clone(), security, wanted.values());
+            if let Some(reporter) = self.reporter.upgrade() {
+                reporter.name_nodes(EventNames { nodes: cluster.nodes.clone() });
+            }
+            // The node has not switched a farm whose nodes change. The reload below reinstalls it.
+            for (id, new) in wanted {
+                let is_farm = new.config.service.mode == ServiceMode::Farm;
+                if let Some(old) = self.modules.get_mut(&id)
+                    && (!is_farm || old.signature == new.signature)
+                {
+                    *old = new;
+                }
+            }
+            self.membership = membership.clone();
+        }
+        let state_dir = self.state_dir.clone();
+        on_a_thread(move || super::layout::retire_moved_modules(&state_dir, &membership)).await?;
+        Ok(self.change().await?)
     }
 
     async fn configure(&mut self, module: InstalledModule) -> Result<(), ReloadError> {

@@ -32,6 +32,8 @@ struct PeerMember {
     name: Option<String>,
     /// The addresses of rejected machines that claim to be this member.
     refused: Vec<IpAddr>,
+    /// The addresses that a membership change in progress gives this member.
+    expected: Vec<IpAddr>,
 }
 
 /// The addresses of the members. Clones share one table, so all of them see later updates.
@@ -75,9 +77,17 @@ impl Peers {
 
     /// Returns whether `cluster.xml` assigns this address to the member on any network.
     pub fn is_configured(&self, node: NodeId, address: IpAddr) -> bool {
+        if self.members().get(&node).is_some_and(|member| member.expected.contains(&address)) {
+            return true;
+        }
         let table = self.table();
         let mut links = table.range((node, LinkId(0))..=(node, LinkId(u16::MAX)));
         links.any(|(_, link)| link.addresses.iter().any(|known| known.ip() == address))
+    }
+
+    /// Sets the addresses that a membership change gives a member, which may apply it first.
+    pub fn expect(&self, node: NodeId, addresses: Vec<IpAddr>) {
+        self.members().entry(node).or_default().expected = addresses;
     }
 
     /// Replaces the addresses of the rejected machines that claim to be `node`.
@@ -95,6 +105,11 @@ impl Peers {
         for (_, link) in self.table().range_mut((node, LinkId(0))..=(node, LinkId(u16::MAX))) {
             (link.heard, link.families) = (None, [false; 2]);
         }
+    }
+
+    /// Forgets all addresses, before those of a new layout are set.
+    pub fn clear(&self) {
+        self.table().clear();
     }
 
     /// Sets a single address for a member on one network, replacing any earlier addresses.

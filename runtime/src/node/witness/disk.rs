@@ -4,7 +4,7 @@
 //! cluster. `STATE/witness/records` contains one record for each module of each cluster.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     fs, io,
     net::IpAddr,
@@ -13,9 +13,10 @@ use std::{
 };
 
 use havre_core::{
-    config::cluster::ClusterConfig,
+    config::{cluster::ClusterConfig, layout::ClusterLayout},
     effect::WitnessRecord,
     ids::{ClusterId, ModuleId, NodeId},
+    reconfiguration::LayoutRecord,
     time::Instant,
 };
 use tracing::error;
@@ -23,7 +24,7 @@ use tracing::error;
 use super::{WitnessKey, WitnessOs};
 use crate::{
     network::{
-        cluster::{ClusterError, ClusterMembership, change},
+        cluster::{ClusterError, ClusterMembership, change, layout},
         transport::{names::HostNames, udp::literal},
     },
     system::store::{Store, StoreError, create_private_dir, hand_over, write_private},
@@ -38,7 +39,8 @@ pub struct DiskWitness<C> {
     store: Store,
     clock: C,
     can_record: Cell<bool>,
-    configs: BTreeMap<ClusterId, ClusterConfig>,
+    state_dir: PathBuf,
+    configs: RefCell<BTreeMap<ClusterId, ClusterConfig>>,
     names: HostNames,
 }
 
@@ -55,7 +57,8 @@ impl<C: Fn() -> Instant + 'static> DiskWitness<C> {
         let served = clusters(state_dir).unwrap_or_default();
         let configs = served.iter().map(|own| (own.cluster(), own.config().clone())).collect();
         let names = HostNames::default();
-        Ok(Self { store, clock, can_record: Cell::new(true), configs, names })
+        let (state_dir, configs) = (state_dir.to_owned(), RefCell::new(configs));
+        Ok(Self { store, clock, can_record: Cell::new(true), state_dir, configs, names })
     }
 
     /// Writes a test record periodically, forever. Otherwise, a failed disk would be noticed only
@@ -103,12 +106,26 @@ impl<C: Fn() -> Instant + 'static> WitnessOs for DiskWitness<C> {
         self.write(name_of(key), json).await
     }
 
+    fn layout(&self, cluster: ClusterId) -> Option<ClusterConfig> {
+        self.configs.borrow().get(&cluster).cloned()
+    }
+
+    async fn store_layout(&self, cluster: ClusterId, layout: ClusterLayout) {
+        let (file, record) =
+            (bundle_of(&self.state_dir, cluster), LayoutRecord::of(layout.clone()));
+        match crate::node::server::on_a_thread(move || layout::store_in(&file, record)).await {
+            Ok(()) => drop(self.configs.borrow_mut().insert(cluster, layout.0)),
+            Err(error) => error!(%error, "the witness cannot store a membership change"),
+        }
+    }
+
     fn can_record(&self) -> bool {
         self.can_record.get()
     }
 
     fn is_configured(&self, cluster: ClusterId, node: NodeId, address: IpAddr) -> bool {
-        let lans = self.configs.get(&cluster).into_iter().flat_map(|config| &config.lans);
+        let configs = self.configs.borrow();
+        let lans = configs.get(&cluster).into_iter().flat_map(|config| &config.lans);
         let hosts = lans.flat_map(|lan| &lan.nodes).filter(|member| member.node == node);
         let hosts: Vec<&str> = hosts.map(|member| member.addr.as_str()).collect();
         let is_there = |host: &&str| match literal(host) {
@@ -125,7 +142,8 @@ impl<C: Fn() -> Instant + 'static> WitnessOs for DiskWitness<C> {
     }
 
     fn name_of(&self, cluster: ClusterId, node: NodeId) -> String {
-        let name = self.configs.get(&cluster).and_then(|c| c.nodes.get(usize::from(node.0)));
+        let configs = self.configs.borrow();
+        let name = configs.get(&cluster).and_then(|c| c.nodes.get(usize::from(node.0)));
         name.cloned().unwrap_or_else(|| node.to_string())
     }
 }
@@ -157,9 +175,24 @@ fn read_all(store: &Store) -> Result<BTreeMap<WitnessKey, WitnessRecord>, StoreE
 /// The file cannot be written.
 pub fn install(state_dir: &Path, membership: &ClusterMembership) -> Result<PathBuf, ClusterError> {
     let dir = clusters_in(state_dir);
-    let path = dir.join(format!("{:016x}.json", membership.cluster().0));
+    let path = bundle_of(state_dir, membership.cluster());
     let failed = |source| ClusterError::Io { path: path.clone(), source };
     create_private_dir(&dir).map_err(failed)?;
+    if !path.exists() {
+        // Records from an earlier time as this cluster's witness would name the wrong nodes as in
+        // sync.
+        let forget = |store: Store| {
+            let is_own =
+                |name: &String| key_of(name).is_some_and(|key| key.0 == membership.cluster());
+            store.names()?.into_iter().filter(is_own).try_for_each(|name| store.remove(&name))
+        };
+        let records = state_dir.join("witness").join("records");
+        if records.exists() {
+            Store::open(records)
+                .and_then(forget)
+                .map_err(|error| failed(io::Error::other(error)))?;
+        }
+    }
     let text = membership.following(&path, false).text();
     write_private(&path, text.expose().as_bytes()).map_err(failed)?;
     Ok(path)
@@ -209,6 +242,10 @@ fn bundles(state_dir: &Path) -> Result<Vec<PathBuf>, ClusterError> {
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
     paths.sort();
     Ok(paths)
+}
+
+fn bundle_of(state_dir: &Path, cluster: ClusterId) -> PathBuf {
+    clusters_in(state_dir).join(format!("{:016x}.json", cluster.0))
 }
 
 fn clusters_in(state_dir: &Path) -> PathBuf {

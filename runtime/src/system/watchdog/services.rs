@@ -45,7 +45,8 @@ mod tests {
               <proc name="helper" atleast="1" action="restart" class="both"/>
             </errd></service></safe>"#;
         let nodes = vec!["a".to_owned()];
-        let cluster = ClusterConfig { port: 4800, nodes, lans: vec![], witness: None };
+        let history = Default::default();
+        let cluster = ClusterConfig { port: 4800, nodes, lans: vec![], witness: None, history };
         let parsed = module::parse(Path::new("x"), text, &cluster, &BTreeMap::new());
         let config = parsed.expect("a correct configuration").value;
         assert_eq!(services_of(&config), ["database", "mail", "web"]);

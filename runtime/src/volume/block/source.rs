@@ -36,6 +36,7 @@ use crate::{
     network::cluster::random,
     volume::{
         listener::TargetConnection,
+        traffic::{self, TrafficCounters},
         verification::{SourceVerification, VerificationStep},
     },
 };
@@ -46,6 +47,7 @@ pub(super) struct SourceHost {
     portal: IscsiPortal,
     peer: TargetConnection,
     kept: KeptFrames,
+    traffic: Arc<TrafficCounters>,
     verification: SourceVerification,
     pub(super) workers: DiskWorkers,
 }
@@ -74,10 +76,14 @@ pub(super) fn start(
         portal,
         peer: TargetConnection::new(settings.link.clone()),
         kept: KeptFrames::new(),
+        traffic: traffic::of(settings.module),
         verification: SourceVerification::new(setup),
         workers,
     };
-    Ok(BlockSource::new(machine, host, JobQueue::new(EDITION_PERIOD), (settings.system.clock)()))
+    let now = (settings.system.clock)();
+    let mut source = BlockSource::new(machine, host, JobQueue::new(EDITION_PERIOD), now);
+    source.state().meter.counters = traffic::of(settings.module);
+    Ok(source)
 }
 
 /// Does all work that is possible without blocking. Returns whether there was any.
@@ -176,6 +182,10 @@ impl SourceLink for SourceHost {
         self.peer.listen()
     }
 
+    fn renew(&mut self) -> Option<u64> {
+        self.peer.renew()
+    }
+
     fn send(&mut self, message: &ToTarget) {
         if let ToTarget::Element { seq, element } = message {
             self.kept.push(*seq, element.clone(), [&[], &[]]);
@@ -203,6 +213,7 @@ impl BlockSourceHost for SourceHost {
     }
 
     fn ship(&mut self, seq: Seq, element: StreamElement, payload: [&[u8]; 2]) {
+        self.traffic.sent(payload[0].len() + payload[1].len());
         self.kept.push(seq, element, payload);
     }
 

@@ -48,7 +48,9 @@ pub(super) fn start(
     quarantine_as: Option<Generation>,
     waker: &Arc<LoopWaker>,
 ) -> Result<ServedTarget> {
-    let (module, signature, now) = (settings.module, settings.signature, (settings.system.clock)());
+    let (module, now) = (settings.module, (settings.system.clock)());
+    let (link, signature) =
+        settings.link.renewed().unwrap_or((settings.link.clone(), settings.signature));
     let config = TargetConfig { module, signature, generation, answer_timeout: ANSWER_LIMIT };
     let disks = ModuleDisks::to_follow(settings, generation, quarantine_as)?;
     let workers = DiskWorkers::start(disks, waker)?;
@@ -56,7 +58,7 @@ pub(super) fn start(
     let verification = TargetVerification::new(setup);
     let warnings = verification::before_resync(settings, workers.disks());
     let host = TargetHost {
-        peer: SourceConnection::new(settings.link.clone()),
+        peer: SourceConnection::new(link),
         verification,
         held: BTreeMap::new(),
         workers,

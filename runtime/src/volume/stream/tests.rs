@@ -51,7 +51,13 @@ impl TestCa {
             .expect("a server");
         let peer = ServerName::try_from(peer.to_owned()).expect("a name");
         let (client, server) = (Arc::new(client), Arc::new(server));
-        ConnectionSecurity::Tls { client, server, peer, whereabouts: PeerAddresses::default() }
+        ConnectionSecurity::Tls {
+            client,
+            server,
+            peer,
+            whereabouts: PeerAddresses::default(),
+            renewal: Default::default(),
+        }
     }
 }
 

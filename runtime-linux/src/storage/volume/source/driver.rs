@@ -27,6 +27,10 @@ impl SourceLink for SourceDataPath {
         self.peer.listen()
     }
 
+    fn renew(&mut self) -> Option<u64> {
+        self.peer.renew()
+    }
+
     fn send(&mut self, message: &ToTarget) {
         // A message about dirty regions is not urgent, so it can be sent with the next stream
         // element.

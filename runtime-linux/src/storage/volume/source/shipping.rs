@@ -174,6 +174,10 @@ impl SourceDataPath {
             }
             _ => self.cork.pull(),
         }
+        self.state.meter.counters.sent(match &payload {
+            FramePayload::Copied(bytes) => change.len() + bytes.len(),
+            FramePayload::Lent(_, _, range) => change.len() + range.len(),
+        });
         let element = StreamElement::Change { change, sync };
         self.shipping.send_element(seq, element, payload, &mut self.peer);
     }
@@ -181,6 +185,7 @@ impl SourceDataPath {
     /// Sends the resync step that is currently being submitted to the state machine.
     pub(super) fn ship_step(&mut self, seq: Seq) {
         let step = self.copying.step.take().expect("a step is shipped while it is being submitted");
+        self.state.meter.counters.sent(step.body.len() + step.payload.len());
         // Replies arrive in the order of the requests, so a step need not name its item.
         let element = StreamElement::Item { item: ItemKey::default(), body: step.body };
         let payload = match step.payload.len() {

@@ -100,6 +100,16 @@ pub(super) struct AddressPlan {
 
 impl LocalNetworks {
     pub(super) fn new(config: &ClusterConfig, node: NodeId, names: HostNames) -> Self {
+        Self::with_peers(config, node, names, Peers::new())
+    }
+
+    /// Returns the networks of a new layout. They keep the shared table of addresses.
+    pub(super) fn switched(&self, config: &ClusterConfig) -> Self {
+        self.peers.clear();
+        Self::with_peers(config, self.node, self.names.clone(), self.peers.clone())
+    }
+
+    fn with_peers(config: &ClusterConfig, node: NodeId, names: HostNames, peers: Peers) -> Self {
         let mut lans = Vec::new();
         for (id, lan) in (0u16..).map(LinkId).zip(&config.lans) {
             let Some(own) = lan.nodes.iter().find(|member| member.node == node) else { continue };
@@ -124,7 +134,6 @@ impl LocalNetworks {
             let (id, name, port) = (LinkId::WITNESS, "of the witness".to_owned(), witness.port);
             lans.push(LocalNetwork { id, name, port, own: None, members });
         }
-        let peers = Peers::new();
         config.node_ids().for_each(|node| peers.set_name(node, config.name_of(node)));
         peers.set_name(NodeId::WITNESS, "the witness");
         Self { node, lans, names, peers, ..Self::default() }

@@ -33,6 +33,7 @@ fn config(addresses: &[[&str; 2]]) -> ClusterConfig {
         nodes: vec!["node1".to_owned(), "node2".to_owned()],
         lans: addresses.iter().enumerate().map(lan).collect(),
         witness: None,
+        history: Default::default(),
     }
 }
 

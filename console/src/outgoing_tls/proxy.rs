@@ -1,5 +1,6 @@
-//! Connects to a webhook, either directly or through the HTTP proxy that the daemon's environment
-//! names. The variables are those of curl: `https_proxy`, `http_proxy`, `all_proxy` and `no_proxy`.
+//! Connects to an outside service, either directly or through the HTTP proxy that the daemon's
+//! environment names. The variables are those of curl: `https_proxy`, `http_proxy`, `all_proxy` and
+//! `no_proxy`.
 
 use std::net::IpAddr;
 
@@ -10,26 +11,22 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{channel::host_and_port, failure::AlarmFailure};
+use super::http::{OutgoingError, OutgoingRequest, host_and_port};
 
 /// The size limit for the proxy's reply to `CONNECT`.
 const REPLY_BYTES_MAX: usize = 16 * 1024;
 
-pub(super) struct WebhookRoute {
-    /// The webhook's scheme, host and port, as a URL.
+pub(super) struct OutgoingRoute {
+    /// The service's scheme, host and port, as a URL.
     origin: Uri,
     socket: (String, u16),
     proxy: Option<Intercept>,
 }
 
-impl WebhookRoute {
-    /// `server` is the host and port as the URL gives them, and `socket` is their parsed form.
-    pub(super) fn to(
-        scheme: &str,
-        server: &str,
-        socket: &(String, u16),
-    ) -> Result<Self, AlarmFailure> {
-        let origin: Uri = format!("{scheme}://{server}").parse().map_err(|_| AlarmFailure::Url)?;
+impl OutgoingRoute {
+    pub(super) fn of(request: &OutgoingRequest) -> Result<Self, OutgoingError> {
+        let origin: Uri = request.origin().parse().map_err(|_| OutgoingError::Url)?;
+        let socket = &request.socket;
         let is_local =
             socket.0 == "localhost" || socket.0.parse().is_ok_and(|it: IpAddr| it.is_loopback());
         let proxy = Matcher::from_env().intercept(&origin).filter(|_| !is_local);
@@ -41,31 +38,33 @@ impl WebhookRoute {
         self.origin.scheme_str() == Some("https")
     }
 
-    /// Begins a POST of `path`.
+    /// Begins a GET of `path`.
     pub(super) fn request(&self, path: &str) -> Builder {
         let Some(proxy) = self.proxy.as_ref().filter(|_| !self.is_tunnelled()) else {
-            return Request::post(path);
+            return Request::get(path);
         };
         let origin = self.origin.to_string();
-        let request = Request::post(format!("{}{path}", origin.trim_end_matches('/')));
+        let request = Request::get(format!("{}{path}", origin.trim_end_matches('/')));
         proxy
             .basic_auth()
             .into_iter()
             .fold(request, |it, auth| it.header(PROXY_AUTHORIZATION, auth))
     }
 
-    pub(super) async fn connect(&self) -> Result<TcpStream, AlarmFailure> {
+    pub(super) async fn connect(&self) -> Result<TcpStream, OutgoingError> {
         let Some(proxy) = &self.proxy else {
-            return TcpStream::connect(&self.socket).await.map_err(AlarmFailure::unreachable);
+            let stream = TcpStream::connect(&self.socket).await;
+            return stream.map_err(|error| OutgoingError::Unreachable(error.to_string()));
         };
         let server = proxy.uri().authority().map_or("", |it| it.as_str());
         let failed = |why: &dyn ToString| {
-            AlarmFailure::unreachable(format!("proxy {server}: {}", why.to_string()))
+            OutgoingError::Unreachable(format!("proxy {server}: {}", why.to_string()))
         };
         if proxy.uri().scheme_str() != Some("http") {
             return Err(failed(&"only a proxy with the scheme http:// is supported"));
         }
-        let stream = TcpStream::connect(host_and_port(server, 80)?).await;
+        let socket = host_and_port(server, 80).ok_or_else(|| failed(&"the address is invalid"))?;
+        let stream = TcpStream::connect(socket).await;
         let mut stream = stream.map_err(|error| failed(&error))?;
         if self.is_tunnelled() {
             self.open_tunnel(proxy, &mut stream).await.map_err(|error| failed(&error))?;
@@ -104,7 +103,7 @@ mod tests {
         let url = format!("http://u:p@{}", listener.local_addr().expect("an address"));
         let origin: Uri = "https://chat.invalid".parse().expect("a URL");
         let proxy = Matcher::builder().all(url).build().intercept(&origin);
-        let route = WebhookRoute { origin, socket: ("chat.invalid".to_owned(), 443), proxy };
+        let route = OutgoingRoute { origin, socket: ("chat.invalid".to_owned(), 443), proxy };
         for (status, is_open) in [("200 OK", true), ("403 Forbidden", false)] {
             let serve = async {
                 let (mut client, mut asked) =

@@ -1,4 +1,4 @@
-//! Decides how each module leaves a node during `havre evacuate`, or why it cannot leave.
+//! Decides how each module leaves a node during an evacuation, or why it cannot leave.
 
 use std::fmt;
 
@@ -8,7 +8,15 @@ use havre_core::status::{
 };
 use thiserror::Error;
 
-use crate::wait::has_reached;
+/// Returns whether a module has settled in one of `states`.
+pub fn has_reached(module: &ModuleStatus, states: &[State]) -> bool {
+    states.contains(&module.state)
+        && match module.state {
+            // In STOP and WAIT, the final phase is NotReady instead of Ready.
+            State::Stop | State::Wait => module.phase == Phase::NotReady,
+            _ => module.phase == Phase::Ready,
+        }
+}
 
 /// The status of the node that is being evacuated, and the status of its peers.
 pub(super) struct EvacuationSurvey {
@@ -19,7 +27,7 @@ pub(super) struct EvacuationSurvey {
 /// How a module leaves the node. Modules leave in the order of these variants. The steps that can
 /// fail therefore come first, while the remaining modules are still protected.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Departure {
+pub enum Departure {
     HandOver { to: String },
     Drain,
     Stop,
@@ -36,7 +44,7 @@ impl fmt::Display for Departure {
 }
 
 #[derive(Debug, PartialEq, Eq, Error)]
-enum Obstacle {
+pub(super) enum Obstacle {
     #[error(
         "no secondary is in sync: start the module on the other node and wait for PRIM, or \
         stop the module"
@@ -88,7 +96,7 @@ impl EvacuationSurvey {
         all.filter(|(_, module)| module.name == name && has_reached(module, states)).collect()
     }
 
-    fn decide(&self, module: &ModuleStatus) -> Result<Option<Departure>, Obstacle> {
+    pub(super) fn decide(&self, module: &ModuleStatus) -> Result<Option<Departure>, Obstacle> {
         let primary = self.elsewhere(&module.name, &[State::Prim, State::Alone]).pop();
         // A primary on another node needs a second vote, from this node or from the witness. This
         // node's daemon may be casting that vote even if the module is stopped here. So in every

@@ -1,0 +1,204 @@
+//! Installs and starts the modules that a membership change has placed on this node. The node
+//! fetches them itself, so the work continues after any interruption.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::PathBuf,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result};
+use axum::{
+    Json,
+    extract::{Path, State},
+    http::{Method, StatusCode},
+    routing::get,
+};
+use havre_core::{
+    checks_record::MaintenanceSwitch,
+    config::{layout::LayoutId, module::ServiceMode},
+    effect::{Command, ModuleCommand},
+    ids::{ModuleId, NodeId},
+    status::State as ModuleState,
+};
+use havre_runtime::{
+    api::{
+        client::{AdminClient, StagePurpose},
+        routes::RefusedRequest,
+    },
+    node::server::on_a_thread,
+    packages::{ModuleFolders, package_at},
+    system::store::write_private,
+    volume::block::image_paths,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::MembersState;
+use crate::{
+    context::{Console, ConsoleState},
+    page::answer::ZIP,
+    routes::{ApiOperation, RouteTable},
+};
+
+const LIST: &str = "/api/v1/members/modules";
+/// The pause between two attempts doubles from the first value to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct OfferedModules {
+    /// The layout that the node is using.
+    layout: LayoutId,
+    modules: Vec<OfferedModule>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct OfferedModule {
+    name: String,
+    id: ModuleId,
+    nodes: Vec<NodeId>,
+    /// The folders that must exist on each of the module's nodes.
+    folders: Vec<PathBuf>,
+    is_started: bool,
+    /// The position of the switch `havre boot`, if it has been set.
+    boot: Option<bool>,
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let list = ApiOperation::get(LIST, "The modules of this node, for a node that has joined.");
+    table.api(list.answers::<OfferedModules>(), get(offer));
+    let path = "/api/v1/members/modules/{name}";
+    let package =
+        ApiOperation::get(path, "The active package of a module, for a node that has joined.");
+    table.api(package.answers_media(ZIP), get(package_of));
+}
+
+fn conflict(error: impl std::fmt::Display) -> RefusedRequest {
+    RefusedRequest::new(StatusCode::CONFLICT, error.to_string())
+}
+
+async fn offer(State(console): ConsoleState) -> Result<Json<OfferedModules>, RefusedRequest> {
+    let statuses = console.api.inbox.status().await?.modules;
+    let layout = console.membership.config().history.id;
+    let read = move || ModuleFolders::of(console.state_dir()).active(console.membership.config());
+    let mut modules = Vec::new();
+    for (id, module) in on_a_thread(read).await.map_err(conflict)? {
+        let (config, status) = (&module.config, statuses.iter().find(|it| it.module == id));
+        // A light module belongs to one machine, so no other node adopts it.
+        let Some(status) = status.filter(|_| config.service.mode != ServiceMode::Light) else {
+            continue;
+        };
+        let directories = config.rfs.iter().flat_map(|rfs| &rfs.directories);
+        // On Windows, a replicated directory is the mount point of a virtual disk.
+        let is_plain = cfg!(unix) || image_paths(config).is_empty();
+        modules.push(OfferedModule {
+            folders: directories.filter(|_| is_plain).map(|it| it.dir.clone()).collect(),
+            nodes: config.members.clone(),
+            name: module.name,
+            id,
+            is_started: status.state != ModuleState::Stop || status.peers.iter().any(|it| it.alive),
+            boot: status.checks.switches.boot,
+        });
+    }
+    Ok(Json(OfferedModules { layout, modules }))
+}
+
+async fn package_of(
+    State(console): ConsoleState,
+    Path(name): Path<String>,
+) -> Result<Vec<u8>, RefusedRequest> {
+    let pack = move || {
+        let module =
+            ModuleFolders::of(console.state_dir()).active_named(&name, console.membership.config());
+        let module = module.with_context(|| format!("{name} is not configured on this node"))?;
+        anyhow::Ok(package_at(&module.dir, &[])?.to_zip()?)
+    };
+    on_a_thread(pack).await.map_err(conflict)
+}
+
+/// Adopts this node's modules once for each layout.
+pub(crate) async fn adopt_modules(console: Arc<Console>) {
+    let revision = console.membership.config().history.id.revision.to_string();
+    let marker = console.state_dir().join("cluster").join("adopted");
+    let done = marker.clone();
+    if revision == "0"
+        || on_a_thread(|| fs::read_to_string(done)).await.is_ok_and(|it| it == revision)
+    {
+        return;
+    }
+    let (mut pause, mut adopted) = (PAUSE_MIN, BTreeSet::new());
+    loop {
+        tokio::time::sleep(pause).await;
+        let (mut is_complete, mut problem) = (true, None);
+        for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
+            let outcome = adopt_from(&console, &console.client(node), &mut adopted).await;
+            is_complete &= matches!(outcome, Ok(true));
+            problem = problem.or(outcome.err().map(|error| format!("{error:#}")));
+        }
+        let shown = &console.state::<MembersState>().adoption_problem;
+        let before = std::mem::replace(
+            &mut *shown.lock().unwrap_or_else(PoisonError::into_inner),
+            problem.clone(),
+        );
+        if let Some(problem) = problem.filter(|now| before.as_ref() != Some(now)) {
+            tracing::error!("{problem}");
+        }
+        if is_complete {
+            // Without the marker, the next start merely looks for modules again.
+            return drop(on_a_thread(move || write_private(&marker, revision.as_bytes())).await);
+        }
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+/// Adopts the modules that another node shares with this one. Returns `false` if that node does not
+/// respond or has not applied the layout yet.
+async fn adopt_from(
+    console: &Arc<Console>,
+    source: &AdminClient,
+    adopted: &mut BTreeSet<String>,
+) -> Result<bool> {
+    let own = &console.membership;
+    let offered = source.get::<OfferedModules>(LIST).await;
+    let Some(offered) = offered.ok().filter(|it| it.layout == own.config().history.id) else {
+        return Ok(false);
+    };
+    let (present, mut outcome) = (console.api.inbox.status().await?.modules, Ok(true));
+    for module in offered.modules.into_iter().filter(|it| it.nodes.contains(&own.node())) {
+        let name = module.name.clone();
+        if !adopted.contains(&name) && !present.iter().any(|it| it.name == name) {
+            let context = || format!("{} cannot install {name}, and keeps trying", own.name());
+            if let Err(error) = adopt(console, source, module).await.with_context(context) {
+                outcome = Err(error);
+                continue;
+            }
+        }
+        adopted.insert(name);
+    }
+    outcome
+}
+
+async fn adopt(console: &Arc<Console>, source: &AdminClient, module: OfferedModule) -> Result<()> {
+    let OfferedModule { name, id, folders, is_started, boot, .. } = module;
+    let package = source.send(Method::GET, &format!("{LIST}/{name}"), Default::default()).await?;
+    let create =
+        |folder: &PathBuf| fs::create_dir_all(folder).context(folder.display().to_string());
+    on_a_thread(move || folders.iter().try_for_each(create)).await?;
+    let own = console.client(console.own_name());
+    own.stage(&name, id.0, package.to_vec(), StagePurpose::Apply).await?;
+    own.apply_staged(&name).await?;
+    if let Some(on) = boot {
+        console
+            .api
+            .inbox
+            .ask(Command::Switch { module: id, switch: MaintenanceSwitch::Boot, on })
+            .await?;
+    }
+    if is_started {
+        own.give(&name, ModuleCommand::Start, None).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,192 @@
+//! Evacuation: moves all applications off a node, so that the node can be rebooted or repaired.
+//! `havre evacuate`, the console's page and the API all use these steps.
+//!
+//! A primary is stopped instead of switched over. Its secondary takes over in both cases. But a
+//! switchover would leave the module running here, and with `defaultprim` it could then take the
+//! application back.
+//!
+//! The modules leave one at a time. If the other node turns out to be unable to start applications,
+//! only one application is affected.
+
+mod job;
+mod page;
+mod plan;
+mod words;
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use havre_core::{
+    effect::ModuleCommand,
+    status::{DrainState, ModuleStatus, NodeStatus, State},
+};
+use havre_runtime::api::client::AdminClient;
+
+use self::plan::EvacuationSurvey;
+pub use self::plan::{Departure, has_reached};
+use crate::routes::RouteTable;
+
+pub const DRAIN_SECONDS_DEFAULT: u64 = 60;
+pub const TIMEOUT_SECONDS_DEFAULT: u64 = 900;
+const POLL: Duration = Duration::from_millis(100);
+/// If the node cannot be evacuated yet, keep trying for this long. A module may have only just
+/// started, and the nodes need a moment to learn each other's state.
+const SETTLING_LIMIT: Duration = Duration::from_secs(3);
+/// The interval between two progress lines.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+
+pub(super) fn routes(table: &mut RouteTable) {
+    job::routes(table);
+    page::routes(table);
+}
+
+pub struct NodeEvacuation {
+    /// The client of the node to evacuate.
+    pub client: AdminClient,
+    /// How long to wait for a farm's connections to end.
+    pub drain_seconds: u64,
+    /// How long one module may need to stop here, or to start on the other node.
+    pub timeout_seconds: u64,
+    /// Receives each line of progress.
+    pub report: fn(&str) -> Result<()>,
+}
+
+/// What an evacuation would do.
+pub struct EvacuationPlan {
+    /// The node's status before the evacuation.
+    pub before: NodeStatus,
+    pub departures: Vec<(String, Departure)>,
+}
+
+impl NodeEvacuation {
+    /// Fails unless every application can continue on another node. Changes nothing.
+    pub async fn plan(&self) -> Result<EvacuationPlan> {
+        let survey = self.settled_survey().await?;
+        let node = &survey.own.name;
+        let refused = || format!("{node} cannot be evacuated, and nothing was changed");
+        let departures = survey.departures().with_context(refused)?;
+        Ok(EvacuationPlan { before: survey.own, departures })
+    }
+
+    /// Returns when the node is empty.
+    pub async fn run(&self, plan: &EvacuationPlan) -> Result<()> {
+        let node = &plan.before.name;
+        let emptied = async {
+            for (name, _) in &plan.departures {
+                self.leave(node, name).await?;
+            }
+            let left = self.settled_survey().await?.departures()?;
+            left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
+        };
+        emptied.await.with_context(|| format!("do not reboot {node} yet"))
+    }
+
+    async fn settled_survey(&self) -> Result<EvacuationSurvey> {
+        let begun = Instant::now();
+        loop {
+            let survey = self.survey().await?;
+            if survey.departures().is_ok() || begun.elapsed() >= SETTLING_LIMIT {
+                return Ok(survey);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Fetches the status of the node and of each peer that is alive.
+    async fn survey(&self) -> Result<EvacuationSurvey> {
+        let own = self.client.status().await?.node;
+        let peers = own.modules.iter().flat_map(|module| &module.peers).filter(|peer| peer.alive);
+        let names: BTreeSet<String> = peers.map(|peer| peer.name.clone()).collect();
+        let mut others = Vec::new();
+        for name in names {
+            let answer = self.client.clone().on_node(&name).status().await;
+            others.push(answer.with_context(|| format!("cannot get the status of {name}"))?.node);
+        }
+        Ok(EvacuationSurvey { own, others })
+    }
+
+    /// Moves one module off the node `from`.
+    async fn leave(&self, from: &str, name: &str) -> Result<()> {
+        // Check again that the module can leave, because moving the previous modules may have taken
+        // minutes.
+        let Some(departure) = self.settled_survey().await?.departure_of(name)? else {
+            return Ok(());
+        };
+        (self.report)(&format!("{name}: {departure}\n"))?;
+        if departure == Departure::Drain {
+            self.drain(name).await?;
+            // Check again, because the farm's other members may have left in the meantime.
+            self.survey().await?.departure_of(name)?;
+        }
+        self.client.give(name, ModuleCommand::Stop, None).await?;
+        let stopped = |module: &ModuleStatus| has_reached(module, &[State::Stop]);
+        let here = self.watch(&self.client, name, self.timeout_seconds, stopped).await?;
+        ensure!(stopped(&here), "{name} is still stopping: see `havre log -m {name}` there");
+        let Departure::HandOver { to } = departure else { return Ok(()) };
+
+        let serves = |module: &ModuleStatus| has_reached(module, &[State::Alone]);
+        let ended = |module: &ModuleStatus| serves(module) || stopped(module);
+        let other = self.client.clone().on_node(&to);
+        let there = self.watch(&other, name, self.timeout_seconds, ended).await?;
+        if serves(&there) && there.failed_script.is_none() {
+            return (self.report)(&format!("{name}: runs on {to}\n"));
+        }
+        bail!(
+            "{name} does not run on {to}, where it is {} {}: {}\n  see why: havre -H {to} log -m \
+             {name}\n  to fail back, wait until the module is stopped on {to}, then run: havre -H \
+             {from} prim -m {name}",
+            there.state,
+            there.phase,
+            there.problem.unwrap_or_else(|| there.reason.to_string())
+        )
+    }
+
+    async fn drain(&self, name: &str) -> Result<()> {
+        let state = |module: &ModuleStatus| module.farm.as_ref().map(|farm| farm.drain);
+        if state(&self.client.module_status(name).await?) == Some(DrainState::No) {
+            self.client.give(name, ModuleCommand::Drain { stop: false }, None).await?;
+        }
+        let is_drained = |now: &ModuleStatus| state(now) != Some(DrainState::Under);
+        let last = self.watch(&self.client, name, self.drain_seconds, is_drained).await?;
+        match last.farm.filter(|farm| farm.drain == DrainState::Under && farm.connections > 0) {
+            Some(farm) => (self.report)(&format!(
+                "{name}: remaining connections that will be cut: {}\n",
+                farm.connections
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Polls a module until `wanted` accepts its status or the timeout expires, and returns the
+    /// last status.
+    async fn watch(
+        &self,
+        client: &AdminClient,
+        name: &str,
+        seconds: u64,
+        wanted: impl Fn(&ModuleStatus) -> bool,
+    ) -> Result<ModuleStatus> {
+        let (begun, mut reported_at) = (Instant::now(), Instant::now());
+        loop {
+            let module = client.module_status(name).await?;
+            let waited = begun.elapsed().as_secs();
+            if wanted(&module) || waited >= seconds {
+                return Ok(module);
+            }
+            if reported_at.elapsed() >= PROGRESS_PERIOD {
+                reported_at = Instant::now();
+                let detail = match (&module.wait, &module.farm) {
+                    (Some(why), _) => format!(", {why}"),
+                    (None, Some(farm)) => format!(", connections: {}", farm.connections),
+                    (None, None) => String::new(),
+                };
+                let ModuleStatus { state, phase, .. } = module;
+                (self.report)(&format!("  after {waited} s: {state} {phase}{detail}\n"))?;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}

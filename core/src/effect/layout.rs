@@ -1,0 +1,49 @@
+//! The commands that a node receives during a membership change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    config::{cluster::ClusterConfig, module::ModuleConfig},
+    ids::{ModuleId, NodeId},
+};
+
+/// What the mirrors of a node must not do during a membership change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NodeRestraint {
+    /// The mirrors that must not replicate.
+    pub parted: BTreeSet<ModuleId>,
+    /// Whether the mirrors that replicate nothing must not become primary.
+    pub is_held: bool,
+}
+
+/// A module as configured on this node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ModuleSetup {
+    pub name: String,
+    /// The digest of the configuration. Nodes whose digests differ do not work together.
+    pub signature: u64,
+    pub config: ModuleConfig,
+}
+
+/// The settings of a node under a new layout.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LayoutSwitch {
+    pub cluster: ClusterConfig,
+    pub modules: BTreeMap<ModuleId, ModuleSetup>,
+    /// The members, including the witness, that are new machines.
+    pub arrived: BTreeSet<NodeId>,
+}
+
+impl LayoutSwitch {
+    pub fn new(
+        old: &ClusterConfig,
+        new: &ClusterConfig,
+        modules: BTreeMap<ModuleId, ModuleSetup>,
+    ) -> Self {
+        let members = new.node_ids().chain(new.witness.as_ref().map(|_| NodeId::WITNESS));
+        let arrived = members.filter(|member| !new.shares_member(old, *member)).collect();
+        Self { cluster: new.clone(), modules, arrived }
+    }
+}

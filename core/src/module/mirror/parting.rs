@@ -1,0 +1,99 @@
+//! The part of a mirror in a membership change. [`reconfiguration`](crate::reconfiguration)
+//! explains why a mirror is *parted* or *held*.
+
+use super::{
+    Mirror, MirrorAction, MirrorMode, MirrorPeer, MirrorSettings, SecondaryProgress,
+    edition::EditionWatch,
+};
+use crate::{
+    machine::Out,
+    module::decide::{Decision, RequestedRole},
+    mutant::{self, Mutant},
+    quorum::QuorumInput,
+    status::{StateReason, WaitReason},
+    time::Instant,
+};
+
+const CHANGING: &str = "the cluster's members are being changed; see `havre cluster members`";
+
+/// What a mirror must not do during a membership change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
+pub struct MirrorRestraint {
+    /// The mirror must not replicate.
+    pub is_parted: bool,
+    /// A mirror that replicates nothing must not become primary, unless an administrator forces it.
+    pub is_held: bool,
+}
+
+impl Mirror {
+    pub(super) fn restrain(&mut self, restraint: MirrorRestraint, out: &mut Out<MirrorAction>) {
+        if self.is_held() && !restraint.is_held {
+            // The primary may still rely on a lease of the previous witness.
+            out.push(MirrorAction::Quorum(QuorumInput::PeerServing));
+        }
+        self.restraint = restraint;
+    }
+
+    pub(super) fn is_parted(&self) -> bool {
+        self.restraint.is_parted && !mutant::active(Mutant::LayoutAppliedInSync)
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.restraint.is_held
+            && !self.settings.procedure_options.replicated
+            && !mutant::active(Mutant::LayoutHoldsNothing)
+    }
+
+    fn must_not_promote(&self) -> bool {
+        self.is_held() && !matches!(self.search.requested, RequestedRole::Prim { .. })
+    }
+
+    /// Replaces a decision that the restraint forbids.
+    pub(super) fn restrained(&self, decision: Decision) -> Decision {
+        match decision {
+            Decision::Follow { .. } if self.is_parted() => Decision::Wait(changing()),
+            Decision::Promote(_) if self.must_not_promote() => Decision::Wait(changing()),
+            decision => decision,
+        }
+    }
+
+    /// Ends whatever the restraint forbids. This function is called after every input.
+    pub(super) fn obey_restraint(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        match self.mode {
+            MirrorMode::Primary { .. } if self.is_parted() => {
+                self.lose_secondary(now, StateReason::Told(CHANGING.to_owned()), out);
+            }
+            MirrorMode::Acquiring { from, .. } if self.must_not_promote() => {
+                out.push(MirrorAction::Quorum(QuorumInput::Release));
+                self.give_up(now, from, changing(), out);
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns whether the mirror is stopped, or is primary in a generation that it has durably
+    /// begun without its peer. Only then may its peer, its witness or its addresses change.
+    pub fn has_parted(&self) -> bool {
+        let is_standalone = self.mode == MirrorMode::Primary { link: SecondaryProgress::Absent }
+            && !self.runner.record_writer.durable().lineage.peer_in_sync
+            && !self.record_changes();
+        let is_unchecked = mutant::active(Mutant::LayoutAppliedInSync)
+            && matches!(self.mode, MirrorMode::Primary { .. });
+        is_standalone || self.is_at_rest() || is_unchecked
+    }
+
+    /// Applies the settings of a new layout. The mirror must have parted.
+    pub fn switch_layout(&mut self, settings: MirrorSettings, is_new_peer: bool) {
+        if is_new_peer {
+            (self.peer, self.edition) = (MirrorPeer::default(), EditionWatch::default());
+            // The dirty regions say nothing about the copy of another machine.
+            self.full_resync |= self.serving();
+        }
+        (self.trouble, self.restraint.is_parted) = (None, false);
+        self.settings = settings;
+    }
+}
+
+fn changing() -> WaitReason {
+    WaitReason::Volume(CHANGING.to_owned())
+}

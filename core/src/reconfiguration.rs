@@ -1,0 +1,403 @@
+//! Changes the members of a running cluster: its nodes, their addresses, the witness, and which
+//! nodes run a module. The result of a change is a new [layout](crate::config::layout).
+//!
+//! ```text
+//!   propose --every member agrees--> Stored --> Parted --> Applied --> settled
+//!      | objection, or no reply         (each member on its own, also after a restart)
+//!      v
+//!   nothing has changed
+//! ```
+//!
+//! **Agreement** ([`voting`]). The node that an administrator asks proposes the layout, and commits
+//! it by storing it once every remaining member has agreed. A vote changes nothing on the voter, so
+//! a node that dies before the commit leaves the cluster as it was. A node objects while it has a
+//! proposal of its own, so two administrators cannot both commit. Members then pass the committed
+//! layout on to each other.
+//!
+//! **Safety** ([`transition`]). The members cannot apply a layout at the same instant, and two
+//! nodes with different witnesses or peers could both become primary. Each affected mirror
+//! therefore *parts* first: its primary continues standalone, and its secondary stops with a copy
+//! that is recorded as outdated. An outdated copy never takes over, under either layout. The two
+//! nodes work together again only when their signatures are equal, which is when both have applied
+//! the layout. A mirror that replicates nothing has no copy that could be outdated. Its nodes are
+//! *held* instead: they do not become primary until every node has applied the layout.
+//!
+//! The driver carries out the actions in order. `Survey`, `Persist` and `Switch` are always the
+//! last action of a step, and the next input must be their result.
+
+mod transition;
+mod voting;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use self::voting::{AskedVote, Proposal};
+pub use self::voting::{ChangeRefusal, witness_reply};
+use crate::{
+    config::layout::{ClusterLayout, LayoutEdit, LayoutEditError, LayoutId},
+    effect::{ModuleCommand, ModuleSetup, NodeRestraint},
+    ids::{ModuleId, NodeId},
+    machine::{Machine, Out},
+    status::ModuleStatus,
+    time::Instant,
+    wire::reconfiguration::{LayoutStage, ReconfigurationMessage},
+};
+
+/// The interval between steps while a change is in progress.
+const STEP_PERIOD: Duration = Duration::from_millis(100);
+/// The interval between reports to a member that has not applied the layout.
+const REPORT_PERIOD: Duration = Duration::from_millis(500);
+/// The interval between reports otherwise. They reach a member that was restored from a backup.
+const IDLE_PERIOD: Duration = Duration::from_secs(10);
+
+/// The durable state of a member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LayoutRecord {
+    /// The layout with which the daemon starts.
+    pub applied: ClusterLayout,
+    /// A newer committed layout.
+    pub next: Option<ClusterLayout>,
+    /// Whether this node's mirrors have parted for `next`. The other nodes rely on that.
+    pub has_parted: bool,
+    /// Whether every node is known to have applied `applied`.
+    pub is_settled: bool,
+}
+
+impl LayoutRecord {
+    /// Returns the record of a member that has just applied `layout`, or has joined with it.
+    pub const fn of(layout: ClusterLayout) -> Self {
+        let is_settled = layout.id().revision == 0;
+        Self { applied: layout, next: None, has_parted: false, is_settled }
+    }
+
+    /// Returns the newest committed layout.
+    pub fn newest(&self) -> &ClusterLayout {
+        self.next.as_ref().unwrap_or(&self.applied)
+    }
+
+    /// Returns the layout that `edit` derives from the newest layout. `nonce` is a random number.
+    ///
+    /// Replacing a node also cancels each unfinished move of a module that this node was to keep,
+    /// because the node that was to leave then has the only copy.
+    ///
+    /// # Errors
+    /// See [`LayoutEdit::apply`].
+    pub fn edited(&self, edit: &LayoutEdit, nonce: u64) -> Result<ClusterLayout, LayoutEditError> {
+        let (applied, mut layout) = (&self.applied.0, edit.apply(&self.newest().0, nonce)?);
+        let LayoutEdit::ReplaceNode { node, .. } = edit else { return Ok(layout) };
+        let newest = &self.newest().0;
+        for (module, nodes) in &mut layout.0.history.placements {
+            let before = applied.seen_by(Some(module));
+            let was_to_keep = before.node_named(node).is_some_and(|id| nodes.contains(&id));
+            if was_to_keep && before.node_ids().all(|id| newest.arrival_of(id).is_some()) {
+                *nodes = before.node_ids().collect();
+            }
+        }
+        Ok(layout)
+    }
+
+    /// Returns the restraint with which a node must boot. `modules` are all its modules.
+    pub fn boot_restraint(&self, modules: impl Iterator<Item = ModuleId>) -> NodeRestraint {
+        NodeRestraint {
+            parted: modules.filter(|_| self.has_parted).collect(),
+            is_held: self.is_held(),
+        }
+    }
+
+    const fn is_held(&self) -> bool {
+        self.next.is_some() || !self.is_settled
+    }
+}
+
+/// One local module, and what a layout would change about it.
+#[derive(Debug, Clone)]
+pub struct SurveyedModule {
+    pub status: ModuleStatus,
+    /// The module under the layout that the node is running with.
+    pub before: ModuleSetup,
+    /// The module under the surveyed layout.
+    pub after: ModuleSetup,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct NodeSurvey {
+    pub modules: Vec<SurveyedModule>,
+    /// The reason why this node cannot use the layout, such as a module that would be invalid.
+    pub obstacle: Option<String>,
+    /// Whether the node accepted the restraint, which shows that the parted mirrors have parted.
+    pub has_parted: bool,
+}
+
+#[derive(Debug, Clone)]
+pub enum ReconfigurationInput {
+    /// An administrator wants this layout, which was derived from the layout `base`.
+    Propose {
+        base: LayoutId,
+        layout: ClusterLayout,
+    },
+    Received {
+        from: NodeId,
+        message: ReconfigurationMessage,
+    },
+    Surveyed(NodeSurvey),
+    /// The record is durable, or the write has failed for this reason.
+    Persisted(Option<String>),
+    /// The node works with the layout, or it cannot do so yet for this reason.
+    Switched(Option<String>),
+}
+
+#[derive(Debug, Clone)]
+pub enum ReconfigurationAction {
+    Send {
+        to: NodeId,
+        message: ReconfigurationMessage,
+    },
+    Command(ModuleId, ModuleCommand),
+    /// Report the outcome of the proposal with this ID to the administrator.
+    Decided(LayoutId, Result<(), ChangeRefusal>),
+    /// Give the node this restraint, and then examine its modules under this layout.
+    Survey(NodeRestraint, ClusterLayout),
+    Persist(Box<LayoutRecord>),
+    /// Make the running node use this layout.
+    Switch(ClusterLayout),
+}
+
+/// The action whose result is awaited.
+#[derive(Debug, Clone)]
+enum AwaitedResult {
+    Vote(AskedVote),
+    Progress,
+    Record(Box<LayoutRecord>),
+    Switch,
+}
+
+/// The state machine with which one node takes part in membership changes.
+#[derive(Debug, Clone)]
+pub struct Reconfiguration {
+    node: NodeId,
+    record: LayoutRecord,
+    /// The layout in use. It is older than the record's until `Switch` has succeeded.
+    running: ClusterLayout,
+    proposal: Option<Proposal>,
+    awaited: Option<AwaitedResult>,
+    /// This node's progress with the newest layout.
+    stage: LayoutStage,
+    /// The progress of the other members with the newest layout.
+    others: BTreeMap<NodeId, LayoutStage>,
+    restraint: NodeRestraint,
+    /// The modules that were stopped for the change, and must be started after it.
+    stopped: BTreeSet<ModuleId>,
+    /// What the change is waiting for on this node.
+    waiting_for: Option<String>,
+    /// When this run of the daemon was first seen to use the newest layout.
+    switched_at: Option<Instant>,
+    step_at: Instant,
+    report_at: Instant,
+}
+
+impl Reconfiguration {
+    /// Creates the machine of a node that has booted with `record.applied` and with `restraint`.
+    pub fn new(node: NodeId, record: LayoutRecord, restraint: NodeRestraint, now: Instant) -> Self {
+        Self {
+            node,
+            running: record.applied.clone(),
+            proposal: None,
+            awaited: None,
+            stage: match (&record.next, record.is_settled) {
+                (Some(_), _) => LayoutStage::Unknown,
+                (None, false) => LayoutStage::Parted,
+                (None, true) => LayoutStage::Applied,
+            },
+            others: BTreeMap::new(),
+            restraint,
+            stopped: BTreeSet::new(),
+            waiting_for: None,
+            switched_at: None,
+            step_at: now,
+            report_at: now,
+            record,
+        }
+    }
+
+    pub const fn record(&self) -> &LayoutRecord {
+        &self.record
+    }
+
+    /// Returns the last known progress of a member with the newest layout.
+    pub fn stage_of(&self, member: NodeId) -> LayoutStage {
+        if member == self.node {
+            return self.stage;
+        }
+        self.others.get(&member).copied().unwrap_or(LayoutStage::Unknown)
+    }
+
+    /// Returns what the change in progress is waiting for on this node.
+    pub fn waiting_for(&self) -> Option<&str> {
+        self.waiting_for.as_deref()
+    }
+
+    /// Returns whether the record already has a layout that the running node does not use yet.
+    fn must_switch(&self) -> bool {
+        self.record.applied.id() != self.running.id()
+    }
+
+    fn is_changing(&self) -> bool {
+        self.stage < LayoutStage::Applied || self.restraint != NodeRestraint::default()
+    }
+
+    /// Returns the other members of `layout` that this node can reach with the layout in use.
+    fn reachable(&self, layout: &ClusterLayout) -> Vec<NodeId> {
+        let members = layout.0.node_ids().chain([NodeId::WITNESS]);
+        let is_known = |member: &NodeId| layout.0.shares_member(&self.running.0, *member);
+        members.filter(|member| *member != self.node).filter(is_known).collect()
+    }
+
+    fn report(&self, to: NodeId, wants_reply: bool, out: &mut Out<ReconfigurationAction>) {
+        let newest = self.record.newest();
+        let layout = (wants_reply && self.stage_of(to) == LayoutStage::Unknown)
+            .then(|| Box::new(newest.clone()));
+        let (id, stage) = (newest.id(), self.stage);
+        let message = ReconfigurationMessage::Report { id, stage, layout, wants_reply };
+        out.push(ReconfigurationAction::Send { to, message });
+    }
+
+    fn report_to_all(&mut self, now: Instant, out: &mut Out<ReconfigurationAction>) {
+        let members = self.reachable(self.record.newest());
+        members.iter().for_each(|member| self.report(*member, true, out));
+        let is_behind = |member: &NodeId| self.stage_of(*member) < LayoutStage::Applied;
+        let is_urgent = self.is_changing() || members.iter().any(is_behind);
+        self.report_at = now + if is_urgent { REPORT_PERIOD } else { IDLE_PERIOD };
+    }
+
+    fn reach(&mut self, now: Instant, stage: LayoutStage, out: &mut Out<ReconfigurationAction>) {
+        if stage > self.stage {
+            self.stage = stage;
+            self.report_to_all(now, out);
+        }
+    }
+
+    fn received(
+        &mut self,
+        from: NodeId,
+        message: ReconfigurationMessage,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        // The witness is trusted less than a node, so it cannot change the layout.
+        let is_node = from != NodeId::WITNESS;
+        match message {
+            ReconfigurationMessage::Propose { base, layout } if is_node => {
+                self.asked_to_vote(AskedVote { from, base, layout: *layout }, out);
+            }
+            ReconfigurationMessage::Propose { .. } => {}
+            ReconfigurationMessage::Vote { id, objection } => self.voted(from, id, objection, out),
+            ReconfigurationMessage::Report { id, stage, layout, wants_reply } => {
+                let newest = self.record.newest().id();
+                if id == newest {
+                    let known = self.others.entry(from).or_insert(stage);
+                    *known = stage.max(*known);
+                } else if id < newest {
+                    self.others.remove(&from);
+                }
+                if wants_reply {
+                    self.report(from, false, out);
+                }
+                let is_for_this_machine =
+                    |layout: &ClusterLayout| layout.0.shares_member(&self.running.0, self.node);
+                if let Some(layout) = layout
+                    && is_node
+                    && layout.id() > newest
+                    && is_for_this_machine(&layout)
+                    && !self.must_switch()
+                {
+                    self.persist(LayoutRecord { next: Some(*layout), ..self.record.clone() }, out);
+                }
+            }
+        }
+    }
+
+    fn persist(&mut self, record: LayoutRecord, out: &mut Out<ReconfigurationAction>) {
+        let record = Box::new(record);
+        self.awaited = Some(AwaitedResult::Record(record.clone()));
+        out.push(ReconfigurationAction::Persist(record));
+    }
+
+    fn persisted(
+        &mut self,
+        now: Instant,
+        record: LayoutRecord,
+        failure: Option<String>,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        let id = record.newest().id();
+        if let Some(proposal) = self.proposal.take_if(|proposal| proposal.layout.id() == id) {
+            let outcome = failure.clone().map_or(Ok(()), |why| Err(ChangeRefusal::NotStored(why)));
+            out.push(ReconfigurationAction::Decided(proposal.layout.id(), outcome));
+        }
+        if failure.is_some() {
+            self.waiting_for = failure;
+            return;
+        }
+        if id != self.record.newest().id() {
+            (self.stage, self.others) = (LayoutStage::Unknown, BTreeMap::new());
+        }
+        (self.record, self.step_at) = (record, now);
+    }
+}
+
+impl Machine for Reconfiguration {
+    type Input = ReconfigurationInput;
+    type Action = ReconfigurationAction;
+
+    fn handle(&mut self, now: Instant, input: Self::Input, out: &mut Out<Self::Action>) {
+        use ReconfigurationInput as Input;
+        match (input, self.awaited.take()) {
+            (Input::Propose { base, layout }, None) => self.propose(now, base, layout, out),
+            (Input::Received { from, message }, None) => self.received(from, message, out),
+            (Input::Surveyed(survey), Some(AwaitedResult::Vote(asked))) => {
+                self.vote(&asked, &survey, out);
+            }
+            (Input::Surveyed(survey), Some(AwaitedResult::Progress)) => {
+                self.advance(now, &survey, out);
+            }
+            (Input::Persisted(failure), Some(AwaitedResult::Record(record))) => {
+                self.persisted(now, *record, failure, out);
+            }
+            (Input::Switched(failure), Some(AwaitedResult::Switch)) => {
+                self.switched(now, failure, out);
+            }
+            (_, awaited) => self.awaited = awaited,
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Instant, out: &mut Out<Self::Action>) {
+        if self.deadline().is_none_or(|at| now < at) {
+            return;
+        }
+        if now >= self.report_at && self.record.newest().id().revision > 0 {
+            self.report_to_all(now, out);
+        }
+        if now < self.step_at {
+            return;
+        }
+        self.step_at = now + STEP_PERIOD;
+        self.pursue_proposal(now, out);
+        self.stop_awaiting_leavers(now, out);
+        if self.is_changing() && self.awaited.is_none() {
+            self.restraint.is_held = self.record.is_held();
+            self.awaited = Some(AwaitedResult::Progress);
+            let layout = self.record.newest().clone();
+            out.push(ReconfigurationAction::Survey(self.restraint.clone(), layout));
+        }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        let steps = (self.is_changing() || self.proposal.is_some()).then_some(self.step_at);
+        // A cluster that was never changed sends nothing, because older releases would reject it.
+        let reports = (self.record.newest().id().revision > 0).then_some(self.report_at);
+        crate::machine::earliest(steps, reports).filter(|_| self.awaited.is_none())
+    }
+}

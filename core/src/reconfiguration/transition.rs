@@ -1,0 +1,287 @@
+//! Takes one node from its layout to a newer committed layout, without stopping an application that
+//! runs on it.
+
+use super::{
+    AwaitedResult, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction, SurveyedModule,
+};
+use crate::{
+    config::{
+        layout::ClusterLayout,
+        module::{QuorumPolicy, ServiceMode},
+    },
+    effect::ModuleCommand,
+    generation::CopyState,
+    ids::NodeId,
+    machine::Out,
+    mutant::{self, Mutant},
+    status::{Phase, State},
+    time::Instant,
+    wire::reconfiguration::LayoutStage,
+};
+
+/// A local module whose signature differs under a new layout.
+pub(super) struct AffectedModule<'a> {
+    pub(super) module: &'a SurveyedModule,
+    /// Whether this node no longer runs the module.
+    pub(super) leaves: bool,
+    /// Whether this node keeps a replicated mirror whose other node becomes another machine.
+    pub(super) gets_new_peer: bool,
+}
+
+impl AffectedModule<'_> {
+    pub(super) fn is_primary(&self) -> bool {
+        matches!(self.module.status.state, State::Prim | State::Alone) && self.is_mirror()
+    }
+
+    /// Returns whether this node's record shows that the peer lacks acknowledged writes.
+    pub(super) fn has_only_copy(&self) -> bool {
+        let status = &self.module.status;
+        status.lineage.copy == CopyState::Consistent
+            && !status.lineage.peer_in_sync
+            && status.up_to_date
+    }
+
+    fn is_mirror(&self) -> bool {
+        self.module.before.config.service.mode == ServiceMode::Mirror
+    }
+
+    fn is_replicated(&self) -> bool {
+        self.module.before.config.rfs.is_some()
+    }
+
+    fn peer(&self) -> Option<NodeId> {
+        self.module.status.peers.first().filter(|_| self.is_mirror()).map(|peer| peer.node)
+    }
+
+    /// Returns whether the newest data may be on the node that leaves the mirror. That happens if a
+    /// failover followed the vote. The two nodes must then keep replicating.
+    fn has_data_on_wrong_node(&self) -> bool {
+        let is_on_leaver = if self.leaves {
+            self.is_replicated() && (self.is_primary() || self.has_only_copy())
+        } else {
+            self.gets_new_peer && !self.is_primary() && !self.has_only_copy()
+        };
+        is_on_leaver && !mutant::active(Mutant::LayoutKeepsOldData)
+    }
+
+    /// Returns whether stopping the module on this node cannot prevent a failover that is still
+    /// possible under the old layout.
+    fn may_stop(&self, is_peer_parted: bool) -> bool {
+        let status = &self.module.status;
+        if self.is_primary() {
+            return self.leaves;
+        }
+        // The node that keeps the mirror may need this node to learn that it has the newest data.
+        if self.leaves && self.is_replicated() {
+            return is_peer_parted;
+        }
+        let is_idle = |state| matches!(state, Some((State::Wait | State::Stop, Phase::NotReady)));
+        let are_both_idle = is_idle(Some((status.state, status.phase)))
+            && status.peers.first().is_some_and(|peer| is_idle(peer.state));
+        !self.is_replicated() || !status.up_to_date || are_both_idle || is_peer_parted
+    }
+}
+
+impl Reconfiguration {
+    pub(super) fn affected<'a>(
+        &'a self,
+        survey: &'a NodeSurvey,
+        layout: &'a ClusterLayout,
+    ) -> impl Iterator<Item = AffectedModule<'a>> {
+        let differs = |module: &&SurveyedModule| {
+            module.before.signature != module.after.signature
+                && module.before.config.service.mode != ServiceMode::Light
+        };
+        survey.modules.iter().filter(differs).map(|module| {
+            let members = &module.after.config.members;
+            let stays = |node: &NodeId| {
+                members.contains(node) && layout.0.shares_member(&self.running.0, *node)
+            };
+            let leaves = !members.contains(&self.node);
+            let gets_new_peer = !leaves
+                && module.before.config.rfs.is_some()
+                && !module.before.config.members.iter().all(stays);
+            AffectedModule { module, leaves, gets_new_peer }
+        })
+    }
+
+    /// Takes the next step of the change that is in progress.
+    pub(super) fn advance(
+        &mut self,
+        now: Instant,
+        survey: &NodeSurvey,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        if self.stage == LayoutStage::Applied {
+            return self.settle(out);
+        }
+        if self.running.id() == self.record.newest().id() {
+            return self.outwait_replaced_peers(now, survey, out);
+        }
+        // The survey has shown that the node obeys the restraint, on which the others now rely.
+        self.reach(now, LayoutStage::Stored, out);
+        let (newest, mut stopped) = (self.record.newest().clone(), Vec::new());
+        let affected: Vec<AffectedModule<'_>> = self.affected(survey, &newest).collect();
+        let is_applied = self.must_switch();
+        let obstacle = survey.obstacle.clone().or_else(|| self.blocker(&affected, out));
+        if let Some(reason) = obstacle.filter(|_| !is_applied) {
+            if !self.record.has_parted {
+                self.restraint.parted.clear();
+            }
+            self.waiting_for = Some(reason);
+            return;
+        }
+        let mut is_stopped = true;
+        for it in &affected {
+            let status = &it.module.status;
+            let is_peer_parted = it.peer().is_none_or(|peer| {
+                self.stage_of(peer) >= LayoutStage::Parted
+                    || !self.reachable(&newest).contains(&peer)
+            });
+            is_stopped &= status.state == State::Stop || it.is_primary() && !it.leaves;
+            if status.state != State::Stop && it.may_stop(is_peer_parted || is_applied) {
+                stopped.push(status.module);
+                out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Shutdown));
+            }
+        }
+        let mirrors = affected.iter().filter(|it| it.is_mirror());
+        let parted = mirrors.map(|it| it.module.status.module).collect();
+        let peers = affected.iter().filter_map(AffectedModule::peer);
+        let peers: Vec<NodeId> = peers.filter(|it| self.reachable(&newest).contains(it)).collect();
+        self.stopped.extend(stopped);
+        let was_restrained =
+            std::mem::replace(&mut self.restraint.parted, parted) == self.restraint.parted;
+        if !(was_restrained && is_stopped && survey.has_parted) {
+            self.waiting_for = Some("the mirrors on this node are still separating".to_owned());
+            return;
+        }
+        if is_applied {
+            self.awaited = Some(AwaitedResult::Switch);
+            return out.push(ReconfigurationAction::Switch(newest));
+        }
+        if !self.record.has_parted {
+            return self.persist(LayoutRecord { has_parted: true, ..self.record.clone() }, out);
+        }
+        self.reach(now, LayoutStage::Parted, out);
+        // A node whose address changes goes first. The others accept both its addresses meanwhile,
+        // whereas it could not hear them at the new address before it has switched.
+        let mut movers = self.reachable(&newest);
+        movers.retain(|node| self.moves(*node) && (*node < self.node || !self.moves(self.node)));
+        self.waiting_for = (self.behind(&peers, LayoutStage::Parted))
+            .or_else(|| self.behind(&movers, LayoutStage::Applied));
+        if self.waiting_for.is_none() {
+            self.persist(LayoutRecord::of(newest), out);
+        }
+    }
+
+    /// Reports the layout as applied once no machine that was replaced can still hold a lease. This
+    /// node backed that machine until it switched. Only a mirror without replication must wait,
+    /// because otherwise this node has the only up-to-date copy.
+    fn outwait_replaced_peers(
+        &mut self,
+        now: Instant,
+        survey: &NodeSurvey,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        let has_joined = |node: &NodeId| self.running.0.history.arrivals.contains_key(node);
+        let waiting = survey.modules.iter().filter(|module| {
+            let config = &module.before.config;
+            config.service.mode == ServiceMode::Mirror
+                && config.rfs.is_none()
+                && !matches!(module.status.state, State::Prim | State::Alone)
+                && config.members.iter().filter(|node| **node != self.node).any(has_joined)
+        });
+        // The witness renews that machine's lease until it has the layout.
+        if waiting.clone().any(|module| module.before.config.quorum == QuorumPolicy::Lease) {
+            self.waiting_for = self.behind(&[NodeId::WITNESS], LayoutStage::Stored);
+            if self.waiting_for.is_some() {
+                return;
+            }
+        }
+        // A lease is shorter than the heartbeat timeout.
+        let heartbeats = waiting.flat_map(|module| &module.before.config.heart.heartbeats);
+        let wait = heartbeats.map(|it| it.timing.timeout).max().unwrap_or_default();
+        if now < *self.switched_at.get_or_insert(now) + wait {
+            self.waiting_for = Some("waiting until any earlier lease has ended".to_owned());
+            return;
+        }
+        self.reach(now, LayoutStage::Applied, out);
+    }
+
+    /// Returns why the mirrors of this node must not part yet.
+    fn blocker(
+        &self,
+        affected: &[AffectedModule<'_>],
+        out: &mut Out<ReconfigurationAction>,
+    ) -> Option<String> {
+        // A member that lacks the layout might be unable to receive it once addresses have changed.
+        // It also would not reject a replaced machine.
+        let uses_witness =
+            affected.iter().any(|it| it.module.before.config.quorum == QuorumPolicy::Lease);
+        let mut members = self.reachable(self.record.newest());
+        members.retain(|member| *member != NodeId::WITNESS || uses_witness);
+        let behind = self.behind(&members, LayoutStage::Stored);
+        // A peer that has parted has seen that every member has the layout.
+        let mut peers = affected.iter().filter_map(AffectedModule::peer);
+        let is_seen = peers.any(|peer| self.stage_of(peer) >= LayoutStage::Parted);
+        if behind.is_some() && !is_seen && !self.record.has_parted {
+            return behind;
+        }
+        let wrong = affected.iter().find(|it| it.has_data_on_wrong_node())?;
+        let status = &wrong.module.status;
+        if (status.state, status.phase) == (State::Prim, Phase::Ready) {
+            out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Swap));
+        }
+        // The change may have stopped the module just before the other node became primary.
+        if status.state == State::Stop && self.stopped.contains(&status.module) {
+            out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Start));
+        }
+        Some(format!("{} must first run on the node that keeps it", status.name))
+    }
+
+    /// Returns whether the newest layout takes an address away from `node`.
+    fn moves(&self, node: NodeId) -> bool {
+        let mut lans = self.running.0.lans.iter().zip(&self.record.newest().0.lans);
+        lans.any(|(old, new)| old.nodes.iter().any(|it| it.node == node && !new.nodes.contains(it)))
+    }
+
+    /// Names those of `members` that have not reached `stage`, if there are any.
+    fn behind(&self, members: &[NodeId], stage: LayoutStage) -> Option<String> {
+        let behind = members.iter().filter(|member| self.stage_of(**member) < stage);
+        let names: Vec<&str> = behind.map(|member| self.running.0.name_of(*member)).collect();
+        (!names.is_empty()).then(|| {
+            format!("waiting for {}; replace or remove a member that is dead", names.join(", "))
+        })
+    }
+
+    pub(super) fn switched(
+        &mut self,
+        now: Instant,
+        failure: Option<String>,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        self.waiting_for = failure;
+        if self.waiting_for.is_some() {
+            return;
+        }
+        self.running = self.record.applied.clone();
+        self.restraint.parted.clear();
+        (self.step_at, self.switched_at) = (now, None);
+        for module in std::mem::take(&mut self.stopped) {
+            out.push(ReconfigurationAction::Command(module, ModuleCommand::Start));
+        }
+    }
+
+    /// Ends the hold once every node that took part in the change has applied the layout.
+    fn settle(&mut self, out: &mut Out<ReconfigurationAction>) {
+        let layout = &self.record.applied;
+        let mut nodes = self.reachable(layout);
+        nodes.retain(|node| {
+            *node != NodeId::WITNESS && layout.0.arrival_of(*node) != Some(layout.id().revision)
+        });
+        self.waiting_for = self.behind(&nodes, LayoutStage::Applied);
+        if self.waiting_for.is_none() && !self.record.is_settled {
+            self.persist(LayoutRecord { is_settled: true, ..self.record.clone() }, out);
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Agrees on a new layout. Every node that remains a member must agree, and so must the witness if
+//! a module depends on it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use thiserror::Error;
+
+use super::{
+    AwaitedResult, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction,
+    transition::AffectedModule,
+};
+use crate::{
+    config::{
+        cluster::ClusterConfig,
+        layout::{ClusterLayout, LayoutId},
+        module::{QuorumPolicy, ServiceMode},
+    },
+    ids::NodeId,
+    machine::Out,
+    mutant::{self, Mutant},
+    status::State,
+    time::Instant,
+    wire::reconfiguration::{LayoutStage, ReconfigurationMessage},
+};
+
+/// A proposal is abandoned if a member has not voted within this time.
+const VOTE_LIMIT: Duration = Duration::from_secs(5);
+/// How long a node that is to be shut out may take to object. Its silence counts as consent.
+const OBJECTION_LIMIT: Duration = Duration::from_secs(2);
+
+/// The reason why a membership change was not made. The cluster is unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum ChangeRefusal {
+    #[error("{member} objects: {why}")]
+    Objection { member: String, why: String },
+    #[error(
+        "no reply from {0}. Every remaining member must run this release and be reachable; \
+         replace or remove a dead member first"
+    )]
+    Silent(String),
+    #[error("a node cannot remove or replace itself: make this change on another node")]
+    OwnNode,
+    #[error("the change cannot be stored: {0}")]
+    NotStored(String),
+}
+
+const BUSY: &str = "another administrator is changing the cluster at this moment; look at the \
+    cluster's members, and try again";
+
+#[derive(Debug, Clone)]
+pub(super) struct Proposal {
+    base: LayoutId,
+    pub(super) layout: ClusterLayout,
+    /// The members whose votes are missing.
+    missing: BTreeSet<NodeId>,
+    /// The nodes that would be shut out, and that may still object.
+    leavers: BTreeSet<NodeId>,
+    begun: Instant,
+}
+
+/// A request for this node's vote.
+#[derive(Debug, Clone)]
+pub(super) struct AskedVote {
+    pub(super) from: NodeId,
+    pub(super) base: LayoutId,
+    pub(super) layout: ClusterLayout,
+}
+
+impl Reconfiguration {
+    pub(super) fn propose(
+        &mut self,
+        now: Instant,
+        base: LayoutId,
+        layout: ClusterLayout,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        let refusal = if !layout.0.shares_member(&self.running.0, self.node) {
+            Some(ChangeRefusal::OwnNode)
+        } else {
+            self.proposal.is_some().then(|| self.objection_of(self.node, BUSY.to_owned()))
+        };
+        if let Some(refusal) = refusal {
+            return out.push(ReconfigurationAction::Decided(layout.id(), Err(refusal)));
+        }
+        // A member that joined through a layout that this node has not applied cannot be asked.
+        // Waiting for its vote would make it impossible to replace a node that died meanwhile.
+        let members = self.reachable(self.record.newest()).into_iter().chain([self.node]);
+        let (missing, mut leavers): (BTreeSet<_>, _) =
+            members.partition(|member| layout.0.shares_member(&self.running.0, *member));
+        leavers.remove(&NodeId::WITNESS);
+        self.proposal =
+            Some(Proposal { base, layout: layout.clone(), missing, leavers, begun: now });
+        self.step_at = now;
+        self.asked_to_vote(AskedVote { from: self.node, base, layout }, out);
+    }
+
+    /// Repeats the proposal to the members that have not voted, or abandons it.
+    pub(super) fn pursue_proposal(&mut self, now: Instant, out: &mut Out<ReconfigurationAction>) {
+        let is_late = |it: &mut Proposal| now >= it.begun + VOTE_LIMIT;
+        if let Some(Proposal { layout, missing, .. }) = self.proposal.take_if(is_late) {
+            let names: Vec<&str> = missing.iter().map(|member| name(&layout.0, *member)).collect();
+            let refusal = ChangeRefusal::Silent(names.join(", "));
+            out.push(ReconfigurationAction::Decided(layout.id(), Err(refusal)));
+        }
+        let Some(Proposal { base, layout, missing, leavers, .. }) = &self.proposal else { return };
+        for to in missing.union(leavers).copied() {
+            let (base, layout) = (*base, Box::new(layout.clone()));
+            let message = ReconfigurationMessage::Propose { base, layout };
+            out.push(ReconfigurationAction::Send { to, message });
+        }
+    }
+
+    /// Commits the proposal if the only missing votes are those of silent nodes that it shuts out.
+    pub(super) fn stop_awaiting_leavers(
+        &mut self,
+        now: Instant,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        let is_due = |it: &&mut Proposal| now >= it.begun + OBJECTION_LIMIT;
+        let Some(proposal) = self.proposal.as_mut().filter(is_due) else { return };
+        if let Some(leaver) = proposal.leavers.first().copied() {
+            let id = proposal.layout.id();
+            self.voted(leaver, id, None, out);
+        }
+    }
+
+    pub(super) fn asked_to_vote(&mut self, asked: AskedVote, out: &mut Out<ReconfigurationAction>) {
+        out.push(ReconfigurationAction::Survey(self.restraint.clone(), asked.layout.clone()));
+        self.awaited = Some(AwaitedResult::Vote(asked));
+    }
+
+    pub(super) fn vote(
+        &mut self,
+        asked: &AskedVote,
+        survey: &NodeSurvey,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        let (id, objection) = (asked.layout.id(), self.objection(asked, survey));
+        if asked.from != self.node {
+            let message = ReconfigurationMessage::Vote { id, objection };
+            return out.push(ReconfigurationAction::Send { to: asked.from, message });
+        }
+        // A witness that no module uses may be dead. It receives the layout when it is back.
+        let uses_witness =
+            survey.modules.iter().any(|it| it.before.config.quorum == QuorumPolicy::Lease);
+        if let Some(proposal) = self.proposal.as_mut().filter(|_| !uses_witness) {
+            proposal.missing.remove(&NodeId::WITNESS);
+        }
+        self.voted(self.node, id, objection, out);
+    }
+
+    /// Returns why this node cannot agree to a proposal, and what the administrator can do.
+    fn objection(&self, asked: &AskedVote, survey: &NodeSurvey) -> Option<String> {
+        let newest = self.record.newest();
+        let arrival = asked.layout.0.arrival_of(self.node);
+        if arrival.is_some() && arrival != self.running.0.arrival_of(self.node) {
+            return Some("it is still running; switch it off before you replace it".to_owned());
+        }
+        let has_own = asked.from != self.node && self.proposal.is_some();
+        if (has_own || asked.base != newest.id()) && !mutant::active(Mutant::LayoutRivalAccepted) {
+            return Some(BUSY.to_owned());
+        }
+        // An incomplete change may be followed only by one that shuts out a member, because a dead
+        // member may be the reason why it is incomplete.
+        let mut members =
+            newest.0.node_ids().chain(newest.0.witness.as_ref().map(|_| NodeId::WITNESS));
+        let shuts_out = members.any(|member| !asked.layout.0.shares_member(&newest.0, member));
+        if self.stage < LayoutStage::Applied && !shuts_out || self.must_switch() {
+            return Some("the previous change is not complete on this node yet".to_owned());
+        }
+        let mut modules = self.affected(survey, &asked.layout);
+        let objection =
+            modules.find_map(|module| module.objection(&self.running.0, &asked.layout.0));
+        objection.or_else(|| survey.obstacle.clone())
+    }
+
+    fn objection_of(&self, member: NodeId, why: String) -> ChangeRefusal {
+        ChangeRefusal::Objection { member: name(&self.running.0, member).to_owned(), why }
+    }
+
+    pub(super) fn voted(
+        &mut self,
+        from: NodeId,
+        id: LayoutId,
+        objection: Option<String>,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        let Some(proposal) = self.proposal.as_mut().filter(|it| it.layout.id() == id) else {
+            return;
+        };
+        if !proposal.missing.remove(&from) && !proposal.leavers.remove(&from) {
+            return;
+        }
+        let is_overtaken = proposal.base != self.record.newest().id()
+            && !mutant::active(Mutant::LayoutRivalAccepted);
+        if let Some(why) = objection.or_else(|| is_overtaken.then(|| BUSY.to_owned())) {
+            self.proposal = None;
+            out.push(ReconfigurationAction::Decided(id, Err(self.objection_of(from, why))));
+        } else if proposal.missing.is_empty() && proposal.leavers.is_empty() {
+            let next = Some(proposal.layout.clone());
+            self.persist(LayoutRecord { next, ..self.record.clone() }, out);
+        }
+    }
+}
+
+impl AffectedModule<'_> {
+    fn objection(&self, old: &ClusterConfig, new: &ClusterConfig) -> Option<String> {
+        let (module, status) = (&self.module.before.name, &self.module.status);
+        let members = &self.module.before.config.members;
+        if let Some(gone) = members.iter().find(|node| new.arrival_of(**node).is_none()) {
+            let gone = old.name_of(*gone);
+            return Some(format!("{module} runs on {gone}; place {module} on other nodes first"));
+        }
+        if self.module.before.config.service.mode != ServiceMode::Mirror {
+            return (status.state != State::Stop).then(|| {
+                format!("the nodes of the farm {module} would change; stop the farm first")
+            });
+        }
+        let peer = status.peers.first()?;
+        let is_replaced = !new.shares_member(old, peer.node);
+        if is_replaced && peer.alive {
+            return Some(format!(
+                "{} is still running; switch it off first, or add the new server and move the \
+                 applications to it",
+                peer.name
+            ));
+        }
+        let after = &self.module.after.config.members;
+        if self.leaves && !after.contains(&peer.node) {
+            return Some(format!(
+                "{module} must keep one of its nodes, because they hold its data"
+            ));
+        }
+        if self.leaves && is_replaced {
+            return Some(format!(
+                "{module} was being moved away from this node, which now has its only copy; make \
+                 this change on this node"
+            ));
+        }
+        if self.leaves && peer.state.is_none() {
+            return Some(format!("{} does not have {module} yet; wait until it does", peer.name));
+        }
+        if self.leaves && self.is_primary() {
+            return Some(format!(
+                "{module} runs on this node; switch it over to {} first",
+                peer.name
+            ));
+        }
+        (self.gets_new_peer && !self.is_primary() && !self.has_only_copy()).then(|| {
+            format!("this node may lack the newest data of {module}; start {module} on it first")
+        })
+    }
+}
+
+fn name(cluster: &ClusterConfig, member: NodeId) -> &str {
+    if member == NodeId::WITNESS { "the witness" } else { cluster.name_of(member) }
+}
+
+/// Handles a node's message on the witness, which has no modules and so applies a layout at once.
+/// `current` is the witness's layout. Returns the reply, and a layout that the witness must store
+/// and then use.
+pub fn witness_reply(
+    current: &ClusterConfig,
+    message: ReconfigurationMessage,
+) -> (Option<ReconfigurationMessage>, Option<ClusterLayout>) {
+    match message {
+        ReconfigurationMessage::Propose { layout, .. } => {
+            (Some(ReconfigurationMessage::Vote { id: layout.id(), objection: None }), None)
+        }
+        ReconfigurationMessage::Vote { .. } => (None, None),
+        ReconfigurationMessage::Report { layout, .. } => {
+            let (id, stage) = (current.history.id, LayoutStage::Applied);
+            let layout =
+                layout.filter(|it| it.id() > id && it.0.shares_member(current, NodeId::WITNESS));
+            let reply =
+                ReconfigurationMessage::Report { id, stage, layout: None, wants_reply: false };
+            (Some(reply), layout.map(|layout| *layout))
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Tests membership changes on real daemons, in the browser and on the command line, while a client
+//! writes.
+
+use std::{process::Command, time::Instant};
+
+use havre_core::status::{Phase, State};
+use havre_lab::{
+    demo::{self, application::Application, workload::Workload},
+    machines::pair::{MODULE, WITNESS},
+};
+
+use crate::{
+    console_support::{ConsoleSite, LIMIT, Tab, comes_true},
+    support::program,
+};
+
+/// A machine on which Havre has just been installed.
+struct NewMachine {
+    number: usize,
+    address: String,
+    code: String,
+}
+
+impl ConsoleSite {
+    fn new_machine(&mut self, name: &str) -> NewMachine {
+        let cluster = &mut self.pair.cluster;
+        let number = cluster.add_fresh_machine(name).expect("a machine");
+        let mut printed = String::new();
+        assert!(comes_true(|| cluster.havre(number, &["setup"]).map(|it| printed = it).is_ok()));
+        let code = printed.lines().next().and_then(|line| line.rsplit(' ').next()).expect("a code");
+        let address = cluster.lab().machine(number).v4(0).to_string();
+        NewMachine { number, address, code: code.to_owned() }
+    }
+
+    fn client(&self) -> Workload {
+        let desk = self.pair.cluster.machine_named("desk").expect("the browser's machine");
+        let place = self.pair.cluster.place(desk).expect("its namespace");
+        let client =
+            Workload::start_with(place, Application::Ledger.client(self.pair.virtual_address()));
+        assert!(client.wait_for(5, LIMIT));
+        client
+    }
+
+    /// Waits until the module is protected on these machines, and both reach the witness.
+    #[track_caller]
+    fn protects_on(&self, primary: usize, secondary: usize) {
+        let cluster = &self.pair.cluster;
+        let verdict = |node| {
+            cluster.havre(node, &["state", "-m", MODULE]).unwrap_or_else(|error| error.to_string())
+        };
+        let is = |node, state| {
+            let status = cluster.status(node, MODULE);
+            status.is_some_and(|it| (it.state, it.phase) == (state, Phase::Ready))
+                && verdict(node).contains("Your application is protected")
+        };
+        if !comes_true(|| is(primary, State::Prim) && is(secondary, State::Second)) {
+            let trace =
+                |node| std::fs::read_to_string(cluster.trace_file(node)).unwrap_or_default();
+            panic!(
+                "{}{}{}{}",
+                trace(primary),
+                trace(secondary),
+                verdict(primary),
+                verdict(secondary)
+            );
+        }
+    }
+
+    /// Runs `havre cluster` with these words on a machine, and gives it `code` as its input.
+    fn cluster(&self, node: usize, words: &str, code: &str) -> Result<String, String> {
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", &format!("echo '{code}' | \"$0\" cluster {words} 2>&1")])
+            .arg(program());
+        command.env("HAVRE_STATE_DIR", self.pair.cluster.state_dir(node));
+        let child = self.pair.cluster.spawn(node, command.stdout(std::process::Stdio::piped()));
+        let output = child.and_then(std::process::Child::wait_with_output).expect("it runs");
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// Cuts the power of the primary, and checks that `secondary` takes over with every write.
+    fn fails_over(&mut self, primary: usize, secondary: usize, client: Workload, begun: Instant) {
+        assert_eq!(
+            self.pair.status(primary).expect("it runs").starts,
+            1,
+            "the application restarted"
+        );
+        let changed = Instant::now();
+        self.pair.cluster.power_off(primary).expect("off");
+        self.pair.wait_for(secondary, State::Alone, LIMIT).expect("a failover");
+        assert!(client.wait_for(5, LIMIT));
+        let written = client.stop();
+        let found = demo::read_back(&self.pair, &Application::Ledger).expect("the records");
+        assert_eq!(written.lost(&found).count(), 0);
+        let (count, pause) =
+            (written.acknowledged.len(), written.longest_gap_between(begun, changed));
+        eprintln!(
+            "{count} writes acknowledged; the longest pause during the changes was {pause:.2?}"
+        );
+    }
+}
+
+/// Fills in the form of one kind of change, and submits it.
+fn submit(page: &Tab, job: &str, fields: &[(&str, &str)]) {
+    let job = format!("[data-job={job}]");
+    page.wait_until(&format!("document.readyState == 'complete' && (one('{job}').open = true)"));
+    fields.iter().for_each(|(name, text)| page.fill(&format!("{job} [name='{name}']"), text));
+    page.click(&format!("{job} button"));
+}
+
+/// Waits until the page shows `text` among the members, and that all of them have applied the
+/// change.
+fn wait_until_applied(page: &Tab, text: &str) {
+    page.wait_until(&format!(
+        "!one('details[open]') && one('#members').innerText.includes('{text}') && \
+         !one('#members .t-warn')"
+    ));
+}
+
+#[test]
+fn the_browser_replaces_a_server_adds_one_moves_the_secondary_and_replaces_the_witness() {
+    let mut site = ConsoleSite::start();
+    let client = site.client();
+    let page = site.open(0, "/servers");
+    site.pair.cluster.power_off(1).expect("off");
+    site.pair.wait_for(0, State::Alone, LIMIT).expect("node1 continues standalone");
+    assert!(client.wait_for(5, LIMIT));
+    page.wait_for_text("No heartbeat from node2");
+    let begun = Instant::now();
+    page.click("a[href='/members']");
+
+    let new = site.new_machine("new2");
+    let address = ("address:net0", new.address.as_str());
+    submit(&page, "replace_node", &[address, ("code", "AAAA-BBBB-CCCC-DDDD")]);
+    page.wait_for_text("Nothing was changed: That is not the code of");
+    page.inspect("8-members-replace");
+    submit(&page, "replace_node", &[address, ("code", &new.code)]);
+    wait_until_applied(&page, &new.address);
+    site.protects_on(0, new.number);
+
+    let third = site.new_machine("third");
+    submit(
+        &page,
+        "add_node",
+        &[("node", "node3"), ("address:net0", &third.address), ("code", &third.code)],
+    );
+    wait_until_applied(&page, "node3");
+    page.wait_until("one('[data-job=place]').open = true");
+    page.click("[name=nodes][value=node2]");
+    page.click("[name=nodes][value=node3]");
+    page.inspect("8-members-place");
+    submit(&page, "place", &[]);
+    site.protects_on(0, third.number);
+    assert!(comes_true(|| site
+        .pair
+        .cluster
+        .snapshot(new.number)
+        .is_some_and(|it| it.node.modules.is_empty())));
+    wait_until_applied(&page, "node3");
+
+    // The wizard asks on which two of the three servers a new mirror runs.
+    page.go(&site.url(0, "/setup"));
+    page.click("[name=application][value=service]");
+    page.click("#placement [value=node2]");
+    page.click("#placement [value=node3]");
+    page.click("#placement button");
+    page.wait_for("#placement .answer .ok");
+    page.inspect("8-members-wizard");
+    page.go(&site.url(0, "/members"));
+    wait_until_applied(&page, "node3");
+
+    site.pair.cluster.power_off(WITNESS).expect("off");
+    let witness = site.new_machine("witness2");
+    submit(&page, "set_witness", &[("address", &witness.address), ("code", &witness.code)]);
+    wait_until_applied(&page, &witness.address);
+    site.protects_on(0, third.number);
+    page.inspect("8-members-done");
+
+    // The replaced server comes back with its old keys and data, and must stay out.
+    site.pair.cluster.revive(1).expect("on");
+    site.pair.cluster.revive(WITNESS).expect("on");
+    // The account was created before this node joined.
+    site.open(third.number, "/").wait_for_verdict("protected");
+    site.fails_over(0, third.number, client, begun);
+    assert!(site.pair.status(1).is_some_and(|it| !it.application));
+}
+
+#[test]
+fn the_command_line_changes_addresses_networks_and_the_witness() {
+    let mut site = ConsoleSite::start();
+    let (client, begun) = (site.client(), Instant::now());
+    let refusal = |site: &ConsoleSite, node, words: &str, cause: &str| {
+        let text = site.cluster(node, words, "").expect_err(words);
+        assert!(text.contains("Nothing was changed") && text.contains(cause), "{text}");
+    };
+    let add_address = |site: &ConsoleSite, node: usize, address: &str| {
+        let mut ip = Command::new("ip");
+        ip.args(["address", "add", &format!("{address}/24"), "dev", "net0"]);
+        assert!(
+            site.pair
+                .cluster
+                .spawn(node, &mut ip)
+                .and_then(|mut it| it.wait())
+                .expect("ip")
+                .success()
+        );
+    };
+    site.protects_on(0, 1);
+    refusal(&site, 0, "replace-node node2", "node2 is still running");
+    refusal(&site, 1, "set-address node1 10.77.0.61", "no network interface has the address");
+    add_address(&site, 0, "10.77.0.61");
+    site.cluster(1, "set-address node1 10.77.0.61", "").expect("a new address");
+    site.protects_on(0, 1);
+    add_address(&site, 0, "10.99.0.1");
+    add_address(&site, 1, "10.99.0.2");
+    let shown =
+        site.cluster(0, "add-network second node1=10.99.0.1 node2=10.99.0.2", "").expect("added");
+    assert!(shown.contains("10.77.0.61 (net0), 10.99.0.1 (second)"), "{shown}");
+    site.protects_on(0, 1);
+
+    // The mirror moves away from node2, which then leaves a gap among the node IDs.
+    let third = site.new_machine("third");
+    site.cluster(0, &format!("add-node node3 {}", third.address), &third.code).expect("added");
+    refusal(&site, 0, "remove-node node2", "place demo on other nodes first");
+    refusal(&site, 0, "place demo node2 node3", "switch it over to node2 first");
+    site.cluster(1, "place demo node1 node3", "").expect("moved");
+    site.protects_on(0, third.number);
+    site.cluster(third.number, "remove-node node2", "").expect("removed");
+    site.cluster(0, "remove-witness", "").expect("removed");
+    let witness = site.new_machine("witness2");
+    site.cluster(0, &format!("set-witness {}", witness.address), &witness.code).expect("added");
+    site.protects_on(0, third.number);
+
+    // A silent member prevents a change, and the layout survives a power cut.
+    site.pair.cluster.power_off(third.number).expect("off");
+    refusal(&site, 0, "remove-witness", "no reply from node3");
+    site.pair.cluster.revive(third.number).expect("on");
+    site.protects_on(0, third.number);
+    site.fails_over(0, third.number, client, begun);
+}
