@@ -65,6 +65,8 @@ struct FreeSpace {
 struct OpenSample {
     sample: GraphSample,
     totals: Option<TrafficTotals>,
+    /// Whether the primary has run without a secondary that is in sync.
+    was_alone: bool,
 }
 
 pub(super) async fn keep(console: Arc<Console>) {
@@ -102,6 +104,7 @@ pub(super) async fn keep(console: Arc<Console>) {
                 }
                 observe(&mut open.sample, &status, module, console.own_name(), span_ms);
             }
+            open.note_ended_resync(&status, module);
             let is_fresh = space.0.elapsed() < 2 * SPACE_PERIOD;
             if let Some(free) = space.1.data.get(&module.name).filter(|_| is_fresh) {
                 open.sample.note_free(node_key(console.own_name()), free.free_bytes);
@@ -129,6 +132,18 @@ fn split(from_ms: u64, until_ms: u64, elapsed: Duration) -> Vec<(u64, u64)> {
 }
 
 impl OpenSample {
+    /// Records the end of a resync, because a short resync may appear in no status.
+    fn note_ended_resync(&mut self, status: &ClusterStatus, module: &ModuleOverview) {
+        let reports = module.members.iter().filter_map(|node| status.status(node, &module.name));
+        let is_in = |state| reports.clone().any(|report| report.state == state);
+        if is_in(State::Alone) {
+            self.was_alone = true;
+        } else if is_in(State::Prim) && std::mem::take(&mut self.was_alone) {
+            let has_data = module.installed.as_ref().is_some_and(|own| own.config.rfs.is_some());
+            self.sample.resync = if has_data { 101 } else { self.sample.resync };
+        }
+    }
+
     fn count_traffic(&mut self, module: &ModuleOverview, is_observed: bool) {
         let totals = module.installed.as_ref().map(|own| traffic::of(own.id).totals());
         let before = std::mem::replace(&mut self.totals, totals);
