@@ -144,6 +144,43 @@ fn a_write_by_the_host_of_a_container_needs_no_verification() {
     assert!(comes_true(|| !is_intact(&pair.disk(1).join("db"))));
 }
 
+/// Maps the first byte of a file for good, and closes the file.
+fn map_first_byte(path: &Path) -> *mut u8 {
+    let file = fs::File::options().read(true).write(true).open(path).expect("it exists");
+    // SAFETY: the kernel chooses the address, so no memory of this process is replaced.
+    let map = unsafe { mmap(std::ptr::null_mut(), 1, ProtFlags::WRITE, MapFlags::SHARED, file, 0) };
+    map.expect("it can be mapped").cast()
+}
+
+#[test]
+fn a_mapping_of_the_host_is_found_although_the_application_writes_to_the_same_file() {
+    need::root();
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut pair = pair_with_files(directory.path());
+    pair.start_all().expect("both serve");
+    let (data, outside) = (directory.path().join("data"), pair.disk(0).with_file_name("outside"));
+    // The host writes on the primary, on the secondary, and through a temporary hard link.
+    for (node, name, kept) in [(0, "db", 9), (1, "many/2", b'2'), (0, "many/3", 9)] {
+        let open = || fs::File::options().write(true).open(data.join(name));
+        let own = pair.cluster.lab().machine(0).enter(open).expect("it exists");
+        let write = || own.write_all_at(b"own", 1 << 20).and_then(|()| own.sync_all());
+        write().expect("it is served");
+        let mut path = pair.disk(node).join(name);
+        if name == "many/3" {
+            fs::hard_link(std::mem::replace(&mut path, outside.clone()), &outside).expect("links");
+        }
+        let mapping = map_first_byte(&path);
+        drop(fs::remove_file(&outside));
+        // SAFETY: the mapping is never removed, and its file is not empty.
+        unsafe { mapping.write_volatile(9) };
+        write().expect("it is served");
+        let first_byte = |node| fs::read(pair.disk(node).join(name)).expect("it exists")[0];
+        assert!(comes_true(|| [0, 1].map(first_byte) == [kept; 2]), "{name}");
+        pair.wait_until_whole(LIMIT).expect("both serve");
+    }
+    wait_for_output(&pair, 0, &["state"], "outside Havre's container");
+}
+
 #[test]
 fn a_write_through_a_mapping_that_the_host_keeps_needs_no_verification() {
     need::root();
@@ -152,18 +189,13 @@ fn a_write_through_a_mapping_that_the_host_keeps_needs_no_verification() {
     let mappings = [0, 1].map(|node| {
         let path = pair.disk(node).join("db");
         fs::write(&path, vec![7; 20 << 20]).expect("the file can be written");
-        let file = fs::File::options().read(true).write(true).open(path).expect("it exists");
-        // SAFETY: the kernel chooses the address, so no memory of this process is replaced.
-        unsafe { mmap(std::ptr::null_mut(), 1, ProtFlags::WRITE, MapFlags::SHARED, file, 0) }
-            .expect("it can be mapped")
+        map_first_byte(&path)
     });
     pair.start_all().expect("both serve");
     let first_byte = |node| fs::read(pair.disk(node).join("db")).expect("it exists")[0];
     for (node, written, kept) in [(1, 1, 7), (0, 2, 2), (0, 3, 3)] {
-        // A write just after the resync's own write would be taken for that write.
-        thread::sleep(Duration::from_secs(2));
         // SAFETY: the mapping is never removed, and its file is longer than one byte.
-        unsafe { mappings[node].cast::<u8>().write_volatile(written) };
+        unsafe { mappings[node].write_volatile(written) };
         assert!(comes_true(|| [0, 1].map(first_byte) == [kept; 2]), "write {written}");
         pair.wait_until_whole(LIMIT).expect("both serve");
     }

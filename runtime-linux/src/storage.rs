@@ -3,8 +3,10 @@
 //! - [`descriptor_store`]: the helper process that keeps FUSE mounts alive while the daemon
 //!   restarts.
 //! - [`image`]: the sparse image files that back block volumes.
+//! - `leases`: tests whether other processes have a file open.
 //! - [`volume`]: the data path that replicates a module's directories to the other node.
 
 pub mod descriptor_store;
 pub mod image;
+pub(crate) mod leases;
 pub mod volume;

@@ -17,7 +17,7 @@ use rustix::{
 };
 
 use super::tree::{DIRECTORY, REGULAR};
-use crate::process::open_files;
+use crate::{process::open_files, storage::leases::open_unleased};
 
 /// The number of mounts that this process serves.
 static MOUNTS: AtomicUsize = AtomicUsize::new(0);
@@ -124,7 +124,9 @@ impl Drop for DescriptorQueue {
 /// Opens an entry with the flags that suit its file type.
 pub(super) fn open_entry(directory: &OwnedFd, name: &[u8], kind: u32) -> Result<OwnedFd, Errno> {
     let common = OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let open = |flags| rustix::fs::openat(directory, name, flags | common, Mode::empty());
+    let open = |flags| {
+        open_unleased(|| rustix::fs::openat(directory, name, flags | common, Mode::empty()))
+    };
     match kind {
         DIRECTORY => open(OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOATIME),
         REGULAR => match open(OFlags::RDWR | OFlags::NOATIME | OFlags::NONBLOCK) {

@@ -38,6 +38,7 @@ use super::{
     offline_changes::KnownCopyState,
     settings::VolumeSettings,
 };
+use crate::storage::leases::open_unleased;
 use crate::{daemon::clock, process::waker::Waker};
 
 #[cfg(test)]
@@ -287,7 +288,9 @@ fn open_label(dir: &Path, flags: OFlags) -> io::Result<File> {
     let root = open_root(dir)?;
     let folder = rustix::fs::openat(&root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
     let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
-    let label = File::from(rustix::fs::openat(&folder, "label", flags, Mode::RUSR | Mode::WUSR)?);
+    let label = File::from(open_unleased(|| {
+        rustix::fs::openat(&folder, "label", flags, Mode::RUSR | Mode::WUSR)
+    })?);
     if !label.metadata()?.is_file() {
         return Err(Errno::INVAL.into());
     }

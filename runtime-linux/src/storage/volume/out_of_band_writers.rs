@@ -24,6 +24,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering},
         mpsc::{Receiver, Sender, channel},
     },
     time::{Duration, Instant},
@@ -45,7 +46,7 @@ use super::{
     offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
-    watch::{DirectoryWatch, NameWatch, Vigilance},
+    watch::{DirectoryWatch, NameWatch, UnseenUse, Vigilance},
     ways::{self, AccessPath, FileSystemPlace},
 };
 use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreClient};
@@ -65,6 +66,9 @@ const FILES_MAX: usize = 1_024;
 /// limited because the thread may be blocked on a hung file system.
 const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
 const END_MAX: Duration = Duration::from_millis(200);
+
+/// The pause between two verifications, while out-of-band writes can go undetected.
+const VERIFY_PERIOD: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
 
 /// A report from the detection thread to the data path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,6 +110,7 @@ pub(super) struct ForeignWriters {
     /// The deadline for the first report.
     first_until: Option<Instant>,
     anchors: SharedAnchors,
+    is_limited: Arc<AtomicBool>,
 }
 
 impl ForeignWriters {
@@ -123,7 +128,7 @@ impl ForeignWriters {
         let failures = sender.clone();
         let mut search = ForeignWriterSearch::new(serves, directories, places, waker, sender);
         let (halt, anchors) = (Arc::clone(&search.halt), SharedAnchors::default());
-        let shared = Arc::clone(&anchors);
+        let (shared, is_limited) = (Arc::clone(&anchors), Arc::clone(&search.is_limited));
         let mut busy = false;
         if let Some(descriptor_store) = settings.descriptor_store.clone() {
             busy = true;
@@ -146,7 +151,12 @@ impl ForeignWriters {
             }
         }
         let first_until = Some(Instant::now() + FIRST_MAX);
-        Self { reports, halt, busy, first_until, anchors }
+        Self { reports, halt, busy, first_until, anchors, is_limited }
+    }
+
+    /// Returns how often the copies must be verified, if out-of-band writes can go undetected.
+    pub(super) fn verify_period(&self) -> Option<Duration> {
+        self.is_limited.load(Ordering::Relaxed).then_some(VERIFY_PERIOD)
     }
 
     /// Returns `true` if the copies must not be compared now. Also returns `true` while the data
@@ -225,8 +235,11 @@ struct ForeignWriterSearch {
     /// field is cleared when a scan finds no such process.
     is_exposed: bool,
     kernel: KernelScan,
-    /// Delivers the files that a container's host has written to without causing an event.
-    audit: Option<Receiver<FileAt>>,
+    /// In a container: the files that processes outside it have open.
+    unseen: UnseenUse,
+    unseen_reports: Option<Receiver<UnseenUse>>,
+    /// Whether out-of-band writes can currently go undetected.
+    is_limited: Arc<AtomicBool>,
     links: OutsideLinks,
     stamps: BTreeMap<FileAt, Stamp>,
     /// Set after an out-of-band write. The copies are not compared until the writes have stopped.
@@ -284,7 +297,9 @@ impl ForeignWriterSearch {
             open_elsewhere: Vec::new(),
             is_exposed: false,
             kernel: KernelScan::default(),
-            audit: None,
+            unseen: UnseenUse::default(),
+            unseen_reports: None,
+            is_limited: Arc::default(),
             names: None,
             directory_watch: None,
             links: OutsideLinks::default(),
@@ -306,7 +321,7 @@ impl ForeignWriterSearch {
         let all = || self.directories.iter().enumerate().filter_map(anchor).collect();
         let mut anchors: Vec<&DirectoryAnchor> = anchors.get_or_init(all).iter().collect();
         self.begin_watch();
-        self.begin_audit();
+        self.watch_unseen_users();
         let open = self.cover().unwrap_or_else(|error| {
             tracing::warn!(
                 %error,
@@ -341,6 +356,9 @@ impl ForeignWriterSearch {
                 }
                 self.scan_processes();
             }
+            if self.update_unseen_users() {
+                self.scan_processes();
+            }
             self.unwatched_since = now;
             self.renew_link_watch();
             self.kernel.wait(Duration::ZERO);
@@ -361,6 +379,7 @@ impl ForeignWriterSearch {
         if self.names.is_none() && self.directory_watch.is_none() {
             self.names = NameWatch::new(&self.places).ok();
         }
+        self.watch_unseen_users();
         let namespaces = ways::namespaces();
         self.open_elsewhere = elsewhere::uncovered(&namespaces, &self.located);
         self.begin_kernel_scan(namespaces);
@@ -459,6 +478,7 @@ impl ForeignWriterSearch {
             self.links.watch.as_mut(),
             go_on,
         ));
+        self.users.extend(self.unseen_user());
         for user in &mut self.users {
             user.files.retain(|(number, path)| !self.places.excludes(&location(*number, path)));
         }
@@ -480,7 +500,6 @@ impl ForeignWriterSearch {
 
     fn report_writes(&mut self) {
         let mut writes = self.written();
-        self.audited(&mut writes);
         self.modified(&mut writes);
         self.send_writes(&writes);
     }
@@ -522,7 +541,9 @@ impl ForeignWriterSearch {
     fn present(&mut self) {
         let busy = self.busy.as_ref().filter(|_| self.is_busy()).map(|busy| busy.reason.clone());
         let (there, is_busy) = (self.has_foreign_writers(), busy.is_some());
-        let text = busy.or_else(|| there.then(|| self.in_use())).or_else(|| self.limitation());
+        let limitation = self.limitation();
+        self.is_limited.store(limitation.is_some(), Ordering::Relaxed);
+        let text = busy.or_else(|| there.then(|| self.in_use())).or(limitation);
         let report = ForeignWriterReport::Present { text, busy: is_busy };
         if self.last_present.as_ref() != Some(&report) {
             self.last_present = Some(report.clone());
@@ -580,8 +601,8 @@ fn name(process: &Path) -> String {
 }
 
 mod anchor;
-mod auditing;
 mod kernel_scan;
 mod observing;
 mod other_modules;
+mod unseen_users;
 mod wording;

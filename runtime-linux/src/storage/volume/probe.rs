@@ -22,6 +22,7 @@ use super::{
     mounting,
     settings::VolumeSettings,
 };
+use crate::storage::leases::open_unleased;
 
 /// How a probe reaches the directories.
 #[derive(Debug, Default)]
@@ -116,7 +117,9 @@ fn open_probe(root: &OwnedFd) -> io::Result<File> {
     let folder = rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
     let flags =
         OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
-    let file = File::from(rustix::fs::openat(&folder, PROBE_FILE, flags, Mode::RUSR | Mode::WUSR)?);
+    let file = File::from(open_unleased(|| {
+        rustix::fs::openat(&folder, PROBE_FILE, flags, Mode::RUSR | Mode::WUSR)
+    })?);
     if !file.metadata()?.is_file() {
         return Err(io::ErrorKind::InvalidInput.into());
     }

@@ -221,6 +221,7 @@ impl TargetDataPath {
             active = true;
             self.input(TargetInput::Synced { ok });
         }
+        self.verification.demand(self.out_of_band_writers.verify_period());
         while let Some(answer) = self.verification.next_answer() {
             self.peer.send(&answer);
         }

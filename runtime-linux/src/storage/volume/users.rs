@@ -16,6 +16,9 @@ use rustix::fs::{FileType, OFlags};
 
 use super::ways::{AccessPath, FileSystemPlace, mount_behind, mounts, processes};
 
+/// What messages call a process that is not visible in this PID namespace. Its PID is zero.
+pub(super) const UNSEEN: &str = "a process outside Havre's container or PID namespace";
+
 /// A process that can write to a backing directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ForeignProcess {
@@ -36,6 +39,9 @@ pub(super) struct ForeignProcess {
 
 impl fmt::Display for ForeignProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.pid() == Some(0) {
+            return f.write_str(UNSEEN);
+        }
         let pid = self.process.file_name().unwrap_or_default().display();
         write!(f, "{} (pid {pid}", self.name)?;
         if let Some(unit) = &self.unit {
@@ -50,6 +56,13 @@ impl ForeignProcess {
     pub(super) fn new(process: PathBuf) -> Self {
         let (name, unit, files, can_write_unreported, directories) = Default::default();
         Self { process, name, unit, files, can_write_unreported, directories }
+    }
+
+    /// Creates the entry for the invisible processes that have these files open, if there are any.
+    pub(super) fn unseen(files: BTreeSet<(usize, PathBuf)>) -> Option<Self> {
+        files.first()?;
+        let directories = files.iter().map(|(number, _)| *number).collect();
+        Some(Self { files, directories, can_write_unreported: true, ..Self::new("/proc/0".into()) })
     }
 
     /// Fills in the process's name and unit. Returns `None` if it uses no replicated directory.
@@ -68,6 +81,9 @@ impl ForeignProcess {
     /// enough to restart a service, because the service then writes through the FUSE mount.
     pub(super) fn remedy(&self, serves: bool) -> String {
         match (&self.unit, self.files.is_empty()) {
+            _ if self.pid() == Some(0) => "stop that process; if it only reads, let the container \
+                share the host's PID namespace"
+                .to_owned(),
             (Some(unit), _) if serves => {
                 format!("run `systemctl disable {unit}`, then `systemctl restart {unit}`")
             }

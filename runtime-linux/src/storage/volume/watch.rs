@@ -26,12 +26,12 @@ mod directories;
 mod links;
 mod names;
 mod outside;
-mod unreported;
+mod unseen;
 
 pub(super) use directories::DirectoryWatch;
 pub(super) use links::{LinkWatch, LinkWatchError};
 pub(super) use names::{NameWatch, Vigilance, WatchedChange};
-pub(super) use unreported::{TimestampAudit, is_in_container};
+pub(super) use unseen::{UnseenUse, UnseenUserWatch, is_in_container};
 
 /// The size of the buffer for one read of events.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -43,14 +43,7 @@ const BACKLOG_MAX: usize = 4 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct FileSystemId(u64);
 
-/// Which events a group gets for the writes of the data path itself.
-#[derive(Clone, Copy)]
-enum OwnWrites {
-    Ignored,
-    /// Only the closing of a file is reported.
-    Closing,
-    Reported,
-}
+type WatchedFile = (FileSystemId, KernelHandle);
 
 #[derive(Debug)]
 struct FanotifyGroup {
@@ -84,7 +77,6 @@ impl FanotifyGroup {
         places: &ReplicatedDirectories,
         reports: libc::c_uint,
         more: u64,
-        own_writes: OwnWrites,
     ) -> io::Result<Self> {
         let mut group = Self::new(reports)?;
         // `FAN_CLOSE_WRITE` is the only event that a writable shared mapping causes.
@@ -107,13 +99,8 @@ impl FanotifyGroup {
             // can use it too.
             let own = mount_of(root)?;
             let ignore = libc::FAN_MARK_IGNORED_MASK | libc::FAN_MARK_IGNORED_SURV_MODIFY;
-            let writes = match own_writes {
-                OwnWrites::Ignored => libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE,
-                OwnWrites::Closing => libc::FAN_MODIFY,
-                OwnWrites::Reported => 0,
-            };
-            group.ignores_own_mounts &= writes != 0
-                && listed.iter().all(|mount| mount.id != own)
+            let writes = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
+            group.ignores_own_mounts &= listed.iter().all(|mount| mount.id != own)
                 && group.mark(libc::FAN_MARK_MOUNT | ignore, writes, &top).is_ok();
         }
         Ok(group)

@@ -1,6 +1,8 @@
 //! The messages that the source and the target exchange during a verification, and the record that
 //! both nodes store.
 
+use std::time::Duration;
+
 use havre_core::replication::{StoreFailure, stream::HEADER_BYTES_MAX};
 use havre_replication::{
     ReplicationError,
@@ -52,6 +54,9 @@ pub(super) enum VerifyReply {
     },
     /// The result of storing the repair request durably.
     RepairNoted(Result<(), StoreFailure>),
+    /// The target cannot detect every out-of-band write, and needs a run at this interval. `None`
+    /// withdraws that demand.
+    Demand(Option<Duration>),
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {

@@ -85,6 +85,9 @@ pub struct SourceVerification {
     /// The generation in which the secondary was last in sync.
     generation: Option<Generation>,
     repair: Option<RepairStage>,
+    /// The intervals at which this node and the secondary need runs, because they cannot detect
+    /// every out-of-band write.
+    demands: [Option<Duration>; 2],
     steps: VecDeque<VerificationStep>,
     now: Instant,
     schedule_at: Instant,
@@ -115,6 +118,7 @@ impl SourceVerification {
             stream: None,
             generation: None,
             repair: None,
+            demands: [None; 2],
             steps: VecDeque::new(),
             now: Instant::ZERO,
             schedule_at: Instant::ZERO,
@@ -148,10 +152,12 @@ impl SourceVerification {
         if !self.can_ask() {
             return;
         }
+        let period = self.demands.into_iter().chain([self.node.setup.period]).flatten().min();
+        self.schedule_at = self.schedule_at.min(now + period.unwrap_or(START_DELAY));
         if now >= self.schedule_at && !self.verifier.is_running() {
             self.schedule_at = now + Duration::from_secs(1);
             let age = Duration::from_millis(wall_ms().abs_diff(self.record.ended_ms));
-            if self.record.is_owed || self.node.setup.period.is_some_and(|period| age >= period) {
+            if self.record.is_owed || period.is_some_and(|period| age >= period) {
                 self.start(false);
             }
         }
@@ -168,6 +174,11 @@ impl SourceVerification {
                 self.ship(&VerifyRequest::Describe { number, question });
             }
         }
+    }
+
+    /// Sets the interval at which this node needs runs, in addition to the schedule.
+    pub const fn demand(&mut self, period: Option<Duration>) {
+        self.demands[0] = period;
     }
 
     /// Records that the application has renamed a file or directory, or created a hard link.
@@ -204,6 +215,7 @@ impl SourceVerification {
             (VerifyReply::Described { number, description }, _) => {
                 self.handle_reply(|it| it.described(number, CopySide::Secondary, description));
             }
+            (VerifyReply::Demand(period), _) => self.demands[1] = period,
             (VerifyReply::RepairNoted(_), _) if self.repair != Some(RepairStage::Sent) => {}
             (VerifyReply::RepairNoted(Ok(())), Some(stream)) => {
                 self.repair = Some(RepairStage::Resyncing(stream.generation));
@@ -241,8 +253,7 @@ impl SourceVerification {
             self.publish(None);
             return;
         };
-        let period = self.node.setup.period.unwrap_or(START_DELAY);
-        self.schedule_at = self.now + period.min(START_DELAY);
+        (self.schedule_at, self.demands[1]) = (self.now + START_DELAY, None);
         let was_resynced = self.generation.replace(generation) != Some(generation);
         let is_repaired = self.repair.is_some_and(
             |stage| matches!(stage, RepairStage::Resyncing(before) if before != generation),
@@ -354,7 +365,11 @@ impl SourceVerification {
         }
         if was_running && !self.verifier.is_running() {
             self.record.completed_ms = Some(wall_ms());
-            self.end(Some(result_in_words(self.verifier.progress())));
+            // Continuous runs would fill the log with their results.
+            let is_routine = self.demands != [None; 2]
+                && !self.record.is_urgent
+                && self.verifier.progress().differences().is_empty();
+            self.end((!is_routine).then(|| result_in_words(self.verifier.progress())));
         } else if was_running && self.now >= self.publish_at {
             // Send a new difference immediately, because the secondary must know it before any
             // failover.

@@ -6,7 +6,7 @@
 use std::{
     fmt::Display,
     path::{Path, PathBuf},
-    time::UNIX_EPOCH,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use havre_core::{
@@ -35,9 +35,18 @@ pub struct ExactQuestion {
     pub item: VerifiedItem,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SentDemand {
+    Outdated,
+    Current,
+}
+
 pub struct TargetVerification {
     node: VerifyingNode,
     record: VerificationRecord,
+    demand: Option<Duration>,
+    /// Whether the primary knows `demand`. `None` until the primary has shown that it can verify.
+    sent_demand: Option<SentDemand>,
     /// The event that waits to be reported to the control loop.
     pub event: Option<VolumeEvent>,
 }
@@ -45,9 +54,16 @@ pub struct TargetVerification {
 impl TargetVerification {
     pub fn new(setup: VerificationSetup) -> Self {
         let (node, record) = VerifyingNode::new(setup);
-        let mut verification = Self { node, record, event: None };
+        let mut verification = Self { node, record, demand: None, sent_demand: None, event: None };
         verification.publish();
         verification
+    }
+
+    /// Sets the interval at which the primary must start runs, in addition to the schedule.
+    pub fn demand(&mut self, period: Option<Duration>) {
+        if std::mem::replace(&mut self.demand, period) != period {
+            self.sent_demand = self.sent_demand.map(|_| SentDemand::Outdated);
+        }
     }
 
     fn publish(&mut self) {
@@ -71,11 +87,17 @@ impl TargetVerification {
                 }
                 self.node.begin_read(number, item);
             }
-            VerifyRequest::Results(record) if record == self.record => {}
             VerifyRequest::Results(record) => {
-                self.node.save(record.clone());
-                self.record = record;
-                self.publish();
+                // The primary forgets the demand with each stream, and begins each with results.
+                self.sent_demand = match self.demand {
+                    Some(_) => Some(SentDemand::Outdated),
+                    None => self.sent_demand.or(Some(SentDemand::Current)),
+                };
+                if record != self.record {
+                    self.node.save(record.clone());
+                    self.record = record;
+                    self.publish();
+                }
             }
             VerifyRequest::Repair(differences) => {
                 differences.iter().try_for_each(|it| it.place.check()).map_err(|_| MALFORMED)?;
@@ -100,6 +122,10 @@ impl TargetVerification {
     pub fn next_answer(&mut self) -> Option<ToSource> {
         let reply = match self.node.finished_read() {
             Some((number, description)) => VerifyReply::Described { number, description },
+            None if self.sent_demand == Some(SentDemand::Outdated) => {
+                self.sent_demand = Some(SentDemand::Current);
+                VerifyReply::Demand(self.demand)
+            }
             None => VerifyReply::RepairNoted(self.node.writer.result()?),
         };
         Some(ToSource::Verified(encode(&reply)))

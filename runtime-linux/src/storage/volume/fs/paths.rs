@@ -16,6 +16,8 @@ use rustix::{
     mount::{OpenTreeFlags, open_tree},
 };
 
+use crate::storage::leases::open_unleased;
+
 /// The longest path that one system call accepts, in bytes (`PATH_MAX` without the final NUL).
 const CALL_BYTES_MAX: usize = 4095;
 
@@ -39,7 +41,7 @@ pub(super) fn open_beneath(
         let above = open_beneath(dir, &path[..cut], way)?;
         return open_beneath(above.as_fd(), &path[cut + 1..], flags);
     }
-    rustix::fs::openat2(dir, path, flags, Mode::empty(), resolve)
+    open_unleased(|| rustix::fs::openat2(dir, path, flags, Mode::empty(), resolve))
 }
 
 /// Opens the directory that is currently at the absolute `path`. If something is mounted over the

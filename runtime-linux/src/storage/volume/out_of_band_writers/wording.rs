@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ffi::OsStr, os::unix::ffi::OsStrExt as _, path::Path};
 
 use super::{FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, QUIET, name, process};
-use crate::storage::volume::watch::LinkWatchError;
+use crate::storage::volume::{users::UNSEEN, watch::LinkWatchError};
 
 /// The maximum number of processes or files that one message names.
 const NAMED_MAX: usize = 5;
@@ -82,8 +82,12 @@ impl ForeignWriterSearch {
             directories, because a mounted file system does not respond: repair or unmount it"
         } else if self.names.is_none() {
             "the file system of the replicated directories does not report every write to Havre, \
-            so only `havre verify` finds some writes that bypass replication: keep the data on a \
-            file system such as ext4, XFS or Btrfs, or on a volume if Havre runs in a container"
+            so Havre verifies the copies continuously: keep the data on a file system such as \
+            ext4, XFS or Btrfs, or on a volume if Havre runs in a container"
+        } else if self.unseen.is_incomplete {
+            "Havre cannot tell whether processes outside its container have replicated files \
+            open, so it verifies the copies continuously: let the container share the host's PID \
+            namespace"
         } else {
             return None;
         };
@@ -123,7 +127,7 @@ impl ForeignWriterSearch {
 
 fn named(process: &Path) -> String {
     if process.ends_with("0") {
-        return "a process outside Havre's container or PID namespace".to_owned();
+        return UNSEEN.to_owned();
     }
     format!("{} (pid {})", name(process), process.file_name().unwrap_or_default().display())
 }

@@ -11,6 +11,7 @@ use super::SourceDataPath;
 
 impl SourceDataPath {
     pub(super) fn go_on_verifying(&mut self, now: Instant) -> bool {
+        self.verification.demand(self.out_of_band_writers.verify_period());
         self.verification.turn(now, self.state.machine.synchronised());
         let mut active = false;
         while let Some(step) = self.verification.next_step() {

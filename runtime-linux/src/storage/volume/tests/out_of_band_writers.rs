@@ -705,6 +705,30 @@ fn a_short_lived_mount_is_detected_on_a_file_system_without_handles() {
 }
 
 #[test]
+fn copies_are_verified_continuously_if_either_node_cannot_watch_its_file_system() {
+    need::root();
+    for is_on_secondary in [false, true] {
+        on_file_system(OVERLAY, |pair, shell| {
+            shell.keep("cd /");
+            if is_on_secondary {
+                std::mem::swap(&mut pair.source.dir, &mut pair.target.dir);
+                for node in [&mut pair.source, &mut pair.target] {
+                    node.settings.rfs.directories[0].dir = node.dir.clone();
+                }
+                write_synced(&pair.source.path("f"), b"old\n");
+            }
+            begin(pair);
+            // No watch reports a write through a temporary hard link on this file system.
+            let bypass = "umount -l $m/data; ln $m/data/f $m/out; echo new >$m/out; rm $m/out";
+            shell.keep(&format!("unshare --mount sh -c \"{bypass}\""));
+            pair.source.wait(|event| {
+                matches!(event, VolumeEvent::Verification { differences: 1, .. }).then_some(())
+            });
+        });
+    }
+}
+
+#[test]
 fn a_hung_mount_elsewhere_does_not_stop_the_detection() {
     need::root();
     let (mut pair, top) = (detecting_pair(), tempdir().expect("tempdir"));

@@ -17,16 +17,16 @@ use havre_replication::{
     fs::{FileIdentity, InodeStatus, OpenFor, found},
 };
 
-use super::{EventRecord, FanotifyGroup, FileSystemId, OwnWrites, parse, record};
+use super::{EventRecord, FanotifyGroup, FileSystemId, parse, record};
 use crate::storage::volume::{fs::descriptor, handles::KernelHandle, users::OwnProcesses};
 
 /// During the walk, pending events are read each time this many entries have been visited.
 /// Otherwise the events would pile up.
-const ENTRIES_PER_TAKE: u64 = 4_096;
+pub(super) const ENTRIES_PER_TAKE: u64 = 4_096;
 
 /// With these flags, each event identifies its file. It also gives the directory and the name that
 /// were used to reach the file.
-const REPORTS: libc::c_uint = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
+pub(super) const REPORTS: libc::c_uint = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
 
 /// Why outside links cannot be watched.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl LinkWatch {
         go_on: impl Fn() -> bool,
     ) -> Result<Option<Self>, LinkWatchError> {
         // Start the watch first, so that no change is missed during the walk.
-        let group = FanotifyGroup::of_file_systems(places, REPORTS, 0, OwnWrites::Ignored);
+        let group = FanotifyGroup::of_file_systems(places, REPORTS, 0);
         let (files, met, changed) = Default::default();
         let mut watch = group.map(|group| Self { group, own, files, met, changed });
         let mut entries = 0;
@@ -80,10 +80,7 @@ impl LinkWatch {
             }
             go_on()
         };
-        // Excluded files count too, because the application can give them replicated names.
-        let root = |top: Location| Ok((places.root(top.root)?.clone(), ExcludedEntries::default()));
-        let all =
-            ReplicatedDirectories::new(places.tops().map(root).collect::<io::Result<Vec<_>>>()?);
+        let all = with_excluded(places)?;
         let mut unmet = with_missing_names(&all, suspects, &mut on_entry)?;
         if !unmet.is_empty() {
             // If the application moves a name during the walk, the walk may miss that name and
@@ -176,6 +173,13 @@ impl LinkWatch {
     }
 }
 
+/// Returns the directories without their exclusions. A watch needs the excluded files too, because
+/// the application can give them replicated names.
+pub(super) fn with_excluded(places: &ReplicatedDirectories) -> io::Result<ReplicatedDirectories> {
+    let root = |top: Location| Ok((places.root(top.root)?.clone(), ExcludedEntries::default()));
+    Ok(ReplicatedDirectories::new(places.tops().map(root).collect::<io::Result<Vec<_>>>()?))
+}
+
 /// Walks the directories, and returns the files whose link count exceeds the number of names found.
 /// Also returns any of the `suspects` that the walk finds. Each file comes with one of its names
 /// and the number of missing names. Returns no files if `go_on` stops the walk.
@@ -209,7 +213,10 @@ fn exists(directory: &KernelHandle, beside: &OwnedFd) -> bool {
     directory.open(beside).is_ok_and(|it| rustix::fs::fstat(it).is_ok_and(|it| it.st_nlink > 0))
 }
 
-fn handle_at(places: &ReplicatedDirectories, at: &Location) -> io::Result<Option<KernelHandle>> {
+pub(super) fn handle_at(
+    places: &ReplicatedDirectories,
+    at: &Location,
+) -> io::Result<Option<KernelHandle>> {
     let file = found(places.open(at, OpenFor::Status))?;
     file.map(|file| KernelHandle::of(descriptor(&*file))).transpose()
 }

@@ -12,7 +12,7 @@ use std::{
 
 use havre_replication::{files::directories::ReplicatedDirectories, fs::FileIdentity};
 
-use super::{FanotifyEvent, FanotifyGroup, OwnWrites, outside::OutsideChanges, parse, record};
+use super::{FanotifyEvent, FanotifyGroup, outside::OutsideChanges, parse, record};
 
 /// A change that another process made in a replicated directory.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl NameWatch {
     pub(in crate::storage::volume) fn new(places: &ReplicatedDirectories) -> io::Result<Self> {
         let names = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE | libc::FAN_ONDIR;
         let reports = libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID;
-        let group = FanotifyGroup::of_file_systems(places, reports, names, OwnWrites::Ignored)?;
+        let group = FanotifyGroup::of_file_systems(places, reports, names)?;
         let (outside, suspects) = Default::default();
         Ok(Self { group, outside, suspects, has_seen_link: false })
     }

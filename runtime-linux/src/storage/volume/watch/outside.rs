@@ -17,10 +17,8 @@ use havre_replication::{
     fs::{FileIdentity, InodeStatus},
 };
 
-use super::{EventRecord, FanotifyGroup, FileSystemId, WatchedChange};
-use crate::storage::volume::{fs::handle, handles::KernelHandle};
-
-type WatchedFile = (FileSystemId, KernelHandle);
+use super::{EventRecord, FanotifyGroup, WatchedChange, WatchedFile};
+use crate::storage::volume::fs::handle;
 
 #[derive(Debug, Default)]
 pub(super) struct OutsideChanges {
