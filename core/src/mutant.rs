@@ -163,6 +163,10 @@ mutants! {
     FileVerifyTrustsRacyRead,
     /// A verification does not compare hard links.
     FileVerifyIgnoresLinks,
+    /// Without a witness, a secondary takes over from a primary that has not recorded the resync.
+    TakesOverUnrecorded,
+    /// A secondary reconnects because of a heartbeat that predates the primary's record.
+    ReconnectsOnOldHeartbeat,
     /// A primary applies a new layout while its secondary is still in sync.
     LayoutAppliedInSync,
     /// A mirror that replicates nothing may take over during a membership change.

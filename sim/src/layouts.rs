@@ -74,6 +74,8 @@ struct LayoutWorld {
     /// The committed layouts, each with the host that proposed it.
     committed: Vec<(ClusterLayout, usize)>,
     proposed: Vec<ClusterLayout>,
+    /// Whether the last change was refused because the module runs on the wrong node.
+    is_switchover_advised: bool,
     tally: LayoutTally,
     timeline: Vec<String>,
     failure: Option<String>,
@@ -132,6 +134,7 @@ impl LayoutWorld {
             acknowledged: 0,
             committed: vec![(ClusterLayout(cluster), 0)],
             proposed: Vec::new(),
+            is_switchover_advised: false,
             tally: LayoutTally::default(),
             timeline: Vec::new(),
             failure: None,

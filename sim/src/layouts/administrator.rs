@@ -84,6 +84,7 @@ impl LayoutWorld {
         outcome: &Result<(), ChangeRefusal>,
     ) {
         self.note(host, &format!("decides on {}: {outcome:?}", id.revision));
+        self.is_switchover_advised = format!("{outcome:?}").contains("switch it over");
         let layout = self.proposed.iter().find(|layout| layout.id() == id && outcome.is_ok());
         let Some(layout) = layout.cloned() else { return };
         self.tally.changes += 1;
@@ -195,7 +196,8 @@ impl LayoutWorld {
         let primary = self.hosts.iter().find(|it| it.holds_address());
         let is_used = |it: &&LayoutHost| primary.is_some_and(|primary| primary.knows(it));
         let witness = self.hosts.iter().filter(is_used).find(|it| it.id == NodeId::WITNESS);
-        let is_on_record = witness.is_none_or(|it| {
+        let needs_no_witness = primary.is_some_and(|it| it.layout().witness.is_none());
+        let is_on_record = witness.map_or(needs_no_witness, |it| {
             !it.is_dead() && it.leases.get(&MODULE).is_some_and(|it| it.in_sync.len() == 2)
         });
         let is_protected = is_in(State::Prim) && is_in(State::Second) && is_on_record;
@@ -204,8 +206,7 @@ impl LayoutWorld {
         }
     }
 
-    /// Replaces a missing member, starts the module, and switches it over if it may run on the
-    /// wrong node for the replacement.
+    /// Replaces a missing member, starts the module, and switches it over if a refusal says so.
     fn repair(&mut self) {
         let cluster = self.newest().0.clone();
         let edit = match self.missing_members().first().copied() {
@@ -237,7 +238,9 @@ impl LayoutWorld {
             State::Stop if is_member && self.hosts[host].record.next.is_none() => {
                 self.command(host, ModuleCommand::Start);
             }
-            State::Prim if !is_member || edit.is_some() => self.command(host, ModuleCommand::Swap),
+            State::Prim if !is_member || std::mem::take(&mut self.is_switchover_advised) => {
+                self.command(host, ModuleCommand::Swap);
+            }
             _ => {}
         }
     }

@@ -240,6 +240,9 @@ impl Mirror {
     fn recheck_primary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         if self.peer.alive {
             self.primary_heard(now, out);
+            if mutant::active(Mutant::ReconnectsOnOldHeartbeat) {
+                self.reconnect_if_uncounted(now);
+            }
         } else {
             self.primary_gone(now, Actor::NoHeartbeat, out);
         }
@@ -310,6 +313,7 @@ impl Mirror {
             && self.settings.policy != PolicyKind::Lease
             && !self.peer.alive
             && self.peer.summary.as_ref().is_some_and(|it| !it.lineage.peer_in_sync)
+            && !mutant::active(Mutant::TakesOverUnrecorded)
     }
 
     /// Handles a primary that has stopped responding or has reported that it stopped. Starts a
