@@ -32,10 +32,15 @@ pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFindin
     let cluster = console.membership.config();
     let admin_port = console.ports.admin.unwrap_or(ADMIN_PORT_DEFAULT);
     let service = |on: &str, unit: &str| {
-        // The pattern `havre*` covers the systemd units of both the daemon and the witness. If a
-        // witness joined with a setup code, it has also run under the unit `havre`.
-        let mut lines =
-            vec![format!("systemctl start {unit}"), "journalctl -u 'havre*' -n 50".to_owned()];
+        // A witness that joined with a setup code runs under the unit `havre`.
+        let start = match unit {
+            WITNESS_UNIT => format!(
+                "if systemctl is-enabled -q havre; then systemctl start havre; else systemctl \
+                 start {unit}; fi"
+            ),
+            _ => format!("systemctl start {unit}"),
+        };
+        let mut lines = vec![start, "journalctl -u 'havre*' -n 50".to_owned()];
         if cfg!(windows) {
             // The witness does not report its operating system, so show its commands for both
             // Windows and Linux.

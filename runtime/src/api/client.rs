@@ -43,7 +43,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 pub enum ClientError {
     #[error(
         "the havre daemon is not running ({}): start it with `{START_DAEMON}`, or give the right \
-         --state-dir", .0.display()
+         --state-dir; on a machine that has no cluster yet, run `havre setup`", .0.display()
     )]
     NotRunning(PathBuf),
     #[error("this machine is a witness and runs no modules: ask a node")]
