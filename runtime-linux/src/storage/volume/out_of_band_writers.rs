@@ -39,14 +39,18 @@ use havre_core::{
 };
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
-use self::{anchor::DirectoryAnchor, kernel_scan::KernelScan, observing::OutsideLinks};
+use self::{
+    anchor::DirectoryAnchor,
+    kernel_scan::KernelScan,
+    observing::{OutsideLinks, replicated_names},
+};
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
     offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
-    watch::{DirectoryWatch, NameWatch, UnseenUse, Vigilance},
+    watch::{DirectoryWatch, MappingCoverage, NameWatch, UnseenUse, Vigilance},
     ways::{self, AccessPath, FileSystemPlace},
 };
 use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreClient};
@@ -223,6 +227,7 @@ struct ForeignWriterSearch {
     directories: Vec<PathBuf>,
     /// The location of each directory within its file system.
     located: Vec<FileSystemPlace>,
+    coverage: Vec<MappingCoverage>,
     users: Vec<ForeignProcess>,
     bare: Vec<UncoveredPath>,
     /// The paths in this namespace that were writable when the directories were last covered.
@@ -291,6 +296,7 @@ impl ForeignWriterSearch {
             own: OwnProcesses::with_descriptor_store(None),
             directories,
             located: Vec::new(),
+            coverage: Vec::new(),
             users: Vec::new(),
             bare: Vec::new(),
             known_paths: Vec::new(),
@@ -320,6 +326,7 @@ impl ForeignWriterSearch {
             |(number, path): (usize, &PathBuf)| DirectoryAnchor::new(number, path, self.serves);
         let all = || self.directories.iter().enumerate().filter_map(anchor).collect();
         let mut anchors: Vec<&DirectoryAnchor> = anchors.get_or_init(all).iter().collect();
+        self.coverage = MappingCoverage::of(&self.places);
         self.begin_watch();
         self.watch_unseen_users();
         let open = self.cover().unwrap_or_else(|error| {
@@ -478,10 +485,10 @@ impl ForeignWriterSearch {
             self.links.watch.as_mut(),
             go_on,
         ));
-        self.users.extend(self.unseen_user());
         for user in &mut self.users {
-            user.files.retain(|(number, path)| !self.places.excludes(&location(*number, path)));
+            user.files = replicated_names(&self.places, std::mem::take(&mut user.files));
         }
+        self.users.extend(self.unseen_user());
         // A newly found open file may have been written unobserved, so treat it as written. Do the
         // same if the file's process has just become able to write without a fanotify event.
         let is_known = |user: &ForeignProcess, file| {
@@ -521,6 +528,16 @@ impl ForeignWriterSearch {
             // If the same processes are still writing, keep the same message so it is logged once.
             Some(before) if before.by == by && !by.is_empty() => before.reason,
             _ if self.is_blind() => self.unwatchable(),
+            _ if self
+                .users
+                .iter()
+                .any(|it| it.files.iter().any(|file| self.may_hide(it, file))) =>
+            {
+                format!(
+                    "this file system does not report writes through a mapping; {}",
+                    self.in_use()
+                )
+            }
             _ if by.is_empty() => self.in_use(),
             _ => self.reason(writes),
         };
@@ -573,6 +590,10 @@ fn process(pid: u32) -> PathBuf {
 fn location(number: usize, path: &Path) -> Location {
     let root = u8::try_from(number).expect("a module has at most 256 replicated directories");
     Location::new(root, path.as_os_str().as_bytes())
+}
+
+pub(super) fn is_excluded(places: &ReplicatedDirectories, (number, path): &FileAt) -> bool {
+    places.excludes(&location(*number, path))
 }
 
 /// Returns the items that may differ after writes to these files. The files may also have been

@@ -22,12 +22,14 @@ use super::{
     ways::{mount_of, mounts},
 };
 
+mod coverage;
 mod directories;
 mod links;
 mod names;
 mod outside;
 mod unseen;
 
+pub(super) use coverage::MappingCoverage;
 pub(super) use directories::DirectoryWatch;
 pub(super) use links::{LinkWatch, LinkWatchError};
 pub(super) use names::{NameWatch, Vigilance, WatchedChange};

@@ -2,7 +2,7 @@
 //! from the timestamps of the files that these processes hold.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     io,
     os::unix::ffi::OsStringExt as _,
@@ -15,14 +15,21 @@ use std::{
 };
 
 use havre_core::replication::record::Location;
-use havre_replication::fs::OpenFor;
+use havre_replication::{
+    files::{directories::ReplicatedDirectories, links::walk},
+    fs::OpenFor,
+};
 
 use super::{
-    FileAt, ForeignWriterSearch, ObservedWrites, Stamp, location, other_modules::ServedLinks,
+    FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, Stamp, is_excluded, location,
+    other_modules::ServedLinks,
 };
 use crate::storage::volume::{
     fs::descriptor,
-    watch::{DirectoryWatch, LinkWatch, LinkWatchError, NameWatch, Vigilance, WatchedChange},
+    watch::{
+        DirectoryWatch, LinkWatch, LinkWatchError, MappingCoverage, NameWatch, Vigilance,
+        WatchedChange,
+    },
 };
 
 /// The pause after a search for outside hard links (a walk), as a multiple of the walk's duration.
@@ -49,6 +56,27 @@ pub(super) struct OutsideLinks {
     /// If another module also replicates one of the files: the file's path in each of the two
     /// modules.
     pub(super) shared: Option<(PathBuf, PathBuf)>,
+}
+
+/// Replaces each excluded name by the replicated names of the same file, if there are any.
+pub(super) fn replicated_names(
+    places: &ReplicatedDirectories,
+    mut files: BTreeSet<FileAt>,
+) -> BTreeSet<FileAt> {
+    let status = |(number, path): FileAt| {
+        places.open(&location(number, &path), OpenFor::Status).and_then(|it| it.status(b"")).ok()
+    };
+    let excluded = files.extract_if(.., |file| is_excluded(places, file)).filter_map(status);
+    let linked: BTreeSet<_> = excluded.filter(|it| it.is_linked()).map(|it| it.identity).collect();
+    for top in places.tops().filter(|_| !linked.is_empty()) {
+        // A walk fails if a disk fails. Other parts of the data path handle that.
+        let _ = walk(places, &top, &mut |place, status| {
+            let name = || (place.root.into(), OsString::from_vec(place.path).into());
+            files.extend(linked.contains(&status.identity).then(name));
+            true
+        });
+    }
+    files
 }
 
 impl ForeignWriterSearch {
@@ -156,13 +184,10 @@ impl ForeignWriterSearch {
         let (mut writes, vigilance) = (ObservedWrites::default(), self.vigilance());
         let mut named = self.watched_changes(vigilance);
         for change in named.iter_mut().flat_map(std::mem::take) {
-            let (number, path) = &change.place;
-            if !self.places.excludes(&location(*number, path)) {
-                writes.trees.extend(change.is_new_directory.then(|| change.place.clone()));
-                writes.files.insert(change.place);
-                writes.by.insert(change.pid);
-                writes.is_by_link |= change.is_by_link;
-            }
+            writes.trees.extend(change.is_new_directory.then(|| change.place.clone()));
+            writes.files.insert(change.place);
+            writes.by.insert(change.pid);
+            writes.is_by_link |= change.is_by_link;
         }
         // If no way to bypass replication was known, an out-of-band write proves that one exists.
         self.is_exposed |= vigilance == Vigilance::Routine && !writes.files.is_empty();
@@ -207,7 +232,8 @@ impl ForeignWriterSearch {
             let is_suspect = self.serves || user.can_write_unreported;
             for file in &user.files {
                 let Ok(stamp) = self.stamp(file) else { continue };
-                if is_suspect && self.stamps.get(file).is_some_and(|before| *before != stamp) {
+                let has_changed = self.stamps.get(file).is_some_and(|before| *before != stamp);
+                if is_suspect && has_changed || self.may_hide(user, file) {
                     writes.files.insert(file.clone());
                     writes.by.extend(user.pid());
                 }
@@ -215,6 +241,11 @@ impl ForeignWriterSearch {
             }
         }
         self.stamps = stamps;
+    }
+
+    /// Returns whether a process can write to a file without an event and without a new timestamp.
+    pub(super) fn may_hide(&self, user: &ForeignProcess, (number, _): &FileAt) -> bool {
+        user.can_write_unreported && self.coverage[*number] < MappingCoverage::Writes
     }
 
     fn stamp(&self, (number, path): &FileAt) -> io::Result<Stamp> {

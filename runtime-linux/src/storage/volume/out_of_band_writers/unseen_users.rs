@@ -9,7 +9,7 @@ use std::{
 
 use havre_core::replication::record::Location;
 
-use super::{ForeignProcess, ForeignWriterSearch};
+use super::{ForeignProcess, ForeignWriterSearch, replicated_names};
 use crate::storage::volume::watch::{UnseenUse, UnseenUserWatch, is_in_container};
 
 /// The pause before a failed watch starts again.
@@ -48,7 +48,7 @@ impl ForeignWriterSearch {
     /// Returns one entry that stands for all processes outside the container.
     pub(super) fn unseen_user(&self) -> Option<ForeignProcess> {
         let file = |at: &Location| (at.root.into(), OsString::from_vec(at.path.clone()).into());
-        let replicated = self.unseen.files.iter().filter(|at| !self.places.excludes(at));
-        ForeignProcess::unseen(replicated.map(file).collect())
+        let files = self.unseen.files.iter().map(file).collect();
+        ForeignProcess::unseen(replicated_names(&self.places, files))
     }
 }

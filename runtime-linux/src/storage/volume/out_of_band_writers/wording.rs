@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, ffi::OsStr, os::unix::ffi::OsStrExt as _, path::Path};
 
 use super::{FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, QUIET, name, process};
-use crate::storage::volume::{users::UNSEEN, watch::LinkWatchError};
+use crate::storage::volume::{
+    users::UNSEEN,
+    watch::{LinkWatchError, MappingCoverage},
+};
 
 /// The maximum number of processes or files that one message names.
 const NAMED_MAX: usize = 5;
@@ -80,7 +83,7 @@ impl ForeignWriterSearch {
         let text = if self.kernel.is_blocked() {
             "Havre cannot check the mounts and loop devices that might write to the replicated \
             directories, because a mounted file system does not respond: repair or unmount it"
-        } else if self.names.is_none() {
+        } else if self.names.is_none() || self.coverage.contains(&MappingCoverage::Nothing) {
             "the file system of the replicated directories does not report every write to Havre, \
             so Havre verifies the copies continuously: keep the data on a file system such as \
             ext4, XFS or Btrfs, or on a volume if Havre runs in a container"

@@ -728,6 +728,73 @@ fn copies_are_verified_continuously_if_either_node_cannot_watch_its_file_system(
     }
 }
 
+/// Starts a process that maps a file, and writes the first three bytes of each command that it gets
+/// to the start of the mapping.
+fn start_mapping(directory: &Path, name: &str) -> Shell {
+    let script = "import mmap, sys\nwith open(sys.argv[1], 'r+b') as f: m = mmap.mmap(f.fileno(), 0)\n\
+        for line in sys.stdin: m[:3] = line[:3].encode(); print(0, flush=True)";
+    let mut mapper =
+        Shell::start("python3", &["-c", script, &directory.join(name).to_string_lossy()]);
+    mapper.keep("old");
+    mapper
+}
+
+#[test]
+fn no_secondary_is_admitted_while_a_mapping_exists_whose_writes_change_no_timestamp() {
+    need::root();
+    need::programs(&["python3"]);
+    on_file_system("mount -t tmpfs t $m", |pair, shell| {
+        shell.keep("cd /");
+        let mut mapper = start_mapping(&pair.source.dir, "f");
+        pair.source.boot();
+        pair.serve();
+        barred(pair, "does not report writes through a mapping");
+        mapper.keep("new");
+        drop(mapper);
+        pair.admit(false);
+        pair.follow();
+        pair.in_sync();
+        assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
+    });
+}
+
+#[test]
+fn a_write_under_an_excluded_name_of_a_replicated_file_is_compared() {
+    need::root();
+    need::programs(&["python3"]);
+    let mut pair = detecting_pair();
+    write_synced(&pair.source.path("f"), b"old\n");
+    fs::hard_link(pair.source.path("f"), pair.source.path("f.tmp")).expect("link");
+    let mut mapper = start_mapping(&pair.source.dir, "f.tmp");
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("cd {}", pair.source.dir.display()));
+    write_synced(&pair.source.path("g"), b"old\n");
+    begin(&mut pair);
+    let await_text = |pair: &mut Pair, name, text: &str| {
+        while fs::read_to_string(pair.target.path(name)).expect("there") != text {
+            resync_after_loss(pair);
+        }
+    };
+    mapper.keep("new");
+    await_text(&mut pair, "f", "new\n");
+    fs::hard_link(pair.source.path("g"), pair.source.path("g.tmp")).expect("link");
+    for (write, text) in [("echo 1 >g.tmp", "1\n"), ("echo 2 >g.tmp && rm g.tmp", "2\n")] {
+        shell.keep(write);
+        await_text(&mut pair, "g", text);
+    }
+}
+
+#[test]
+fn an_overlay_is_verified_continuously_even_if_it_has_file_handles() {
+    need::root();
+    on_file_system(&OVERLAY.replace("-o ", "-o index=on,nfs_export=on,"), |pair, shell| {
+        shell.keep("cd /");
+        pair.source.boot();
+        pair.serve();
+        named(&mut pair.source, "verifies the copies continuously");
+    });
+}
+
 #[test]
 fn a_hung_mount_elsewhere_does_not_stop_the_detection() {
     need::root();

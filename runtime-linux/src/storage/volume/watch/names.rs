@@ -13,6 +13,7 @@ use std::{
 use havre_replication::{files::directories::ReplicatedDirectories, fs::FileIdentity};
 
 use super::{FanotifyEvent, FanotifyGroup, outside::OutsideChanges, parse, record};
+use crate::storage::volume::out_of_band_writers::is_excluded;
 
 /// A change that another process made in a replicated directory.
 #[derive(Debug)]
@@ -98,7 +99,12 @@ impl NameWatch {
             let is_named = event.mask & (libc::FAN_CREATE | libc::FAN_MOVED_TO) != 0;
             let find = || entry.handle.find(places, |root| group.is_on(root, entry.file_system));
             let directory = directories.entry((entry.file_system, entry.handle.clone()));
-            let Some((number, directory)) = directory.or_insert_with(find) else {
+            let place = directory.or_insert_with(find).as_ref().map(|(number, directory)| {
+                let name = entry.name();
+                (*number, if name == "." { directory.clone() } else { directory.join(name) })
+            });
+            // An excluded name can be a hard link to a replicated file, like an outside name.
+            let Some(place) = place.filter(|place| !is_excluded(places, place)) else {
                 let file = record(bytes, libc::FAN_EVENT_INFO_TYPE_FID);
                 if event.mask & libc::FAN_ONDIR == 0 && (is_named || file.is_some()) {
                     self.outside.note_name(&entry, is_named);
@@ -107,10 +113,8 @@ impl NameWatch {
                 return;
             };
             self.has_seen_link |= is_named || event.mask & libc::FAN_MOVED_FROM != 0;
-            let name = entry.name();
-            let path = if name == "." { directory.clone() } else { directory.join(name) };
             let is_new_directory = is_named && event.mask & libc::FAN_ONDIR != 0;
-            let change = WatchedChange::at((*number, path), event.pid);
+            let change = WatchedChange::at(place, event.pid);
             changes.push(WatchedChange { is_new_directory, ..change });
         })?;
         let findings = self.outside.end_round(places, group);

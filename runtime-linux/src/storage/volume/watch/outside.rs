@@ -1,5 +1,5 @@
 //! Finds replicated files that another process has written to under a name outside the replicated
-//! directories. That name is a hard link. Link counts cannot always reveal it, because the link may
+//! directories, or under an excluded name. That name is a hard link. Link counts cannot always reveal it, because the link may
 //! be deleted before Havre reads the fanotify event.
 //!
 //! A written file is *cleared* if it cannot be a replicated file. Either the file has been deleted,
@@ -18,7 +18,7 @@ use havre_replication::{
 };
 
 use super::{EventRecord, FanotifyGroup, WatchedChange, WatchedFile};
-use crate::storage::volume::fs::handle;
+use crate::storage::volume::{fs::handle, out_of_band_writers::is_excluded};
 
 #[derive(Debug, Default)]
 pub(super) struct OutsideChanges {
@@ -75,7 +75,11 @@ impl OutsideChanges {
         for (file, pid) in std::mem::take(&mut self.written) {
             let status = open(&file).and_then(|opened| opened.status(b"").ok());
             let Some(status) = status.filter(is_doubtful) else { continue };
-            match file.1.find(places, |root| group.is_on(root, file.0)) {
+            match file
+                .1
+                .find(places, |root| group.is_on(root, file.0))
+                .filter(|place| !is_excluded(places, place))
+            {
                 Some(place) => findings.changes.push(WatchedChange::by_link(place, pid)),
                 None => drop(self.doubtful.insert(status.identity)),
             }
