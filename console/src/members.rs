@@ -97,6 +97,9 @@ pub struct MembersChange {
     /// The setup code of the machine that joins, which `havre setup` shows on that machine.
     #[serde(default)]
     pub code: Option<String>,
+    /// Further dead nodes to remove, which must run no module. The change needs no reply from them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also_remove: Vec<String>,
 }
 
 pub(crate) fn routes(table: &mut RouteTable) {
@@ -169,7 +172,8 @@ async fn change(
     let console = Arc::clone(console);
     // A task of its own finishes the change even if the client hangs up.
     let task = tokio::spawn(async move {
-        let what = format!("change members {}", serde_json::to_string(&request.edit)?);
+        let mut what = format!("change members {}", serde_json::to_string(&request.edit)?);
+        what.extend(request.also_remove.iter().map(|node| format!(", and remove {node:?}")));
         let outcome = commit(&console, l, request).await;
         let text =
             outcome.as_ref().map_or_else(|error| format!("refused: {error}"), |()| "done".into());
@@ -191,7 +195,13 @@ async fn commit(console: &Console, l: Language, request: MembersChange) -> anyho
     }
     let record = layouts.progress().record.clone();
     let nonce = u64::from_be_bytes(random()?);
-    let mut layout = record.edited(&request.edit, nonce).map_err(|error| unchanged(&error))?;
+    let mut layout = record
+        .edited(&request.edit, &request.also_remove, nonce)
+        .map_err(|error| unchanged(&error))?;
+    if let LayoutEdit::Place { module, nodes } = &request.edit {
+        let tried = adoption::try_on_new_nodes(console, l, module, nodes).await;
+        tried.map_err(|error| unchanged(&format!("{error:#}")))?;
+    }
     let bundle = console.membership.invite(&mut layout, now_ms())?;
     let port = console.ports.console.unwrap_or(CONSOLE_PORT_DEFAULT);
     let mut invited = None;

@@ -36,7 +36,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use self::voting::{AskedVote, Proposal};
-pub use self::voting::{ChangeRefusal, witness_reply};
+pub use self::voting::{ChangeRefusal, missing_address, witness_reply};
 use crate::{
     config::layout::{ClusterLayout, LayoutEdit, LayoutEditError, LayoutId},
     effect::{ModuleCommand, ModuleSetup, NodeRestraint},
@@ -79,15 +79,28 @@ impl LayoutRecord {
         self.next.as_ref().unwrap_or(&self.applied)
     }
 
-    /// Returns the layout that `edit` derives from the newest layout. `nonce` is a random number.
+    /// Returns the layout that `edit` derives from the newest layout, without the nodes
+    /// `also_removed`. `nonce` is a random number.
     ///
     /// Replacing a node also cancels each unfinished move of a module that this node was to keep,
     /// because the node that was to leave then has the only copy.
     ///
     /// # Errors
     /// See [`LayoutEdit::apply`].
-    pub fn edited(&self, edit: &LayoutEdit, nonce: u64) -> Result<ClusterLayout, LayoutEditError> {
-        let (applied, mut layout) = (&self.applied.0, edit.apply(&self.newest().0, nonce)?);
+    pub fn edited(
+        &self,
+        edit: &LayoutEdit,
+        also_removed: &[String],
+        nonce: u64,
+    ) -> Result<ClusterLayout, LayoutEditError> {
+        if !also_removed.is_empty() && !edit.may_remove_others() {
+            return Err(LayoutEditError::CannotCombine);
+        }
+        // The removals come first, because a machine joins in the last revision.
+        let mut removals =
+            also_removed.iter().map(|it| LayoutEdit::RemoveNode { node: it.clone() });
+        let base = removals.try_fold(self.newest().clone(), |it, edit| edit.apply(&it.0, nonce))?;
+        let (applied, mut layout) = (&self.applied.0, edit.apply(&base.0, nonce)?);
         let LayoutEdit::ReplaceNode { node, .. } = edit else { return Ok(layout) };
         let newest = &self.newest().0;
         for (module, nodes) in &mut layout.0.history.placements {

@@ -1,7 +1,7 @@
 //! Tests membership changes on real daemons, in the browser and on the command line, while a client
 //! writes.
 
-use std::{process::Command, time::Instant};
+use std::{fs, os::unix::fs::PermissionsExt as _, process::Command, time::Instant};
 
 use havre_core::status::{Phase, State};
 use havre_lab::{
@@ -187,6 +187,43 @@ fn the_browser_replaces_a_server_adds_one_moves_the_secondary_and_replaces_the_w
 }
 
 #[test]
+fn an_unfit_spare_gets_no_module_and_a_dead_spare_blocks_no_replacement() {
+    let mut site = ConsoleSite::start();
+    let (refuse, cluster) = (site.path("refuse"), &site.pair.cluster);
+    let script = cluster.own_state_dir(0).join("modules/demo/bin/confcheck");
+    let text = format!("#!/bin/sh\n[ ! -e {} ] || ! echo error: no database\n", refuse.display());
+    fs::write(&script, text).expect("it can be written");
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("it exists");
+    let stop = [&["-H", "*", "stop"][..], &["-H", "*", "waitstop"], &["module", "config"]];
+    for words in stop.into_iter().chain([&["-H", "*", "start"][..]]) {
+        cluster.havre(0, &[words, &["-m", MODULE]].concat()).expect("it is accepted");
+    }
+    let primary = cluster.wait_until_whole(MODULE, LIMIT).expect("it runs again");
+    let [kept, dead] = [primary, 1 - primary].map(|node| format!("node{}", node + 1));
+    fs::write(refuse, "").expect("it can be written");
+    let third = site.new_machine("third");
+    site.cluster(0, &format!("add-node node3 {}", third.address), &third.code).expect("added");
+    site.protects_on(primary, 1 - primary);
+    assert!(comes_true(|| site.pair.cluster.havre(0, &["-H", "node3", "module", "list"]).is_ok()));
+    let refusal =
+        site.cluster(0, &format!("place demo {kept} node3"), "").expect_err("it is unfit");
+    assert!(refusal.contains("node3: no database"), "{refusal}");
+    site.protects_on(primary, 1 - primary);
+
+    fs::remove_file(site.path("refuse")).expect("it exists");
+    for node in [1 - primary, third.number] {
+        site.pair.cluster.power_off(node).expect("off");
+    }
+    site.pair.wait_for(primary, State::Alone, LIMIT).expect("it continues");
+    let new = site.new_machine("new");
+    let replace = format!("replace-node {dead} {}", new.address);
+    let refusal = site.cluster(primary, &replace, &new.code).expect_err("a vote is missing");
+    assert!(refusal.contains("no reply from node3"), "{refusal}");
+    site.cluster(primary, &format!("{replace} --also-remove node3"), &new.code).expect("replaced");
+    site.protects_on(primary, new.number);
+}
+
+#[test]
 fn the_command_line_changes_addresses_networks_and_the_witness() {
     let mut site = ConsoleSite::start();
     let (client, begun) = (site.client(), Instant::now());
@@ -209,6 +246,12 @@ fn the_command_line_changes_addresses_networks_and_the_witness() {
     site.protects_on(0, 1);
     refusal(&site, 0, "replace-node node2", "node2 is still running");
     refusal(&site, 1, "set-address node1 10.77.0.61", "no network interface has the address");
+    refusal(
+        &site,
+        1,
+        "set-address witness 10.77.0.62",
+        "the witness objects: no network interface",
+    );
     add_address(&site, 0, "10.77.0.61");
     site.cluster(1, "set-address node1 10.77.0.61", "").expect("a new address");
     site.protects_on(0, 1);

@@ -1,7 +1,7 @@
 //! The subcommands of `havre cluster` that change the members of a running cluster.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal as _},
     path::Path,
     process::ExitCode,
@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use havre_console::members::{ClusterMembers, MembersChange, PATH};
 use havre_core::{config::layout::LayoutEdit, wire::reconfiguration::LayoutStage};
 use havre_runtime::{
@@ -21,6 +21,13 @@ use havre_runtime::{
 /// How long a command waits for every member to apply its change.
 const COMPLETION_LIMIT: Duration = Duration::from_secs(60);
 const POLL_PERIOD: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct DeadSpares {
+    /// Also remove this dead node, which would otherwise block the change. It must run no module.
+    #[arg(long, value_name = "NODE")]
+    also_remove: Vec<String>,
+}
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum MembersCommand {
@@ -49,18 +56,24 @@ pub(crate) enum MembersCommand {
         /// The addresses that differ from the old machine's, as for `add-node`.
         #[arg(value_name = "ADDRESS")]
         addresses: Vec<String>,
+        #[command(flatten)]
+        spares: DeadSpares,
     },
     /// Remove a node that runs no module.
     #[command(after_help = "Example: havre cluster remove-node node3")]
     RemoveNode {
         /// The name of the node.
         name: String,
+        #[command(flatten)]
+        spares: DeadSpares,
     },
     /// Add or replace the witness. Its setup code is read from standard input.
     #[command(after_help = "Example: havre cluster set-witness 192.0.2.20")]
     SetWitness {
         /// The address of the new witness.
         address: String,
+        #[command(flatten)]
+        spares: DeadSpares,
     },
     /// Remove the witness. A network failure can then cause a split brain.
     #[command(after_help = "Example: havre cluster remove-witness")]
@@ -110,6 +123,12 @@ pub(super) fn run(dir: &Path, command: MembersCommand) -> Result<ExitCode> {
 async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCode> {
     let before: ClusterMembers = client.get(PATH).await?;
     let first = before.networks.first().map_or("", String::as_str);
+    let also_remove = match &command {
+        MembersCommand::ReplaceNode { spares, .. }
+        | MembersCommand::RemoveNode { spares, .. }
+        | MembersCommand::SetWitness { spares, .. } => spares.also_remove.clone(),
+        _ => Vec::new(),
+    };
     let edit = match command {
         MembersCommand::Members { json: true } => {
             say(serde_json::to_string_pretty(&before)?)?;
@@ -119,11 +138,11 @@ async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCo
         MembersCommand::AddNode { name, addresses } => {
             LayoutEdit::AddNode { node: name, addresses: by_name(&addresses, Some(first))? }
         }
-        MembersCommand::ReplaceNode { name, addresses } => {
+        MembersCommand::ReplaceNode { name, addresses, .. } => {
             LayoutEdit::ReplaceNode { node: name, addresses: by_name(&addresses, Some(first))? }
         }
-        MembersCommand::RemoveNode { name } => LayoutEdit::RemoveNode { node: name },
-        MembersCommand::SetWitness { address } => LayoutEdit::SetWitness { address },
+        MembersCommand::RemoveNode { name, .. } => LayoutEdit::RemoveNode { node: name },
+        MembersCommand::SetWitness { address, .. } => LayoutEdit::SetWitness { address },
         MembersCommand::RemoveWitness => LayoutEdit::RemoveWitness,
         MembersCommand::AddNetwork { name, addresses } => {
             LayoutEdit::AddNetwork { network: name, addresses: by_name(&addresses, None)? }
@@ -138,12 +157,35 @@ async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCo
         MembersCommand::Place { module, nodes } => LayoutEdit::Place { module, nodes },
     };
     let code = edit.invites_a_machine().then(read_code).transpose()?;
-    let committed: ClusterMembers = client.post(PATH, &MembersChange { edit, code }).await?;
+    let committed: ClusterMembers =
+        client.post(PATH, &MembersChange { edit, code, also_remove }).await?;
     say(format!(
         "membership change {} is committed; the members are applying it",
         committed.revision
     ))?;
+    advise(&before, &committed)?;
     wait(client, committed).await
+}
+
+/// Prints what a change leaves to the administrator.
+fn advise(before: &ClusterMembers, after: &ClusterMembers) -> Result<()> {
+    for gone in before.nodes.iter().filter(|old| after.nodes.iter().all(|it| it.name != old.name)) {
+        say(format!(
+            "{} is not told that it was removed: if it still runs, stop Havre there, because its \
+             console keeps the old accounts and tokens",
+            gone.name
+        ))?;
+    }
+    let addresses = |all: &ClusterMembers| -> BTreeSet<String> {
+        all.nodes.iter().flat_map(|node| node.addresses.values().cloned()).collect()
+    };
+    if !addresses(after).is_subset(&addresses(before)) {
+        say(
+            "if you use the console's own CA, run `havre console authority --renew` afterwards, so \
+             that browsers accept the new addresses",
+        )?;
+    }
+    Ok(())
 }
 
 /// Parses words of the form `NAME=ADDRESS`. A word without a name belongs to `default`.
@@ -172,7 +214,8 @@ fn read_code() -> Result<String> {
 
 async fn wait(client: &AdminClient, mut members: ClusterMembers) -> Result<ExitCode> {
     let begun = tokio::time::Instant::now();
-    while !members.is_complete() && begun.elapsed() < COMPLETION_LIMIT {
+    let is_pending = |it: &ClusterMembers| !it.is_complete() || it.waiting_for.is_some();
+    while is_pending(&members) && begun.elapsed() < COMPLETION_LIMIT {
         tokio::time::sleep(POLL_PERIOD).await;
         // The API restarts when this node applies the change.
         members = client.get(PATH).await.unwrap_or(members);

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use axum::{
     Json,
     extract::{Path, State},
@@ -41,6 +41,8 @@ use crate::{
     context::{Console, ConsoleState},
     page::answer::ZIP,
     routes::{ApiOperation, RouteTable},
+    settings::preflight::{ApplicationRun, Preflight, resources::REPAIR},
+    words::Language,
 };
 
 const LIST: &str = "/api/v1/members/modules";
@@ -117,6 +119,41 @@ async fn package_of(
         anyhow::Ok(package_at(&module.dir, &[])?.to_zip()?)
     };
     on_a_thread(pack).await.map_err(conflict)
+}
+
+/// Tries a module on those of `nodes` that do not have it yet, because a move gives up the previous
+/// secondary before the new one has installed the module.
+pub(super) async fn try_on_new_nodes(
+    console: &Console,
+    language: Language,
+    module: &str,
+    nodes: &[String],
+) -> Result<()> {
+    let status = console.cluster_status();
+    let has_module = |node: &&String| status.status(node, module).is_some();
+    let Some(source) = nodes.iter().find(has_module) else { return Ok(()) };
+    // The vote reports a node that does not respond.
+    let responds = |node: &&String| status.node(node).is_some_and(|it| it.current().is_some());
+    let new = nodes.iter().filter(|node| !has_module(node)).filter(responds);
+    let (source, new): (_, Vec<_>) =
+        (console.client(source), new.map(|node| (node.clone(), console.client(node))).collect());
+    let offered = source.get::<OfferedModules>(LIST).await?.modules;
+    let Some(OfferedModule { id, folders, .. }) = offered.into_iter().find(|it| it.name == module)
+    else {
+        return Ok(());
+    };
+    for (node, client) in &new {
+        for folder in &folders {
+            let repair = serde_json::json!({ "make_folder": folder });
+            client.post::<()>(REPAIR, &repair).await.with_context(|| node.clone())?;
+        }
+    }
+    let zip = source.send(Method::GET, &format!("{LIST}/{module}"), Default::default()).await?;
+    let application = ApplicationRun::Shipped;
+    let trial = Preflight { language, module, id, zip: &zip, runs_confcheck: true, application };
+    let obstacles: Vec<_> = trial.run(&new).await.obstacles().map(|it| it.sentence()).collect();
+    ensure!(obstacles.is_empty(), obstacles.join("; "));
+    Ok(())
 }
 
 /// Adopts this node's modules once for each layout.

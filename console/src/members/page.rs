@@ -38,12 +38,19 @@ async fn show(visit: Visit) -> Markup {
         section.card {
             h2 { (page::words::servers(l)) }
             (add_node(l, &all))
-            @for node in others() { (replace_node(l, node)) }
-            @for node in others().filter(|_| all.nodes.len() > 2) { (remove_node(l, &node.name)) }
+            @for node in others() {
+                (replace_node(l, node, dead_spares(&visit, &all, &node.name)))
+            }
+            @for node in others().filter(|_| all.nodes.len() > 2) {
+                (remove_node(l, &node.name, dead_spares(&visit, &all, &node.name)))
+            }
             p.help { (words::own_node(l, visit.console.own_name())) }
         }
         @if all.nodes.len() > 2 { section.card { (place(&visit, &all)) } }
-        section.card { h2 { (words::witness(l)) } (witness(l, &all)) }
+        section.card {
+            h2 { (words::witness(l)) }
+            (witness(l, &all, dead_spares(&visit, &all, "")))
+        }
         section.card { h2 { (words::networks(l)) } (set_address(l, &all)) (add_network(l, &all)) }
     };
     page::whole(&visit, Screen::Servers, &words::title(l), content)
@@ -152,7 +159,25 @@ fn add_node(l: Language, all: &ClusterMembers) -> Markup {
     job(l, &words::add_node(l), "add_node", "add-node NAME ADDRESS", fields)
 }
 
-fn replace_node(l: Language, node: &ListedMember) -> Markup {
+/// Offers to remove the nodes, apart from `subject`, that run no module and do not respond.
+fn dead_spares(visit: &Visit, all: &ClusterMembers, subject: &str) -> Markup {
+    let status = visit.console.cluster_status();
+    let is_dead_spare = |name: &&String| {
+        *name != subject
+            && status.node(name).is_none_or(|node| node.current().is_none())
+            && status.modules.iter().all(|module| !module.members.contains(name))
+    };
+    html! {
+        @for name in all.nodes.iter().map(|node| &node.name).filter(is_dead_spare) {
+            label.choice {
+                input type="checkbox" name="also_remove" value=(name);
+                " " (words::also_remove(visit.language, name))
+            }
+        }
+    }
+}
+
+fn replace_node(l: Language, node: &ListedMember, spares: Markup) -> Markup {
     let fields = html! {
         input type="hidden" name="node" value=(node.name);
         p { (words::about_replacing(l, &node.name)) }
@@ -160,15 +185,17 @@ fn replace_node(l: Language, node: &ListedMember) -> Markup {
             (field(&words::address_on(l, network), &format!("{ADDRESS}{network}"), address))
         }
         (code_field(l))
+        (spares)
     };
     let line = format!("replace-node {}", node.name);
     job(l, &words::replace_node(l, &node.name), "replace_node", &line, fields)
 }
 
-fn remove_node(l: Language, node: &str) -> Markup {
+fn remove_node(l: Language, node: &str, spares: Markup) -> Markup {
     let fields = html! {
         input type="hidden" name="node" value=(node);
         p { (words::about_removing(l, node)) }
+        (spares)
     };
     job(l, &words::remove_node(l, node), "remove_node", &format!("remove-node {node}"), fields)
 }
@@ -197,12 +224,12 @@ fn place(visit: &Visit, all: &ClusterMembers) -> Markup {
     }
 }
 
-fn witness(l: Language, all: &ClusterMembers) -> Markup {
+fn witness(l: Language, all: &ClusterMembers, spares: Markup) -> Markup {
     let address = all.witness.as_ref().and_then(|it| it.addresses.values().next());
     let address_field =
         field(&joining::its_address(l), "address", address.map_or("", String::as_str));
     let title = if address.is_some() { words::replace_witness(l) } else { words::add_witness(l) };
-    let fields = html! { p { (words::about_witness(l)) } (address_field) (code_field(l)) };
+    let fields = html! { p { (words::about_witness(l)) } (address_field) (code_field(l)) (spares) };
     html! {
         (job(l, &title, "set_witness", "set-witness ADDRESS", fields))
         @if address.is_some() {
@@ -260,7 +287,8 @@ async fn submit(visit: Visit, Form(fields): Form<Vec<(String, String)>>) -> Form
         "place" => LayoutEdit::Place { module: text("module"), nodes: all("nodes").collect() },
         _ => return Err(words::reload(visit.language).into()),
     };
-    let request = MembersChange { edit, code: all("code").next() };
+    let request =
+        MembersChange { edit, code: all("code").next(), also_remove: all("also_remove").collect() };
     let changed = change(&visit.console, visit.caller(), visit.language, request).await;
     changed.map_err(|refusal| refusal.to_string())?;
     // The wizard posts its own form here, and its other answers must stay on the page.

@@ -36,6 +36,11 @@ crate::words::words! {
         "Um {node} zu ersetzen oder zu entfernen, öffnen Sie diese Seite auf einem der \
          verbleibenden Server."
         "Para sustituir o retirar {node}, abra esta página en un servidor que vaya a conservar.";
+    also_remove(node)
+        "Also remove {node}, which does not respond and would block this change"
+        "Retirer aussi {node}, qui ne répond pas et bloquerait cette modification"
+        "Auch {node} entfernen, da er nicht antwortet und diese Änderung blockieren würde"
+        "Retirar también {node}, que no responde y bloquearía este cambio";
     read_code()
         "Install and start Havre on the new machine. This command then prints its setup code:"
         "Installez et démarrez Havre sur la nouvelle machine. Cette commande affiche ensuite son \

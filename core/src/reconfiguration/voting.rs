@@ -1,7 +1,7 @@
 //! Agrees on a new layout. Every node that remains a member must agree, and so must the witness if
 //! a module depends on it.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
 use thiserror::Error;
 
@@ -34,8 +34,8 @@ pub enum ChangeRefusal {
     #[error("{member} objects: {why}")]
     Objection { member: String, why: String },
     #[error(
-        "no reply from {0}. Every remaining member must run this release and be reachable; \
-         replace or remove a dead member first"
+        "no reply from {0}. Every remaining member must run this release and be reachable. Replace \
+         or remove a dead member first; if two are dead, see \"Two dead members\" in the manual"
     )]
     Silent(String),
     #[error("a node cannot remove or replace itself: make this change on another node")]
@@ -237,6 +237,9 @@ impl AffectedModule<'_> {
                  this change on this node"
             ));
         }
+        if self.leaves && !peer.alive {
+            return Some(format!("{}, which would keep {module}, does not respond", peer.name));
+        }
         if self.leaves && peer.state.is_none() {
             return Some(format!("{} does not have {module} yet; wait until it does", peer.name));
         }
@@ -247,7 +250,10 @@ impl AffectedModule<'_> {
             ));
         }
         (self.gets_new_peer && !self.is_primary() && !self.has_only_copy()).then(|| {
-            format!("this node may lack the newest data of {module}; start {module} on it first")
+            format!(
+                "this node may lack the newest data of {module}, which must run here first; \
+                 `havre state` says why it does not"
+            )
         })
     }
 }
@@ -256,16 +262,35 @@ fn name(cluster: &ClusterConfig, member: NodeId) -> &str {
     if member == NodeId::WITNESS { "the witness" } else { cluster.name_of(member) }
 }
 
+/// Returns the objection of a member that lacks its new address.
+pub fn missing_address(address: impl Display) -> String {
+    format!(
+        "no network interface has the address {address}; add it first, and keep any previous \
+         address until the change is complete"
+    )
+}
+
 /// Handles a node's message on the witness, which has no modules and so applies a layout at once.
-/// `current` is the witness's layout. Returns the reply, and a layout that the witness must store
+/// `current` is the witness's layout. `has_address` returns `None` for a host name.
+///
+/// Returns the reply, and a layout that the witness must store
 /// and then use.
 pub fn witness_reply(
     current: &ClusterConfig,
     message: ReconfigurationMessage,
+    has_address: impl Fn(&str) -> Option<bool>,
 ) -> (Option<ReconfigurationMessage>, Option<ClusterLayout>) {
     match message {
         ReconfigurationMessage::Propose { layout, .. } => {
-            (Some(ReconfigurationMessage::Vote { id: layout.id(), objection: None }), None)
+            let [old, new] = [current, &layout.0].map(|it| Some(&it.witness.as_ref()?.addr));
+            // A witness behind NAT has neither address.
+            let is_lost = |new: &&String| {
+                old.is_some_and(|old| has_address(old) == Some(true))
+                    && has_address(new) == Some(false)
+                    && layout.0.shares_member(current, NodeId::WITNESS)
+            };
+            let objection = new.filter(is_lost).map(|address| missing_address(address));
+            (Some(ReconfigurationMessage::Vote { id: layout.id(), objection }), None)
         }
         ReconfigurationMessage::Vote { .. } => (None, None),
         ReconfigurationMessage::Report { layout, .. } => {

@@ -169,7 +169,8 @@ pub enum Rejected {
     Misaddressed,
     #[error(
         "sealed with a wrong key, or altered: repeat `havre cluster join` on the sender, or switch \
-         the sender off if it was removed or replaced"
+         the sender off if it was removed or replaced; a new machine causes this \
+         briefly while it joins"
     )]
     Seal,
     /// The datagram was already received, or is too old for the anti-replay window.

@@ -10,7 +10,7 @@ pub mod disk;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, SocketAddr, UdpSocket},
     rc::Rc,
 };
 
@@ -37,6 +37,7 @@ use crate::{
         gate::{GateOutcome, MemberDirectory, RunGate},
         notice,
     },
+    network::transport::udp::literal,
     node::{
         agent::Rejections,
         net::{Datagram, Net},
@@ -261,7 +262,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
         let Some(current) = self.os.layout(cluster).filter(|_| self.layouts.is_empty()) else {
             return;
         };
-        let (reply, layout) = witness_reply(&current, message);
+        let has_address = |address: &str| Some(UdpSocket::bind((literal(address)?, 0)).is_ok());
+        let (reply, layout) = witness_reply(&current, message, has_address);
         if let Some(reply) = reply {
             self.send(cluster, from, &Message::Reconfiguration(reply));
         }

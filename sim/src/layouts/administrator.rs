@@ -64,16 +64,44 @@ impl LayoutWorld {
     }
 
     fn propose(&mut self, host: usize, edit: &LayoutEdit) {
-        let (nonce, it) = (self.rng.next_u64(), &mut self.hosts[host]);
-        let base = it.record.newest();
-        let (Ok(layout), Some(daemon)) = (it.record.edited(edit, nonce), &mut it.daemon) else {
+        let nonce = self.rng.next_u64();
+        let also_removed = self.also_removed(host, edit, nonce);
+        let it = &mut self.hosts[host];
+        let (base, layout) = (it.record.newest(), it.record.edited(edit, &also_removed, nonce));
+        let (Ok(layout), Some(daemon)) = (layout, &mut it.daemon) else {
             return;
         };
         daemon
             .inputs
             .push_back(ReconfigurationInput::Propose { base: base.id(), layout: layout.clone() });
-        self.note(host, &format!("proposes {} {edit:?}", layout.id().revision));
+        self.note(
+            host,
+            &format!("proposes {} {edit:?} without {also_removed:?}", layout.id().revision),
+        );
         self.proposed.push(layout);
+    }
+
+    /// Chooses further nodes to remove: sometimes any node, and after the faults the dead spares.
+    fn also_removed(&self, host: usize, edit: &LayoutEdit, random: u64) -> Vec<String> {
+        let cluster = &self.hosts[host].record.newest().0;
+        let mut names = cluster.node_names();
+        if self.is_changing_time() {
+            names = names.get(random as usize % 32).cloned().into_iter().collect();
+        } else {
+            let spares = self.dead_spares();
+            names.retain(|name| cluster.node_named(name).is_some_and(|it| spares.contains(&it)));
+        }
+        let is_subject =
+            |name: &String| matches!(edit, LayoutEdit::ReplaceNode { node, .. } if node == name);
+        names.retain(|name| edit.may_remove_others() && !is_subject(name));
+        names
+    }
+
+    /// Returns the missing nodes that are not meant to run the module.
+    fn dead_spares(&self) -> Vec<NodeId> {
+        let used: Vec<NodeId> = self.newest().0.seen_by(Some(MODULE_NAME)).node_ids().collect();
+        let is_spare = |member: &NodeId| *member != NodeId::WITNESS && !used.contains(member);
+        self.missing_members().into_iter().filter(is_spare).collect()
     }
 
     /// Starts the machine that joins through a change, once the proposer has confirmed the change.
@@ -209,7 +237,11 @@ impl LayoutWorld {
     /// Replaces a missing member, starts the module, and switches it over if a refusal says so.
     fn repair(&mut self) {
         let cluster = self.newest().0.clone();
-        let edit = match self.missing_members().first().copied() {
+        let edit = match self
+            .missing_members()
+            .into_iter()
+            .min_by_key(|it| self.dead_spares().contains(it))
+        {
             Some(NodeId::WITNESS) => Some(LayoutEdit::SetWitness { address: self.new_address() }),
             Some(node) => {
                 let node = cluster.name_of(node).to_owned();
@@ -247,8 +279,8 @@ impl LayoutWorld {
 
     /// Returns whether every member has applied the newest layout, and the module is protected.
     pub(super) fn is_complete(&self) -> bool {
-        // A change needs the vote of every remaining member, so only one may be missing.
-        if self.missing_members().len() > 1 {
+        // A change needs the vote of every remaining member, so only one may be missing, apart from spares.
+        if self.missing_members().len() > 1 + self.dead_spares().len() {
             return true;
         }
         let newest = self.newest();

@@ -417,7 +417,7 @@ impl LayoutWorld {
                 self.feed(host, Some(NodeInput::Received { from, link: LinkId(0), message }));
             }
             (Message::Reconfiguration(message), _, Some(_)) => {
-                let (reply, layout) = witness_reply(&it.record.applied.0, message);
+                let (reply, layout) = witness_reply(&it.record.applied.0, message, |_| None);
                 layout
                     .into_iter()
                     .for_each(|layout| self.store_record(host, LayoutRecord::of(layout)));

@@ -82,6 +82,8 @@ pub enum LayoutEditError {
     TooFewNodes,
     #[error("nothing would change, because the cluster already has these settings")]
     Unchanged,
+    #[error("other nodes can be removed only together with a dead node or witness")]
+    CannotCombine,
     /// The text lists the errors that `cluster.xml` would have.
     #[error("{0}")]
     Invalid(String),
@@ -91,6 +93,11 @@ impl LayoutEdit {
     /// Returns whether a new machine joins the cluster through this change.
     pub const fn invites_a_machine(&self) -> bool {
         matches!(self, Self::AddNode { .. } | Self::ReplaceNode { .. } | Self::SetWitness { .. })
+    }
+
+    /// Returns whether this change can remove further nodes, whose votes it then does not need.
+    pub const fn may_remove_others(&self) -> bool {
+        matches!(self, Self::RemoveNode { .. } | Self::ReplaceNode { .. } | Self::SetWitness { .. })
     }
 
     /// Returns the layout that follows `current`. `nonce` is a random number.

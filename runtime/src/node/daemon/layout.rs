@@ -19,7 +19,7 @@ use havre_core::{
     ids::{ModuleId, NodeId},
     machine::{Machine as _, Out},
     reconfiguration::{
-        ChangeRefusal, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction,
+        self, ChangeRefusal, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction,
         ReconfigurationInput, SurveyedModule,
     },
     time::Instant,
@@ -276,12 +276,7 @@ fn literals(
 fn missing_address(old: &ClusterConfig, new: &ClusterConfig, node: NodeId) -> Option<String> {
     let own = |cluster| literals(cluster, node, |it| it.local_addr.as_ref().unwrap_or(&it.addr));
     let is_missing = |ip: &_| !own(old).contains(ip) && UdpSocket::bind((*ip, 0)).is_err();
-    own(new).into_iter().find(is_missing).map(|ip| {
-        format!(
-            "no network interface has the address {ip}; add it first, and keep any previous \
-             address until the change is complete"
-        )
-    })
+    own(new).into_iter().find(is_missing).map(reconfiguration::missing_address)
 }
 
 fn key_change(state_dir: &Path) -> Option<String> {
