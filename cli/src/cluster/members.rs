@@ -20,6 +20,8 @@ use havre_runtime::{
 
 /// How long a command waits for every member to apply its change.
 const COMPLETION_LIMIT: Duration = Duration::from_secs(60);
+/// After this time, a waiting command shows which members it is waiting for.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Default, Args)]
@@ -215,7 +217,12 @@ fn read_code() -> Result<String> {
 async fn wait(client: &AdminClient, mut members: ClusterMembers) -> Result<ExitCode> {
     let begun = tokio::time::Instant::now();
     let is_pending = |it: &ClusterMembers| !it.is_complete() || it.waiting_for.is_some();
+    let mut has_explained = false;
     while is_pending(&members) && begun.elapsed() < COMPLETION_LIMIT {
+        if begun.elapsed() > SILENCE_MAX && !std::mem::replace(&mut has_explained, true) {
+            show(&members)?;
+            say("still waiting; the change continues even if you interrupt this command")?;
+        }
         tokio::time::sleep(POLL_PERIOD).await;
         // The API restarts when this node applies the change.
         members = client.get(PATH).await.unwrap_or(members);

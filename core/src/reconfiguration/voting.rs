@@ -168,6 +168,12 @@ impl Reconfiguration {
         if self.stage < LayoutStage::Applied && !shuts_out || self.must_switch() {
             return Some("the previous change is not complete on this node yet".to_owned());
         }
+        // A spare cannot tell which nodes run modules, so it might shut out a whole mirror.
+        let shut_out =
+            newest.0.node_ids().filter(|it| !asked.layout.0.shares_member(&newest.0, *it));
+        if asked.from == self.node && survey.modules.is_empty() && shut_out.count() > 1 {
+            return Some("this node runs no module; make this change on a node that does".into());
+        }
         let mut modules = self.affected(survey, &asked.layout);
         let objection =
             modules.find_map(|module| module.objection(&self.running.0, &asked.layout.0));
@@ -209,7 +215,10 @@ impl AffectedModule<'_> {
         let members = &self.module.before.config.members;
         if let Some(gone) = members.iter().find(|node| new.arrival_of(**node).is_none()) {
             let gone = old.name_of(*gone);
-            return Some(format!("{module} runs on {gone}; place {module} on other nodes first"));
+            return Some(format!(
+                "{module} runs on {gone}; place {module} on other nodes first, or replace {gone} \
+                 if it is dead"
+            ));
         }
         if self.module.before.config.service.mode != ServiceMode::Mirror {
             return (status.state != State::Stop).then(|| {

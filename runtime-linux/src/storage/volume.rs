@@ -40,6 +40,7 @@ mod users;
 mod verification;
 mod watch;
 mod ways;
+mod written_files;
 
 pub use havre_runtime::volume::stream::ConnectionSecurity;
 pub use mounting::{end_mount, let_go};

@@ -279,7 +279,7 @@ impl LayoutWorld {
 
     /// Returns whether every member has applied the newest layout, and the module is protected.
     pub(super) fn is_complete(&self) -> bool {
-        // A change needs the vote of every remaining member, so only one may be missing, apart from spares.
+        // A change needs every remaining member, so only one may be missing, apart from spares.
         if self.missing_members().len() > 1 + self.dead_spares().len() {
             return true;
         }

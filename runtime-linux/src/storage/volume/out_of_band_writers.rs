@@ -19,8 +19,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    iter::successors,
-    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
@@ -39,19 +37,16 @@ use havre_core::{
 };
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
-use self::{
-    anchor::DirectoryAnchor,
-    kernel_scan::KernelScan,
-    observing::{OutsideLinks, replicated_names},
-};
+use self::{anchor::DirectoryAnchor, kernel_scan::KernelScan, observing::OutsideLinks};
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
     offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
-    watch::{DirectoryWatch, MappingCoverage, NameWatch, UnseenUse, Vigilance},
+    watch::{DirectoryWatch, InvisibleUse, MappingCoverage, NameWatch, Vigilance},
     ways::{self, AccessPath, FileSystemPlace},
+    written_files::{FileAt, items, location, replicated_names},
 };
 use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreClient};
 
@@ -213,9 +208,6 @@ impl Drop for ForeignWriters {
 /// anchors in, because resolving a path may block.
 type SharedAnchors = Arc<OnceLock<Vec<DirectoryAnchor>>>;
 
-/// A file, given by the index of its replicated directory and its path within that directory.
-type FileAt = (usize, PathBuf);
-
 /// A file's modification time in seconds and nanoseconds, and its length in bytes.
 type Stamp = (i64, u64, i64);
 
@@ -241,8 +233,8 @@ struct ForeignWriterSearch {
     is_exposed: bool,
     kernel: KernelScan,
     /// In a container: the files that processes outside it have open.
-    unseen: UnseenUse,
-    unseen_reports: Option<Receiver<UnseenUse>>,
+    invisible: InvisibleUse,
+    invisible_reports: Option<Receiver<InvisibleUse>>,
     /// Whether out-of-band writes can currently go undetected.
     is_limited: Arc<AtomicBool>,
     links: OutsideLinks,
@@ -303,8 +295,8 @@ impl ForeignWriterSearch {
             open_elsewhere: Vec::new(),
             is_exposed: false,
             kernel: KernelScan::default(),
-            unseen: UnseenUse::default(),
-            unseen_reports: None,
+            invisible: InvisibleUse::default(),
+            invisible_reports: None,
             is_limited: Arc::default(),
             names: None,
             directory_watch: None,
@@ -328,7 +320,7 @@ impl ForeignWriterSearch {
         let mut anchors: Vec<&DirectoryAnchor> = anchors.get_or_init(all).iter().collect();
         self.coverage = MappingCoverage::of(&self.places);
         self.begin_watch();
-        self.watch_unseen_users();
+        self.watch_invisible_users();
         let open = self.cover().unwrap_or_else(|error| {
             tracing::warn!(
                 %error,
@@ -363,7 +355,7 @@ impl ForeignWriterSearch {
                 }
                 self.scan_processes();
             }
-            if self.update_unseen_users() {
+            if self.update_invisible_users() {
                 self.scan_processes();
             }
             self.unwatched_since = now;
@@ -386,7 +378,7 @@ impl ForeignWriterSearch {
         if self.names.is_none() && self.directory_watch.is_none() {
             self.names = NameWatch::new(&self.places).ok();
         }
-        self.watch_unseen_users();
+        self.watch_invisible_users();
         let namespaces = ways::namespaces();
         self.open_elsewhere = elsewhere::uncovered(&namespaces, &self.located);
         self.begin_kernel_scan(namespaces);
@@ -488,7 +480,7 @@ impl ForeignWriterSearch {
         for user in &mut self.users {
             user.files = replicated_names(&self.places, std::mem::take(&mut user.files));
         }
-        self.users.extend(self.unseen_user());
+        self.users.extend(self.invisible_user());
         // A newly found open file may have been written unobserved, so treat it as written. Do the
         // same if the file's process has just become able to write without a fanotify event.
         let is_known = |user: &ForeignProcess, file| {
@@ -587,43 +579,14 @@ fn process(pid: u32) -> PathBuf {
     Path::new("/proc").join(pid.to_string())
 }
 
-fn location(number: usize, path: &Path) -> Location {
-    let root = u8::try_from(number).expect("a module has at most 256 replicated directories");
-    Location::new(root, path.as_os_str().as_bytes())
-}
-
-pub(super) fn is_excluded(places: &ReplicatedDirectories, (number, path): &FileAt) -> bool {
-    places.excludes(&location(*number, path))
-}
-
-/// Returns the items that may differ after writes to these files. The files may also have been
-/// created or deleted.
-fn items(files: &BTreeSet<FileAt>) -> Vec<DirtyItem> {
-    let mut items = BTreeSet::new();
-    for (number, path) in files {
-        let file = location(*number, path);
-        if file.path.is_empty() {
-            items.insert(DirtyItem::Attributes { at: file.clone() });
-            items.insert(DirtyItem::Tree { directory: file });
-            continue;
-        }
-        let above = |place: &Location| place.split().map(|(directory, _)| directory);
-        let directories = successors(above(&file), above);
-        items.extend(directories.map(|directory| DirtyItem::Entries { directory }));
-        items.insert(DirtyItem::Attributes { at: file.clone() });
-        items.insert(DirtyItem::File { file });
-    }
-    items.into_iter().collect()
-}
-
 fn name(process: &Path) -> String {
     let name = std::fs::read_to_string(process.join("comm")).unwrap_or_default();
     if name.is_empty() { "a process".to_owned() } else { name.trim_end().to_owned() }
 }
 
 mod anchor;
+mod invisible_users;
 mod kernel_scan;
 mod observing;
 mod other_modules;
-mod unseen_users;
 mod wording;

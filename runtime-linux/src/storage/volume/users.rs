@@ -17,7 +17,7 @@ use rustix::fs::{FileType, OFlags};
 use super::ways::{AccessPath, FileSystemPlace, mount_behind, mounts, processes};
 
 /// What messages call a process that is not visible in this PID namespace. Its PID is zero.
-pub(super) const UNSEEN: &str = "a process outside Havre's container or PID namespace";
+pub(super) const INVISIBLE: &str = "a process outside Havre's container or PID namespace";
 
 /// A process that can write to a backing directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(super) struct ForeignProcess {
 impl fmt::Display for ForeignProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.pid() == Some(0) {
-            return f.write_str(UNSEEN);
+            return f.write_str(INVISIBLE);
         }
         let pid = self.process.file_name().unwrap_or_default().display();
         write!(f, "{} (pid {pid}", self.name)?;
@@ -59,7 +59,7 @@ impl ForeignProcess {
     }
 
     /// Creates the entry for the invisible processes that have these files open, if there are any.
-    pub(super) fn unseen(files: BTreeSet<(usize, PathBuf)>) -> Option<Self> {
+    pub(super) fn invisible(files: BTreeSet<(usize, PathBuf)>) -> Option<Self> {
         files.first()?;
         let directories = files.iter().map(|(number, _)| *number).collect();
         Some(Self { files, directories, can_write_unreported: true, ..Self::new("/proc/0".into()) })

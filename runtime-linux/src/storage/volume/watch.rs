@@ -24,16 +24,16 @@ use super::{
 
 mod coverage;
 mod directories;
+mod invisible;
 mod links;
 mod names;
 mod outside;
-mod unseen;
 
 pub(super) use coverage::MappingCoverage;
 pub(super) use directories::DirectoryWatch;
+pub(super) use invisible::{InvisibleUse, InvisibleUserWatch, is_in_container};
 pub(super) use links::{LinkWatch, LinkWatchError};
 pub(super) use names::{NameWatch, Vigilance, WatchedChange};
-pub(super) use unseen::{UnseenUse, UnseenUserWatch, is_in_container};
 
 /// The size of the buffer for one read of events.
 const BUFFER_BYTES: usize = 64 * 1024;

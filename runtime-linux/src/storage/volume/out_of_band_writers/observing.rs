@@ -2,7 +2,7 @@
 //! from the timestamps of the files that these processes hold.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     ffi::OsString,
     io,
     os::unix::ffi::OsStringExt as _,
@@ -11,17 +11,14 @@ use std::{
         Arc,
         mpsc::{Receiver, TryRecvError, channel},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use havre_core::replication::record::Location;
-use havre_replication::{
-    files::{directories::ReplicatedDirectories, links::walk},
-    fs::OpenFor,
-};
+use havre_replication::fs::OpenFor;
 
 use super::{
-    FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, Stamp, is_excluded, location,
+    FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, Stamp, location,
     other_modules::ServedLinks,
 };
 use crate::storage::volume::{
@@ -37,7 +34,8 @@ use crate::storage::volume::{
 /// would never stop on a busy server.
 const REST_PER_WALK: u32 = 20;
 
-type WalkResult = Result<Option<LinkWatch>, LinkWatchError>;
+/// The outcome of a walk, and how long the walk took.
+type WalkResult = (Result<Option<LinkWatch>, LinkWatchError>, Duration);
 
 /// Tracks files that have hard links outside the replicated directories. A directory walk finds
 /// these files, and they are then watched.
@@ -48,8 +46,8 @@ pub(super) struct OutsideLinks {
     pub(super) is_outdated: bool,
     /// Why the last walk could not start a watch.
     pub(super) failure: Option<LinkWatchError>,
-    /// The walk that is running, and when it began.
-    walk: Option<(Receiver<WalkResult>, Instant)>,
+    /// The walk that is running.
+    walk: Option<Receiver<WalkResult>>,
     rest_until: Option<Instant>,
     has_walked: bool,
     served: Option<ServedLinks>,
@@ -58,55 +56,38 @@ pub(super) struct OutsideLinks {
     pub(super) shared: Option<(PathBuf, PathBuf)>,
 }
 
-/// Replaces each excluded name by the replicated names of the same file, if there are any.
-pub(super) fn replicated_names(
-    places: &ReplicatedDirectories,
-    mut files: BTreeSet<FileAt>,
-) -> BTreeSet<FileAt> {
-    let status = |(number, path): FileAt| {
-        places.open(&location(number, &path), OpenFor::Status).and_then(|it| it.status(b"")).ok()
-    };
-    let excluded = files.extract_if(.., |file| is_excluded(places, file)).filter_map(status);
-    let linked: BTreeSet<_> = excluded.filter(|it| it.is_linked()).map(|it| it.identity).collect();
-    for top in places.tops().filter(|_| !linked.is_empty()) {
-        // A walk fails if a disk fails. Other parts of the data path handle that.
-        let _ = walk(places, &top, &mut |place, status| {
-            let name = || (place.root.into(), OsString::from_vec(place.path).into());
-            files.extend(linked.contains(&status.identity).then(name));
-            true
-        });
-    }
-    files
-}
-
 impl ForeignWriterSearch {
     /// Starts the walk on a separate thread, so that it does not delay any report.
     pub(super) fn begin_link_walk(&mut self) {
         let (places, own, halt) = (self.places.clone(), self.own.clone(), Arc::clone(&self.halt));
         let (found, result) = channel();
-        (self.links.walk, self.links.is_outdated) = (Some((result, Instant::now())), false);
+        (self.links.walk, self.links.is_outdated) = (Some(result), false);
         let suspects = self.names.as_mut().map(|it| std::mem::take(&mut it.suspects));
         let (suspects, failed) = (suspects.unwrap_or_default(), found.clone());
         // A send fails only if the detection thread has exited.
         let walk = move || {
-            drop(found.send(LinkWatch::begin(&places, own, &suspects, || !halt.is_halted())));
+            let begun = Instant::now();
+            let watch = LinkWatch::begin(&places, own, &suspects, || !halt.is_halted());
+            drop(found.send((watch, begun.elapsed())));
         };
         if let Err(error) = std::thread::Builder::new().name("havre-links".into()).spawn(walk) {
-            drop(failed.send(Err(error.into())));
+            drop(failed.send((Err(error.into()), Duration::ZERO)));
         }
     }
 
     pub(super) fn wait_for_link_walk(&mut self) {
-        if let Some(Ok(result)) = self.links.walk.as_ref().map(|(walk, _)| walk.recv()) {
+        if let Some(Ok(result)) = self.links.walk.as_ref().map(Receiver::recv) {
             self.end_link_walk(result);
         }
     }
 
     /// Takes the result of a finished walk, and starts the next walk if one is due.
     pub(super) fn renew_link_watch(&mut self) {
-        match self.links.walk.as_ref().map(|(walk, _)| walk.try_recv()) {
+        match self.links.walk.as_ref().map(Receiver::try_recv) {
             Some(Err(TryRecvError::Empty)) => return,
-            Some(Err(error)) => self.end_link_walk(Err(io::Error::other(error).into())),
+            Some(Err(error)) => {
+                self.end_link_walk((Err(io::Error::other(error).into()), Duration::ZERO))
+            }
             Some(Ok(result)) => self.end_link_walk(result),
             None => {}
         }
@@ -116,9 +97,9 @@ impl ForeignWriterSearch {
         }
     }
 
-    fn end_link_walk(&mut self, result: WalkResult) {
-        let took = self.links.walk.take().map(|(_, begun)| begun.elapsed());
-        self.links.rest_until = took.map(|took| Instant::now() + took * REST_PER_WALK);
+    fn end_link_walk(&mut self, (result, took): WalkResult) {
+        self.links.walk = None;
+        self.links.rest_until = Some(Instant::now() + took * REST_PER_WALK);
         let watch = match result {
             Ok(watch) => watch,
             Err(error) => return self.links.failure = Some(error),

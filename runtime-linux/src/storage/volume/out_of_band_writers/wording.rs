@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ffi::OsStr, os::unix::ffi::OsStrExt as _, path:
 
 use super::{FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, QUIET, name, process};
 use crate::storage::volume::{
-    users::UNSEEN,
+    users::INVISIBLE,
     watch::{LinkWatchError, MappingCoverage},
 };
 
@@ -87,7 +87,7 @@ impl ForeignWriterSearch {
             "the file system of the replicated directories does not report every write to Havre, \
             so Havre verifies the copies continuously: keep the data on a file system such as \
             ext4, XFS or Btrfs, or on a volume if Havre runs in a container"
-        } else if self.unseen.is_incomplete {
+        } else if self.invisible.is_incomplete {
             "Havre cannot tell whether processes outside its container have replicated files \
             open, so it verifies the copies continuously: let the container share the host's PID \
             namespace"
@@ -115,7 +115,7 @@ impl ForeignWriterSearch {
         let writers: Vec<_> = writes.by.iter().take(NAMED_MAX).map(writer).collect();
         let mut remedies: BTreeSet<_> = writers.iter().map(|(_, remedy)| &**remedy).collect();
         if writes.is_by_link {
-            remedies = ["replace the hard links outside the directory with copies"].into();
+            remedies = ["replace the outside or excluded hard links with copies"].into();
         }
         format!(
             "{} wrote to {}, bypassing replication: {}; the affected files are compared with the \
@@ -130,7 +130,7 @@ impl ForeignWriterSearch {
 
 fn named(process: &Path) -> String {
     if process.ends_with("0") {
-        return UNSEEN.to_owned();
+        return INVISIBLE.to_owned();
     }
     format!("{} (pid {})", name(process), process.file_name().unwrap_or_default().display())
 }

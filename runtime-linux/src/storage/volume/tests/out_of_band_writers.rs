@@ -731,7 +731,8 @@ fn copies_are_verified_continuously_if_either_node_cannot_watch_its_file_system(
 /// Starts a process that maps a file, and writes the first three bytes of each command that it gets
 /// to the start of the mapping.
 fn start_mapping(directory: &Path, name: &str) -> Shell {
-    let script = "import mmap, sys\nwith open(sys.argv[1], 'r+b') as f: m = mmap.mmap(f.fileno(), 0)\n\
+    let script = "import mmap, sys\n\
+        with open(sys.argv[1], 'r+b') as f: m = mmap.mmap(f.fileno(), 0)\n\
         for line in sys.stdin: m[:3] = line[:3].encode(); print(0, flush=True)";
     let mut mapper =
         Shell::start("python3", &["-c", script, &directory.join(name).to_string_lossy()]);

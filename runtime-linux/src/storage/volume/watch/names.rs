@@ -5,7 +5,7 @@
 //! directory by a file handle.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     io,
     path::PathBuf,
 };
@@ -13,7 +13,9 @@ use std::{
 use havre_replication::{files::directories::ReplicatedDirectories, fs::FileIdentity};
 
 use super::{FanotifyEvent, FanotifyGroup, outside::OutsideChanges, parse, record};
-use crate::storage::volume::out_of_band_writers::is_excluded;
+use crate::storage::volume::written_files::{is_excluded, replicated_names};
+
+const WRITES: u64 = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE | libc::FAN_ATTRIB;
 
 /// A change that another process made in a replicated directory.
 #[derive(Debug)]
@@ -90,7 +92,7 @@ impl NameWatch {
         is_own: impl Fn(u32) -> bool,
     ) -> io::Result<Vec<WatchedChange>> {
         let (mut changes, mut directories) = (Vec::new(), HashMap::new());
-        let group = &self.group;
+        let (group, mut excluded) = (&self.group, BTreeMap::new());
         group.take(|bytes| {
             let counts =
                 |event: &FanotifyEvent| !is_own(event.pid) && vigilance.counts(event, group);
@@ -104,19 +106,25 @@ impl NameWatch {
                 (*number, if name == "." { directory.clone() } else { directory.join(name) })
             });
             // An excluded name can be a hard link to a replicated file, like an outside name.
-            let Some(place) = place.filter(|place| !is_excluded(places, place)) else {
+            if place.as_ref().is_none_or(|place| is_excluded(places, place)) {
                 let file = record(bytes, libc::FAN_EVENT_INFO_TYPE_FID);
                 if event.mask & libc::FAN_ONDIR == 0 && (is_named || file.is_some()) {
                     self.outside.note_name(&entry, is_named);
                     file.into_iter().for_each(|file| self.outside.note_write(file, event.pid));
                 }
-                return;
-            };
+                let is_write = event.mask & WRITES != 0;
+                return excluded.extend(place.filter(|_| is_write).map(|it| (it, event.pid)));
+            }
+            let Some(place) = place else { return };
             self.has_seen_link |= is_named || event.mask & libc::FAN_MOVED_FROM != 0;
             let is_new_directory = is_named && event.mask & libc::FAN_ONDIR != 0;
             let change = WatchedChange::at(place, event.pid);
             changes.push(WatchedChange { is_new_directory, ..change });
         })?;
+        // Resolve the excluded names that still exist at once, because the next walk may be late.
+        let pid = excluded.values().next().copied().unwrap_or_default();
+        let linked = replicated_names(places, excluded.into_keys().collect());
+        changes.extend(linked.into_iter().map(|place| WatchedChange::by_link(place, pid)));
         let findings = self.outside.end_round(places, group);
         self.has_seen_link |= findings.has_new_link || !findings.suspects.is_empty();
         self.suspects.extend(findings.suspects);

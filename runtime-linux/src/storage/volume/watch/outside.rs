@@ -1,6 +1,6 @@
 //! Finds replicated files that another process has written to under a name outside the replicated
-//! directories, or under an excluded name. That name is a hard link. Link counts cannot always reveal it, because the link may
-//! be deleted before Havre reads the fanotify event.
+//! directories, or under an excluded name. That name is a hard link. Link counts cannot always
+//! reveal it, because the link may be deleted before Havre reads the fanotify event.
 //!
 //! A written file is *cleared* if it cannot be a replicated file. Either the file has been deleted,
 //! or an outside name is its only hard link. Every other file is a *suspect*, which the next walk
@@ -18,7 +18,7 @@ use havre_replication::{
 };
 
 use super::{EventRecord, FanotifyGroup, WatchedChange, WatchedFile};
-use crate::storage::volume::{fs::handle, out_of_band_writers::is_excluded};
+use crate::storage::volume::{fs::handle, written_files::is_excluded};
 
 #[derive(Debug, Default)]
 pub(super) struct OutsideChanges {

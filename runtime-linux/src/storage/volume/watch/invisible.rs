@@ -58,7 +58,7 @@ pub(in crate::storage::volume) fn is_in_container() -> bool {
 
 /// What is known about the processes outside the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::storage::volume) struct UnseenUse {
+pub(in crate::storage::volume) struct InvisibleUse {
     /// The files to which they may be able to write.
     pub(in crate::storage::volume) files: BTreeSet<Location>,
     /// Whether they may have other files open too.
@@ -79,7 +79,7 @@ struct SuspectFile {
 /// The links in `/proc` to the descriptors of all visible processes, by device and inode number.
 type VisibleDescriptors = HashMap<(u64, u64), Vec<PathBuf>>;
 
-pub(in crate::storage::volume) struct UnseenUserWatch {
+pub(in crate::storage::volume) struct InvisibleUserWatch {
     group: FanotifyGroup,
     places: ReplicatedDirectories,
     suspects: HashMap<WatchedFile, SuspectFile>,
@@ -87,12 +87,12 @@ pub(in crate::storage::volume) struct UnseenUserWatch {
     linked: HashSet<WatchedFile>,
 }
 
-impl UnseenUserWatch {
+impl InvisibleUserWatch {
     /// Watches until `halt`, and calls `report` after each round of tests.
     pub(in crate::storage::volume) fn run(
         places: &ReplicatedDirectories,
         halt: &CoveringHalt,
-        mut report: impl FnMut(UnseenUse),
+        mut report: impl FnMut(InvisibleUse),
     ) -> io::Result<()> {
         let reports = REPORTS | libc::FAN_REPORT_TID;
         let group = FanotifyGroup::of_file_systems(places, reports, libc::FAN_OPEN)?;
@@ -104,7 +104,7 @@ impl UnseenUserWatch {
             watch.test_suspects()?;
             let files = watch.locate_used(halt)?;
             let is_incomplete = watch.suspects.values().any(|it| it.untested > UNTESTED_MAX);
-            report(UnseenUse { files, is_incomplete });
+            report(InvisibleUse { files, is_incomplete });
             halt.rest(PERIOD, None);
         }
         Ok(())
@@ -179,7 +179,7 @@ impl UnseenUserWatch {
         let (visible, mut used) = (visible_descriptors(), Vec::new());
         self.suspects.retain(|file, suspect| {
             let Some((opened, stat)) = self.group.open(&self.places, file) else { return false };
-            let result = has_unseen_user(&opened, &stat, &visible);
+            let result = has_invisible_user(&opened, &stat, &visible);
             suspect.untested += 1;
             used.extend((result == Some(true)).then(|| file.clone()));
             result != Some(false)
@@ -236,7 +236,7 @@ impl FanotifyGroup {
 /// Returns whether an invisible process may be able to write to a file, or `None` if that cannot be
 /// tested now. While the daemon has the file open for writing, a reader counts too, because no
 /// lease tells it from a writer.
-fn has_unseen_user(file: &OwnedFd, stat: &Stat, visible: &VisibleDescriptors) -> Option<bool> {
+fn has_invisible_user(file: &OwnedFd, stat: &Stat, visible: &VisibleDescriptors) -> Option<bool> {
     if stat.st_nlink == 0 || FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
         return Some(false);
     }
