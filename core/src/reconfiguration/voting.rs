@@ -298,7 +298,7 @@ pub fn witness_reply(
                     && has_address(new) == Some(false)
                     && layout.0.shares_member(current, NodeId::WITNESS)
             };
-            let objection = new.filter(is_lost).map(|address| missing_address(address));
+            let objection = new.filter(is_lost).map(missing_address);
             (Some(ReconfigurationMessage::Vote { id: layout.id(), objection }), None)
         }
         ReconfigurationMessage::Vote { .. } => (None, None),
