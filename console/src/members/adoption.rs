@@ -35,6 +35,7 @@ use havre_runtime::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
 
 use super::MembersState;
 use crate::{
@@ -49,6 +50,8 @@ const LIST: &str = "/api/v1/members/modules";
 /// The pause between two attempts doubles from the first value to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// How long a node may take to list its modules before a move is refused.
+const OFFER_WITHIN: Duration = Duration::from_secs(8);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct OfferedModules {
@@ -129,19 +132,16 @@ pub(super) async fn try_on_new_nodes(
     module: &str,
     nodes: &[String],
 ) -> Result<()> {
-    let status = console.cluster_status();
-    let has_module = |node: &&String| status.status(node, module).is_some();
-    let Some(source) = nodes.iter().find(has_module) else { return Ok(()) };
-    // The vote reports a node that does not respond.
-    let responds = |node: &&String| status.node(node).is_some_and(|it| it.current().is_some());
-    let new = nodes.iter().filter(|node| !has_module(node)).filter(responds);
-    let (source, new): (_, Vec<_>) =
-        (console.client(source), new.map(|node| (node.clone(), console.client(node))).collect());
-    let offered = source.get::<OfferedModules>(LIST).await?.modules;
-    let Some(OfferedModule { id, folders, .. }) = offered.into_iter().find(|it| it.name == module)
-    else {
-        return Ok(());
-    };
+    let (mut source, mut new) = (None, Vec::new());
+    for node in nodes {
+        let client = console.client(node);
+        let offered = offered_by(&client).await.with_context(|| format!("no reply from {node}"))?;
+        match offered.modules.into_iter().find(|it| it.name == module) {
+            Some(offer) => source = Some((client, offer)),
+            None => new.push((node.clone(), client)),
+        }
+    }
+    let Some((source, OfferedModule { id, folders, .. })) = source else { return Ok(()) };
     for (node, client) in &new {
         for folder in &folders {
             let repair = serde_json::json!({ "make_folder": folder });
@@ -154,6 +154,17 @@ pub(super) async fn try_on_new_nodes(
     let obstacles: Vec<_> = trial.run(&new).await.obstacles().map(|it| it.sentence()).collect();
     ensure!(obstacles.is_empty(), obstacles.join("; "));
     Ok(())
+}
+
+/// Asks a node for its modules. Retries, because a node's API restarts after a membership change.
+async fn offered_by(client: &AdminClient) -> Result<OfferedModules> {
+    let deadline = Instant::now() + OFFER_WITHIN;
+    loop {
+        match timeout_at(deadline, client.get(LIST)).await? {
+            Err(_) if Instant::now() + PAUSE_MIN < deadline => tokio::time::sleep(PAUSE_MIN).await,
+            reply => return Ok(reply?),
+        }
+    }
 }
 
 /// Adopts this node's modules once for each layout.

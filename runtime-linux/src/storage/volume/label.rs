@@ -14,7 +14,7 @@ use std::{
     fs::File,
     io,
     os::{
-        fd::{AsFd as _, BorrowedFd},
+        fd::{AsFd as _, BorrowedFd, OwnedFd},
         unix::fs::FileExt as _,
     },
     path::{Path, PathBuf},
@@ -47,9 +47,6 @@ mod tests;
 const THREAD: &str = "havre-label";
 /// The interval between two editions while data is being written.
 const EDITION_PERIOD: Duration = Duration::from_secs(5);
-/// A killed data path may have kept writing for this many seconds after it last updated the labels.
-/// A change in that period need not come from another process.
-const OWN_CHANGES: i64 = 10;
 
 /// The result of comparing a directory's label with its note.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,7 +131,7 @@ impl CopyLabels {
             return DirectoryFinding::Unavailable(format!("{path} cannot be read: {error}"));
         }
         let place = dir.display();
-        let label = open_label(dir, OFlags::RDONLY).ok();
+        let label = open_root(dir).and_then(|root| open_label(&root, OFlags::RDONLY)).ok();
         let found = label.map(|label| (content(&label), inode(label.as_fd())));
         let file = found.as_ref().map(|(content, inode)| LabelFile { content, inode: *inode });
         let what = match self.notes.judge(dir, file) {
@@ -174,9 +171,8 @@ impl CopyLabels {
 
     /// If the last data path was killed, returns what is known about the directories. Returns
     /// `None` if that data path shut down cleanly.
-    pub(super) fn known(&self, settings: &VolumeSettings) -> Option<KnownCopyState> {
-        let until = self.notes.killed_after()?;
-        Some(KnownCopyState::of_killed(settings, until, OWN_CHANGES))
+    pub(super) fn known(&self) -> Option<KnownCopyState> {
+        self.notes.killed_after().map(KnownCopyState::of_killed)
     }
 
     /// Opens the labels and writes a new edition. Call this when a data path starts, before
@@ -185,23 +181,35 @@ impl CopyLabels {
     pub(super) fn begin(&mut self, directories: &[ReplicatedConfig], is_new_copy: bool) {
         self.open.clear();
         self.notes.end();
-        for config in directories {
-            let label = match make_label(&config.dir) {
-                Ok(label) => label,
-                Err(error) => {
-                    // Run without a label. The file system may be full, or may not allow the file.
-                    let dir = config.dir.display();
-                    tracing::warn!(%dir, %error, "cannot create the directory's label: a replaced \
-                        or restored copy may go undetected");
-                    continue;
-                }
-            };
-            let content = if is_new_copy { Vec::new() } else { content(&label) };
-            let file = LabelFile { content: &content, inode: inode(label.as_fd()) };
-            self.notes.begin(&config.dir, file, is_mounted(&config.dir), &mut self.rng);
-            self.open.push(Arc::new(label));
+        for ReplicatedConfig { dir, .. } in directories {
+            let label = open_root(dir).and_then(|root| make_label(&root));
+            self.add(dir, label, is_mounted(dir), is_new_copy);
         }
         self.write(false);
+    }
+
+    /// Opens the label of a directory whose mount has outlived the previous daemon, and writes a
+    /// new edition. `root` is the backing directory, because the path leads into the mount.
+    pub(super) fn resume(&mut self, dir: &Path, root: &OwnedFd) {
+        self.add(dir, make_label(root), self.notes.was_mount_point(dir), false);
+        self.write(false);
+    }
+
+    fn add(&mut self, dir: &Path, label: io::Result<File>, is_mounted: bool, is_new_copy: bool) {
+        match label {
+            Ok(label) => {
+                let content = if is_new_copy { Vec::new() } else { content(&label) };
+                let file = LabelFile { content: &content, inode: inode(label.as_fd()) };
+                self.notes.begin(dir, file, is_mounted, &mut self.rng);
+                self.open.push(Arc::new(label));
+            }
+            // Run without a label. The file system may be full, or may not allow the file.
+            Err(error) => tracing::warn!(
+                dir = %dir.display(),
+                %error,
+                "cannot create the directory's label: a replaced or restored copy may go undetected"
+            ),
+        }
     }
 
     /// Schedules a new edition, because data was written.
@@ -284,9 +292,8 @@ fn write_notes(path: &Path, notes: &[u8]) -> io::Result<()> {
 }
 
 /// Opens the label of a directory, never through a symbolic link.
-fn open_label(dir: &Path, flags: OFlags) -> io::Result<File> {
-    let root = open_root(dir)?;
-    let folder = rustix::fs::openat(&root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
+fn open_label(root: &OwnedFd, flags: OFlags) -> io::Result<File> {
+    let folder = rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
     let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
     let label = File::from(open_unleased(|| {
         rustix::fs::openat(&folder, "label", flags, Mode::RUSR | Mode::WUSR)
@@ -298,21 +305,20 @@ fn open_label(dir: &Path, flags: OFlags) -> io::Result<File> {
 }
 
 /// Opens the label like [`open_label`], but durably creates it if it is missing.
-fn make_label(dir: &Path) -> io::Result<File> {
-    match open_label(dir, OFlags::RDWR) {
+fn make_label(root: &OwnedFd) -> io::Result<File> {
+    match open_label(root, OFlags::RDWR) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         other => return other,
     }
-    let root = open_root(dir)?;
-    match rustix::fs::mkdirat(&root, HOUSEKEEPING, Mode::RWXU) {
+    match rustix::fs::mkdirat(root, HOUSEKEEPING, Mode::RWXU) {
         Err(error) if error != Errno::EXIST => return Err(error.into()),
         _ => {}
     }
-    let label = open_label(dir, OFlags::RDWR | OFlags::CREATE)?;
+    let label = open_label(root, OFlags::RDWR | OFlags::CREATE)?;
     label.write_all_at(&[b'\n'; LINE_BYTES], 0)?;
     label.sync_all()?;
-    rustix::fs::fsync(rustix::fs::openat(&root, HOUSEKEEPING, DIRECTORY, Mode::empty())?)?;
-    rustix::fs::fsync(&root)?;
+    rustix::fs::fsync(rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?)?;
+    rustix::fs::fsync(root)?;
     Ok(label)
 }
 

@@ -43,17 +43,16 @@ const FOUND_MAX: usize = 16_384;
 const PARTS_MAX: usize = 1_024;
 /// The longest wait for the next tick of the kernel's coarse clock, from which file times come.
 const TICK_MAX: Duration = Duration::from_millis(100);
+/// Within this time, an out-of-band write is either marked as dirty or stored as a suspect.
+const DETECTION_SECONDS_MAX: i64 = if cfg!(test) { 2 } else { 15 };
 
 /// What was known about the directories when a data path stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KnownCopyState {
     /// Every change up to this time is either marked as dirty or present on both nodes.
     until: FileTime,
-    /// If the data path was killed, it may have kept writing until this time. Its writes are
-    /// already marked as dirty. After a clean shutdown, this time equals `until`.
-    own_until: FileTime,
     /// The inode numbers of the replicated directories. A different number shows that a directory
-    /// has been replaced.
+    /// has been replaced. Empty after an unclean stop, when only the labels can show that.
     roots: Vec<u64>,
 }
 
@@ -80,21 +79,15 @@ impl KnownCopyState {
     pub(super) fn of(settings: &VolumeSettings, until: FileTime) -> Self {
         let number = |dir| std::fs::metadata(dir).map_or(0, |about| about.ino());
         let roots = settings.rfs.directories.iter().map(|config| number(&config.dir)).collect();
-        Self { until, own_until: until, roots }
+        Self { until, roots }
     }
 
-    /// Like [`Self::of`], but for a data path that was killed. `until` is the last time that the
-    /// data path recorded. The data path may have continued to write for up to `seconds` after
-    /// that.
-    pub(super) fn of_killed(settings: &VolumeSettings, until: FileTime, seconds: i64) -> Self {
-        let mut own_until = FileTime { seconds: until.seconds + seconds, ..until };
-        // The killed data path cannot have changed anything after a reboot.
-        let up = time(ClockId::Boottime).seconds;
-        let booted = FileTime { seconds: Self::present().seconds - up, nanoseconds: 0 };
-        if booted > until {
-            own_until = own_until.min(booted);
-        }
-        Self { own_until, ..Self::of(settings, until) }
+    /// Returns what is known after an unclean stop of a data path that was still running at the
+    /// time `alive`. Its last moments count as unknown, because it may not have detected every
+    /// out-of-band write yet.
+    pub(super) const fn of_killed(alive: FileTime) -> Self {
+        let until = FileTime { seconds: alive.seconds - DETECTION_SECONDS_MAX, ..alive };
+        Self { until, roots: Vec::new() }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -113,24 +106,15 @@ impl KnownCopyState {
         let (roots, []) = rest.as_chunks() else { return None };
         let roots = roots.iter().map(|root| u64::from_le_bytes(*root)).collect();
         let until = FileTime { seconds, nanoseconds };
-        Some(Self { until, own_until: until, roots })
+        Some(Self { until, roots })
     }
 
     fn is_before(&self, stat: &Stat) -> bool {
-        is_later(stat, self.until)
+        let nanoseconds = u32::try_from(stat.st_ctime_nsec).unwrap_or(0);
+        let changed = FileTime { seconds: stat.st_ctime, nanoseconds };
+        // Some file systems store only whole seconds.
+        changed > self.until || nanoseconds == 0 && changed.seconds >= self.until.seconds
     }
-
-    /// Returns whether the file's last change may have been made by the killed data path.
-    fn may_be_own(&self, stat: &Stat) -> bool {
-        !is_later(stat, self.own_until)
-    }
-}
-
-fn is_later(stat: &Stat, than: FileTime) -> bool {
-    let nanoseconds = u32::try_from(stat.st_ctime_nsec).unwrap_or(0);
-    let changed = FileTime { seconds: stat.st_ctime, nanoseconds };
-    // Some file systems store only whole seconds.
-    changed > than || nanoseconds == 0 && changed.seconds >= than.seconds
 }
 
 pub(super) fn time(clock: ClockId) -> FileTime {
@@ -157,7 +141,7 @@ struct OfflineChangeScan {
 
 impl OfflineChangeScan {
     fn new(places: ReplicatedDirectories, known: KnownCopyState) -> Self {
-        let same = root_inodes(&places) == known.roots;
+        let same = known.roots.is_empty() || root_inodes(&places) == known.roots;
         // If the clock was set back, file times prove nothing, so everything counts as changed.
         let everything = !same || time(ClockId::Realtime) < known.until;
         let due =
@@ -213,7 +197,7 @@ pub(super) fn changed_since(
     since: FileTime,
     go_on: impl Fn() -> bool,
 ) -> Option<Vec<DirtyItem>> {
-    let known = KnownCopyState { until: since, own_until: since, roots: root_inodes(places) };
+    let known = KnownCopyState { until: since, roots: root_inodes(places) };
     let mut search = OfflineChangeScan::new(places.clone(), known);
     while !search.go_on(SLICE) {
         if !go_on() {

@@ -23,7 +23,7 @@ use std::{
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
-        mpsc::{Receiver, Sender, channel},
+        mpsc::{Receiver, RecvTimeoutError, Sender, channel},
     },
     time::{Duration, Instant},
 };
@@ -37,11 +37,14 @@ use havre_core::{
 };
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
-use self::{anchor::DirectoryAnchor, kernel_scan::KernelScan, observing::OutsideLinks};
+use self::{
+    anchor::DirectoryAnchor, kernel_scan::KernelScan, observing::OutsideLinks,
+    suspects::StoredSuspects,
+};
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    offline_changes::{before_now, changed_since},
+    offline_changes::{KnownCopyState, before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
     watch::{DirectoryWatch, InvisibleUse, MappingCoverage, NameWatch, Vigilance},
@@ -122,10 +125,8 @@ impl ForeignWriters {
         serves: bool,
     ) -> Self {
         let (sender, reports) = channel();
-        let directories = settings.rfs.directories.iter().map(|config| config.dir.clone());
-        let directories = directories.collect();
         let failures = sender.clone();
-        let mut search = ForeignWriterSearch::new(serves, directories, places, waker, sender);
+        let mut search = ForeignWriterSearch::new(serves, settings, places, waker, sender);
         let (halt, anchors) = (Arc::clone(&search.halt), SharedAnchors::default());
         let (shared, is_limited) = (Arc::clone(&anchors), Arc::clone(&search.is_limited));
         let mut busy = false;
@@ -182,18 +183,27 @@ impl ForeignWriters {
             }
         }
         let end = Instant::now() + END_MAX;
-        while let Ok(report) =
-            self.reports.recv_timeout(end.saturating_duration_since(Instant::now()))
-        {
-            if let ForeignWriterReport::Written { items, .. } = report {
-                let dirty_regions: Vec<_> = items.into_iter().map(|item| table.id(item)).collect();
-                if let Err(error) = table.persist(&dirty_regions) {
-                    tracing::error!(
-                        %error,
-                        "cannot record out-of-band writes in the write-intent log"
-                    );
+        let next = || self.reports.recv_timeout(end.saturating_duration_since(Instant::now()));
+        loop {
+            let recorded = match next() {
+                Ok(ForeignWriterReport::Written { items, .. }) => {
+                    let regions: Vec<_> = items.into_iter().map(|item| table.id(item)).collect();
+                    table.persist(&regions)
                 }
+                Ok(_) => Ok(()),
+                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Timeout) => break,
+            };
+            if let Err(error) = recorded {
+                tracing::error!(%error, "cannot record out-of-band writes in the write-intent log");
             }
+        }
+        // The last report is missing, so the next data path must search for recent changes.
+        let known = KnownCopyState::of_killed(KnownCopyState::present()).encode();
+        if table.known().is_none()
+            && let Err(error) = table.set_known(Some(known))
+        {
+            tracing::error!(%error, "cannot record the shutdown time in the write-intent log");
         }
     }
 }
@@ -238,6 +248,7 @@ struct ForeignWriterSearch {
     /// Whether out-of-band writes can currently go undetected.
     is_limited: Arc<AtomicBool>,
     links: OutsideLinks,
+    suspects: StoredSuspects,
     stamps: BTreeMap<FileAt, Stamp>,
     /// Set after an out-of-band write. The copies are not compared until the writes have stopped.
     busy: Option<RecentWrites>,
@@ -278,7 +289,7 @@ struct RecentWrites {
 impl ForeignWriterSearch {
     fn new(
         serves: bool,
-        directories: Vec<PathBuf>,
+        settings: &VolumeSettings,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
         sender: Sender<ForeignWriterReport>,
@@ -286,7 +297,7 @@ impl ForeignWriterSearch {
         Self {
             serves,
             own: OwnProcesses::with_descriptor_store(None),
-            directories,
+            directories: settings.rfs.directories.iter().map(|it| it.dir.clone()).collect(),
             located: Vec::new(),
             coverage: Vec::new(),
             users: Vec::new(),
@@ -301,6 +312,7 @@ impl ForeignWriterSearch {
             names: None,
             directory_watch: None,
             links: OutsideLinks::default(),
+            suspects: StoredSuspects::new(&settings.state_dir, waker),
             stamps: BTreeMap::new(),
             busy: None,
             last_present: None,
@@ -328,10 +340,11 @@ impl ForeignWriterSearch {
             );
             0
         });
+        self.links.suspects = self.suspects.load(&self.places);
         self.begin_link_walk();
-        if self.names.is_none() {
-            // The file system is not watched, so writes through outside hard links would go
-            // unnoticed. Delay the first report until the search for such links has finished.
+        if self.names.is_none() || !self.links.suspects.is_empty() {
+            // Writes through outside hard links would go unnoticed, or may have happened already.
+            // Delay the first report until the search for such links has finished.
             self.wait_for_link_walk();
         }
         self.scan_processes();
@@ -359,6 +372,9 @@ impl ForeignWriterSearch {
                 self.scan_processes();
             }
             self.unwatched_since = now;
+            if Instant::now() >= scan_at {
+                self.suspects.store_lasting(self.unresolved_suspects());
+            }
             self.renew_link_watch();
             self.kernel.wait(Duration::ZERO);
             if Instant::now() >= scan_at {
@@ -372,6 +388,7 @@ impl ForeignWriterSearch {
             mounts_changed = self.halt.rest(PERIOD, list.as_ref());
         }
         self.report_writes();
+        self.suspects.store(self.unresolved_suspects());
     }
 
     fn scan_periodically(&mut self) {
@@ -589,4 +606,5 @@ mod invisible_users;
 mod kernel_scan;
 mod observing;
 mod other_modules;
+mod suspects;
 mod wording;

@@ -129,10 +129,7 @@ impl Scanner<'_> {
     ) -> io::Result<()> {
         let about = rustix::fs::fstat(dir)?;
         let changed = self.known.is_before(&about);
-        // Adding or removing an entry sets mtime and ctime. Moving the directory sets only ctime.
-        let only_entries =
-            (about.st_mtime, about.st_mtime_nsec) == (about.st_ctime, about.st_ctime_nsec);
-        if changed && above_changed && !(only_entries && self.known.may_be_own(&about)) {
+        if changed && above_changed {
             // The directory may have been moved here. Its contents would then still have their old
             // times, so the whole tree counts as changed.
             self.findings.changed.push(DirtyItem::Tree { directory: directory.clone() });
@@ -199,11 +196,8 @@ impl Scanner<'_> {
                 }
             }
             let large = u64::try_from(stat.st_size).unwrap_or(0) > REGION_BYTES;
-            // A data path that was killed has already marked its own writes as dirty. So skip the
-            // content of a large file if the last change may be one of those writes.
-            let unknown = !large || !self.known.may_be_own(&stat);
             let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-            if is_file && (large || !changed) && unknown {
+            if is_file && (large || !changed) {
                 found.push(DirtyItem::File { file: place });
             }
         }

@@ -51,8 +51,7 @@ fn copy() -> (TempDir, KnownCopyState) {
 }
 
 fn known_now(roots: Vec<u64>) -> KnownCopyState {
-    let until = KnownCopyState::now();
-    KnownCopyState { until, own_until: until, roots }
+    KnownCopyState { until: KnownCopyState::now(), roots }
 }
 
 fn search(dir: &Path, known: &KnownCopyState) -> OfflineChangeScan {
@@ -161,11 +160,10 @@ fn everything_is_dirty_if_too_much_was_changed() {
 }
 
 #[test]
-fn after_a_crash_large_files_that_the_application_wrote_are_not_compared_whole() {
-    let (dir, mut known) = copy();
-    known.own_until.seconds += 1000;
-    let large = File::options().write(true).open(dir.path().join("c/large")).expect("open");
-    large.set_len(1 << 30).expect("set_len");
-    fs::write(dir.path().join("a/f"), b"TEXT").expect("write");
-    assert_found(dir.path(), &known, [attributes("a/f"), file("a/f"), attributes("c/large")]);
+fn a_write_just_before_the_last_sign_of_life_is_found_after_a_crash() {
+    let (dir, _) = copy();
+    let stored = KnownCopyState::of_killed(KnownCopyState::now()).encode();
+    let search = search(dir.path(), &KnownCopyState::decode(&stored).expect("it is valid"));
+    assert!(!search.everything);
+    assert!(search.found.contains(&DirtyItem::Tree { directory: at("c") }));
 }

@@ -2,7 +2,7 @@
 //! from the timestamps of the files that these processes hold.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashSet},
     ffi::OsString,
     io,
     os::unix::ffi::OsStringExt as _,
@@ -15,7 +15,7 @@ use std::{
 };
 
 use havre_core::replication::record::Location;
-use havre_replication::fs::OpenFor;
+use havre_replication::fs::{FileIdentity, OpenFor};
 
 use super::{
     FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, Stamp, location,
@@ -48,6 +48,8 @@ pub(super) struct OutsideLinks {
     pub(super) failure: Option<LinkWatchError>,
     /// The walk that is running.
     walk: Option<Receiver<WalkResult>>,
+    /// The suspects that the running walk is looking for.
+    pub(super) suspects: HashSet<FileIdentity>,
     rest_until: Option<Instant>,
     has_walked: bool,
     served: Option<ServedLinks>,
@@ -63,7 +65,8 @@ impl ForeignWriterSearch {
         let (found, result) = channel();
         (self.links.walk, self.links.is_outdated) = (Some(result), false);
         let suspects = self.names.as_mut().map(|it| std::mem::take(&mut it.suspects));
-        let (suspects, failed) = (suspects.unwrap_or_default(), found.clone());
+        self.links.suspects.extend(suspects.unwrap_or_default());
+        let (suspects, failed) = (self.links.suspects.clone(), found.clone());
         // A send fails only if the detection thread has exited.
         let walk = move || {
             let begun = Instant::now();
@@ -99,6 +102,11 @@ impl ForeignWriterSearch {
 
     fn end_link_walk(&mut self, (result, took): WalkResult) {
         self.links.walk = None;
+        if self.halt.is_halted() {
+            // The walk may have stopped early, so its suspects remain.
+            return;
+        }
+        let suspects = std::mem::take(&mut self.links.suspects);
         self.links.rest_until = Some(Instant::now() + took * REST_PER_WALK);
         let watch = match result {
             Ok(watch) => watch,
@@ -109,11 +117,19 @@ impl ForeignWriterSearch {
         }
         self.links.failure = None;
         let earlier = std::mem::replace(&mut self.links.watch, watch);
-        if let Some(watch) = self.links.watch.as_mut().filter(|_| self.links.has_walked) {
-            watch.succeed(earlier);
+        match &mut self.links.watch {
+            Some(watch) if self.links.has_walked => watch.succeed(earlier),
+            Some(watch) => watch.assume_written(&suspects),
+            None => {}
         }
         self.links.has_walked = true;
         self.announce_links();
+    }
+
+    /// Returns the files that were written under an outside name, and that may be replicated.
+    pub(super) fn unresolved_suspects(&self) -> HashSet<FileIdentity> {
+        let waiting = self.names.iter().flat_map(NameWatch::unresolved);
+        waiting.chain(&self.links.suspects).copied().collect()
     }
 
     fn announce_links(&mut self) {

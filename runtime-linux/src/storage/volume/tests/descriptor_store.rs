@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     io::Write as _,
+    os::fd::AsRawFd as _,
     time::Duration,
 };
 
@@ -30,9 +31,13 @@ fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
     let client = client.expect("it is there");
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     pair.source.settings.descriptor_store = Some(socket);
+    // The test's own process is not watched, so only the scan after a restart can find its writes.
+    let mut bypass = File::create(pair.source.path("bypass")).expect("create");
+    let backing = File::open(&pair.source.dir).expect("open");
+    let label = format!("/proc/self/fd/{}/.havre/label", backing.as_raw_fd());
     pair.source.boot();
     pair.serve();
-    pair.admit(false);
+    pair.admit(true);
     pair.follow();
     pair.in_sync();
     let root = pair.source.dir.clone();
@@ -55,6 +60,8 @@ fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
         let (handle, _) = pair.source.running.take().expect("it runs");
         handle.die();
         std::thread::sleep(Duration::from_millis(50));
+        bypass.write_all(b"while no daemon ran").expect("write");
+        let before = fs::read(&label).expect("a label");
         pair.source.boot();
         pair.generation += 1;
         pair.serve();
@@ -62,6 +69,8 @@ fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
         pair.admit(false);
         pair.follow();
         pair.in_sync();
+        // An unchanged label would let a snapshot of the directory pass for the current copy.
+        until("a new edition", || fs::read(&label).expect("a label") != before);
     }
     stop.send(()).expect("the application runs");
     let count = ended(application);

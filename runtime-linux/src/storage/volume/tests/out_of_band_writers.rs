@@ -686,6 +686,29 @@ fn a_write_through_a_temporary_hard_link_is_compared() {
 }
 
 #[test]
+fn a_write_through_a_temporary_hard_link_just_before_a_stop_is_compared() {
+    need::root();
+    let mut pair = detecting_pair();
+    let parent = tempdir().expect("tempdir");
+    with_parent(&mut pair, parent.path());
+    let mut shell = Shell::start("sh", &[]);
+    shell.keep(&format!("cd {}", parent.path().display()));
+    begin(&mut pair);
+    // While the removed link is open, the kernel reports that name, so only a walk finds the file.
+    let link = "unshare --mount sh -c 'umount -l data && ln data/f out'";
+    shell.keep(&format!("{link} && exec 5<>out && rm out && echo new >&5"));
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    drop(shell);
+    pair.target.ask_ok(VolumeRequest::Close { clean: false });
+    pair.generation += 1;
+    pair.serve();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+    assert_eq!(fs::read(pair.target.path("f")).expect("there"), b"new\n");
+}
+
+#[test]
 fn a_short_lived_mount_is_detected_on_a_file_system_without_handles() {
     need::root();
     on_file_system(OVERLAY, |pair, shell| {

@@ -12,6 +12,7 @@ use havre_replication::files::dirty_set::DirtySet;
 use super::{DataPathRole, VolumeThread};
 use crate::storage::volume::{
     error::VolumeError,
+    fs::descriptor,
     label::DirectoryFinding,
     mounting,
     offline_changes::KnownCopyState,
@@ -165,6 +166,12 @@ impl VolumeThread {
         }
         duty::before_serving(&self.settings, &mut table);
         let made = SourceDataPath::start(&self.settings, table, generation, &self.waker);
+        if let Ok(source) = &made {
+            let all = self.settings.rfs.directories.iter().zip(source.files.places.roots());
+            for (config, root) in all.filter(|(config, _)| !bare.contains(config)) {
+                self.labels.resume(&config.dir, descriptor(root));
+            }
+        }
         self.set_role(made.map(|mut source| {
             source.state.machine.hold_barriers(held);
             DataPathRole::Source(Box::new(source))
@@ -212,8 +219,7 @@ impl VolumeThread {
         if foreign {
             table.persist(&[DirtyRegionId::EVERYTHING])?;
         } else if table.known().is_none()
-            && directories.len() == self.settings.rfs.directories.len()
-            && let Some(known) = self.labels.known(&self.settings)
+            && let Some(known) = self.labels.known()
         {
             // The last data path was killed, and other processes may have written since.
             table.set_known(Some(known.encode()))?;

@@ -107,6 +107,15 @@ impl LinkWatch {
         self.changed.extend(new.map(|(file, at)| (file_system(at), file.clone(), 0)));
     }
 
+    /// Counts those of the `suspects` that the walk has found as changed.
+    pub(in crate::storage::volume) fn assume_written(&mut self, suspects: &HashSet<FileIdentity>) {
+        let met = self.met.iter().filter(|(file, _)| suspects.contains(file));
+        let places: HashSet<&Location> = met.map(|(_, place)| place).collect();
+        let files = self.files.iter().filter(|(_, at)| places.contains(at));
+        let file_system = |at: &Location| self.group.file_systems[usize::from(at.root)];
+        self.changed.extend(files.map(|(file, at)| (file_system(at), file.clone(), 0)));
+    }
+
     fn collect(&mut self, places: &ReplicatedDirectories) -> io::Result<()> {
         let group = &self.group;
         group.take(|bytes| {

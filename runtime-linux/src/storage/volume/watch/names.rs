@@ -83,6 +83,11 @@ impl NameWatch {
         Ok(Self { group, outside, suspects, has_seen_link: false })
     }
 
+    /// Returns the suspects, and the files that may become suspects in the next call of `take`.
+    pub(in crate::storage::volume) fn unresolved(&self) -> impl Iterator<Item = &FileIdentity> {
+        self.suspects.iter().chain(&self.outside.doubtful)
+    }
+
     /// Returns the changes since the last call. Omits a change if `is_own` returns `true` for the
     /// process that made it.
     pub(in crate::storage::volume) fn take(

@@ -29,7 +29,7 @@ pub(super) struct OutsideChanges {
     written: HashMap<WatchedFile, u32>,
     /// The files that the last call of `end_round` could not clear. The next call checks them once
     /// more, because a file may have been renamed just after the events were read.
-    doubtful: HashSet<FileIdentity>,
+    pub(super) doubtful: HashSet<FileIdentity>,
 }
 
 #[derive(Debug, Default)]
