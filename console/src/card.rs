@@ -50,8 +50,9 @@ pub(crate) fn seen(
     reported.or_else(|| peers.find(|peer| peer.name == node && peer.alive)?.state)
 }
 
-/// Returns whether another node has taken over from `node` since `node` last responded. The console
-/// would otherwise show a dead primary until its own request to that node times out.
+/// Returns whether another node has taken over from `node` since `node` last responded. Without
+/// this check, the console would show a dead node as primary until the request to that node times
+/// out.
 fn is_superseded(cluster_status: &ClusterStatus, module: &ModuleOverview, node: &str) -> bool {
     let report = |node: &str| {
         cluster_status.status(node, &module.name).zip(cluster_status.node(node)?.current())

@@ -76,9 +76,9 @@ pub(crate) fn of(
     VerdictSentences { headline, cause, remedy }
 }
 
-/// If two running nodes wait for each other, returns the one whose copy of the data counts as
-/// blank. That node may still hold the newest files, because uninstalling a module deletes the
-/// record of the copy's state but keeps the files.
+/// If both nodes report the module but wait for each other, returns the node whose copy is recorded
+/// as `CopyState::Blank`. That node may still hold the newest files, because uninstalling a module
+/// deletes the record of the copy's state but keeps the files.
 fn without_record<'a>(cluster: &ClusterStatus, module: &'a ModuleOverview) -> Option<&'a String> {
     let copy = |node: &String| Some(cluster.status(node, &module.name)?.lineage.copy);
     let both_wait = module.verdict.choice == Some(DataChoice::InconsistentCopy)

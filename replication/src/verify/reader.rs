@@ -1,4 +1,5 @@
-//! Describes the items of replicated directories for a verification.
+//! Reads one copy of the replicated directories for a verification. It returns listings, attributes
+//! and digests of content, which are compared with those of the other copy.
 
 use std::{
     io,
@@ -132,8 +133,8 @@ impl DirectoryReader {
             Some((_, names)) => names,
             None => Arc::new(dir.entries()?),
         };
-        // The simulator's small block size makes listings short, so that its tests reach this
-        // limit.
+        // The block size also caps the number of entries. The simulator's blocks are small, so its
+        // tests cover directories that are listed in several parts.
         let most = self.places.geometry().block_bytes.min(LISTED_MAX) as usize;
         let mut entries = Vec::new();
         for (name, kind) in &names[names.partition_point(|(name, _)| **name <= *after)..] {

@@ -157,7 +157,8 @@ pub struct VirtualAddresses {
     friends: SharedHolders,
     allowed: AddressPermission,
     keeping: Arc<AddressKeeping>,
-    /// Every address that was ever requested for this module. No other module uses any of them.
+    /// Every address that was ever requested for this module. `held` uses this set to select the
+    /// module's entries from the shared table, which assumes that modules share no address.
     own: Mutex<BTreeSet<IpAddr>>,
 }
 
@@ -224,8 +225,8 @@ impl VirtualAddresses {
         lock(&self.keeping.table)
     }
 
-    /// Sets the hosts that may also hold a shared address. Their claims to it do not count as a
-    /// conflict.
+    /// Sets the hosts that may also hold a shared address. If one of these hosts answers the probe
+    /// for such an address, that is not a conflict.
     #[must_use]
     pub fn with_friends(mut self, friends: SharedHolders) -> Self {
         self.friends = friends;

@@ -1,5 +1,6 @@
-//! Checks that a farm node never resets a client's connection to another node, provided that the
-//! two nodes can reach each other. This must also hold when a node rejoins and when the shares
+//! Checks that if a client is connected to one node of a farm, no other node resets that
+//! connection. The check applies once the two nodes have been in contact long enough to agree on
+//! their shares of the clients. The property must also hold when a node rejoins and when the shares
 //! change.
 
 use super::{Invariant, clients_once::agreed_after};

@@ -2,8 +2,9 @@
 //! restarts.
 //!
 //! The socket is stored as a fake mount, under a path where nothing is mounted. A new kind of
-//! message would not do, because an older release's store keeps running after a software update.
-//! The store accepts the fake, because it never inspects its descriptors.
+//! message for sockets would fail after a software update, because the older release's store keeps
+//! running and would not understand that message. The store accepts the fake, because it never
+//! inspects its descriptors.
 
 use std::{
     io,

@@ -16,7 +16,8 @@ use rustix::fs::{FileType, OFlags};
 
 use super::ways::{AccessPath, FileSystemPlace, mount_behind, mounts, processes};
 
-/// What messages call a process that is not visible in this PID namespace. Its PID is zero.
+/// The name used in messages for a process that is not visible in this PID namespace. Such a
+/// process has the PID zero.
 pub(super) const INVISIBLE: &str = "a process outside Havre's container or PID namespace";
 
 /// A process that can write to a backing directory.
@@ -116,8 +117,8 @@ impl OwnProcesses {
 
     /// Returns whether writes by `pid` are the data path's own writes.
     pub(super) fn writes_as(&self, pid: u32) -> bool {
-        // Recognise these writes by PID, because the mount does not always identify them. A mount
-        // that was inherited from an earlier release's daemon is used by other processes too.
+        // Use the PID rather than the mount through which the write came, because other processes
+        // also use a mount that was inherited from an earlier release's daemon.
         pid == std::process::id() || self.descriptor_store == Some(pid)
     }
 

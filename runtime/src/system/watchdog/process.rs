@@ -58,8 +58,8 @@ type WatchdogModules<G> = BTreeMap<ModuleId, Arc<G>>;
 static DAEMON_GONE: AtomicBool = AtomicBool::new(false);
 
 /// Runs the watchdog process, `havre guard STATE-DIR OWNER [DEADLINES]`, which only the daemon
-/// starts. `DEADLINES` is the path of the deadline file. By default, the file in the state
-/// directory is used.
+/// starts. `OWNER` is the incarnation (the number) of the daemon run to supervise. `DEADLINES` is
+/// the path of the deadline file. By default, the file in the state directory is used.
 ///
 /// # Errors
 /// The arguments are invalid, or the configuration cannot be read.
@@ -121,7 +121,8 @@ fn supervise<G: WatchdogModule>(
     Ok(())
 }
 
-/// Reads the file at each deadline, and fences the modules whose deadline has passed.
+/// Reads the deadline file at each deadline and at least every `CHECK_PERIOD`, and fences the
+/// modules whose deadline has passed.
 fn watch<'scope, G: WatchdogModule>(
     file: &File,
     handover: &mut HandoverReader,

@@ -103,7 +103,7 @@ impl LocalNetworks {
         Self::with_peers(config, node, names, Peers::new())
     }
 
-    /// Returns the networks of a new layout. They keep the shared table of addresses.
+    /// Returns the networks of a new layout. The shared `Peers` table is emptied and reused.
     pub(super) fn switched(&self, config: &ClusterConfig) -> Self {
         self.peers.clear();
         Self::with_peers(config, self.node, self.names.clone(), self.peers.clone())
@@ -170,8 +170,8 @@ impl LocalNetworks {
     }
 
     /// Determines the addresses on which to listen, and updates the addresses of the other members.
-    /// `present` returns the current address of the socket with a given index. `has` returns
-    /// whether this machine has an address.
+    /// `present` returns the current address of the socket with a given index. `has(addr)` returns
+    /// whether this machine has the address `addr`.
     pub(super) fn refresh(
         &self,
         present: &dyn Fn(usize) -> Option<IpAddr>,
@@ -252,8 +252,8 @@ impl LocalNetworks {
     }
 
     /// Returns the networks with their indices, sorted by the number of addresses to which this
-    /// node's name resolves. Each network needs an address of its own. A network with few
-    /// candidates therefore comes first, before another network can take them.
+    /// node's name resolves. Each network needs an address of its own. Networks with few candidate
+    /// addresses therefore choose first, so that no other network takes those addresses.
     fn in_order(&self) -> Vec<(usize, &LocalNetwork)> {
         let mut lans: Vec<(usize, &LocalNetwork)> = self.lans.iter().enumerate().collect();
         lans.sort_by_key(|(_, lan)| match lan.own.as_ref().and_then(Host::name) {
