@@ -18,9 +18,10 @@
 //! nodes with different witnesses or peers could both become primary. Each affected mirror
 //! therefore *parts* first: its primary continues standalone, and its secondary stops with a copy
 //! that is recorded as outdated. An outdated copy never takes over, under either layout. The two
-//! nodes work together again only when their signatures are equal, which is when both have applied
-//! the layout. A mirror that replicates nothing has no copy that could be outdated. Its nodes are
-//! *held* instead: they do not become primary until every node has applied the layout.
+//! nodes work together again only when their signatures (digests of the module's configuration) are
+//! equal, which is when both have applied the layout. A mirror that replicates nothing has no copy
+//! that could be outdated. Its nodes are *held* instead: they do not become primary until every
+//! node has applied the layout.
 //!
 //! The driver carries out the actions in order. `Survey`, `Persist` and `Switch` are always the
 //! last action of a step, and the next input must be their result.
@@ -51,7 +52,8 @@ use crate::{
 const STEP_PERIOD: Duration = Duration::from_millis(100);
 /// The interval between reports to a member that has not applied the layout.
 const REPORT_PERIOD: Duration = Duration::from_millis(500);
-/// The interval between reports otherwise. They reach a member that was restored from a backup.
+/// The interval between reports once every member has applied the layout. Reports continue, so that
+/// a member that was restored from a backup receives the layout again.
 const IDLE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The durable state of a member.
@@ -82,8 +84,8 @@ impl LayoutRecord {
     /// Returns the layout that `edit` derives from the newest layout, without the nodes
     /// `also_removed`. `nonce` is a random number.
     ///
-    /// Replacing a node also cancels each unfinished move of a module that this node was to keep,
-    /// because the node that was to leave then has the only copy.
+    /// Replacing a node also cancels each unfinished move of a module that the replaced node was to
+    /// keep, because the node that was to leave then has the only copy.
     ///
     /// # Errors
     /// See [`LayoutEdit::apply`].
@@ -113,7 +115,8 @@ impl LayoutRecord {
         Ok(layout)
     }
 
-    /// Returns the restraint with which a node must boot. `modules` are all its modules.
+    /// Returns the restraint with which a node must boot, that is, which of its mirrors are parted
+    /// or held. `modules` are all the node's modules.
     pub fn boot_restraint(&self, modules: impl Iterator<Item = ModuleId>) -> NodeRestraint {
         NodeRestraint {
             parted: modules.filter(|_| self.has_parted).collect(),

@@ -6,7 +6,8 @@
 //! that lacks an earlier write, or if a committed change is lost. After the faults end, the cluster
 //! must also become protected again.
 //!
-//! The data path is a model here (`volume`), because a change concerns only whom it talks to.
+//! The data path is a model here (`volume`), because a change affects only which peer the data path
+//! talks to.
 
 mod administrator;
 mod host;
@@ -27,7 +28,7 @@ use self::host::LayoutHost;
 
 const MODULE: ModuleId = ModuleId(1);
 const TICK: Duration = Duration::from_millis(20);
-/// Changes and faults happen between these times, in milliseconds. The run ends at the last one.
+/// Changes and faults happen between these times, in milliseconds. The run ends at `END_MS`.
 const CHANGES_MS: (u64, u64) = (6_000, 40_000);
 const END_MS: u64 = 150_000;
 

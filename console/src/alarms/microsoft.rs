@@ -58,8 +58,7 @@ impl MicrosoftTarget {
         self.shown(Language::En)?;
         let request = self.token_request()?;
         let service = request.origin();
-        // Name the sign-in service, because its errors would otherwise be taken for errors of the
-        // mail server.
+        // Name the sign-in service, so that its errors are not taken for errors of the mail server.
         let named = |error: &OutgoingError| format!("OAuth, {service}: {error}");
         let reply = request.json(authorities(&self.mail.authority)?).await;
         let reply = reply.map_err(|error| match error {

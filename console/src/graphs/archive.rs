@@ -121,8 +121,8 @@ impl SampleArchive {
         is_new
     }
 
-    /// Takes over a slot of the file. Its time is not checked, because the clock may be wrong just
-    /// after a boot.
+    /// Restores a slot from the file. The sample's time is not checked, because the clock may be
+    /// wrong just after a boot.
     pub(super) fn restore(&mut self, slot: u64, saved: &GraphSample) {
         let sample = self.slots.entry(slot).or_insert(*saved);
         if sample.start_ms == saved.start_ms {

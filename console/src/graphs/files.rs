@@ -34,7 +34,8 @@ const SYNC_PERIOD: Duration = Duration::from_secs(60);
 const UNUSED_MAX: Duration = Duration::from_secs(31 * 86_400);
 const SWEEP_PERIOD: Duration = Duration::from_secs(86_400);
 
-/// Starts the thread. Each message makes it load and save once, and it ends with the sender.
+/// Starts the thread. Each message makes the thread load and save once. The thread ends when the
+/// sender is dropped.
 pub(super) fn start(state_dir: &Path, state: Arc<GraphState>) -> io::Result<SyncSender<()>> {
     let (dir, (sender, requests)) = (state_dir.join("graphs"), sync_channel(1));
     std::thread::Builder::new().name("graphs".to_owned()).spawn(move || {

@@ -1,5 +1,5 @@
-//! Takes this node's samples. It follows the verdicts, so it measures an outage more exactly than
-//! the length of a slot. Time during which the sampler itself did not run remains a gap.
+//! Takes this node's samples. The sampler follows the modules' verdicts, so it times an outage more
+//! finely than in whole slots. Time during which the sampler itself did not run remains a gap.
 
 use std::{
     collections::BTreeMap,

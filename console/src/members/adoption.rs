@@ -124,8 +124,9 @@ async fn package_of(
     on_a_thread(pack).await.map_err(conflict)
 }
 
-/// Tries a module on those of `nodes` that do not have it yet, because a move gives up the previous
-/// secondary before the new one has installed the module.
+/// Checks that a module could be installed on those of `nodes` that do not have it yet. A move
+/// gives up the previous secondary before the new one has installed the module, so obstacles must
+/// be found beforehand.
 pub(super) async fn try_on_new_nodes(
     console: &Console,
     language: Language,

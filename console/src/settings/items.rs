@@ -137,8 +137,9 @@ fn removal_key(all: &[WrittenElement], item: &WrittenElement) -> String {
 /// The additions and removals that a user has asked for.
 pub(super) struct ItemChanges<'a> {
     values: &'a BTreeMap<String, String>,
-    /// The element's name and its number among those of that name, last element first. Unlike its
-    /// key, the number survives changes of values and additions.
+    /// The elements to remove, last element first. Each is given by its name and its index among
+    /// the elements of that name. Unlike the key of the element's form field, the index stays valid
+    /// when values change or items are added.
     removed: Vec<(&'static str, usize)>,
 }
 

@@ -162,7 +162,8 @@ impl Preflight<'_> {
             }
             found.confcheck(l, node, &report.confcheck);
             for target in &report.absent {
-                // On the other nodes the application is not meant to run.
+                // Report a target only if it is absent on every node that is meant to run the
+                // application.
                 let is_absent = |(node, report): &(&str, PreflightReport)| {
                     matches!(self.application, ApplicationRun::On(on)
                         if !on.iter().any(|n| n == node))

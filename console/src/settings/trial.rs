@@ -1,5 +1,6 @@
 //! Runs the [preflight](super::preflight) for a change of settings, and shows its findings with
-//! their repairs. The editor asks for them once the user pauses, because they can take seconds.
+//! their repairs. The editor asks for the findings only when the user pauses, because the preflight
+//! can take seconds.
 
 use std::collections::BTreeMap;
 

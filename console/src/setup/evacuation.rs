@@ -2,8 +2,8 @@
 //! `havre evacuate`, the console's page and the API all use these steps.
 //!
 //! A primary is stopped instead of switched over. Its secondary takes over in both cases. But a
-//! switchover would leave the module running here, and with `defaultprim` it could then take the
-//! application back.
+//! switchover would leave the module running on the evacuated node, and with `defaultprim` that
+//! node could then take the application back.
 //!
 //! The modules leave one at a time. If the other node turns out to be unable to start applications,
 //! only one application is affected.

@@ -1,5 +1,6 @@
 //! Restrains the modules of a node during a membership change, and switches the node to the new
-//! layout. [`reconfiguration`](crate::reconfiguration) decides when.
+//! layout. [`reconfiguration`](crate::reconfiguration) decides when. A *restraint* says which
+//! mirrors must not replicate, and whether mirrors without replication may become primary.
 
 use super::{Node, PeerHeartbeats};
 use crate::{

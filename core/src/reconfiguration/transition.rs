@@ -163,8 +163,9 @@ impl Reconfiguration {
             return self.persist(LayoutRecord { has_parted: true, ..self.record.clone() }, out);
         }
         self.reach(now, LayoutStage::Parted, out);
-        // A node whose address changes goes first. The others accept both its addresses meanwhile,
-        // whereas it could not hear them at the new address before it has switched.
+        // A node whose address changes switches first, because the other nodes accept both its
+        // addresses meanwhile. If they switched first, they would send to the new address, where
+        // that node does not listen yet.
         let mut movers = self.reachable(&newest);
         movers.retain(|node| self.moves(*node) && (*node < self.node || !self.moves(self.node)));
         self.waiting_for = (self.behind(&peers, LayoutStage::Parted))
@@ -174,9 +175,10 @@ impl Reconfiguration {
         }
     }
 
-    /// Reports the layout as applied once no machine that was replaced can still hold a lease. This
-    /// node backed that machine until it switched. Only a mirror without replication must wait,
-    /// because otherwise this node has the only up-to-date copy.
+    /// Reports the layout as applied once no machine that was replaced can still hold a lease.
+    /// Until this node switched to the layout, it backed that machine's lease. Only a mirror
+    /// without replication must wait, because in a replicated mirror this node has the only
+    /// up-to-date copy.
     fn outwait_replaced_peers(
         &mut self,
         now: Instant,
@@ -191,7 +193,7 @@ impl Reconfiguration {
                 && !matches!(module.status.state, State::Prim | State::Alone)
                 && config.members.iter().filter(|node| **node != self.node).any(has_joined)
         });
-        // The witness renews that machine's lease until it has the layout.
+        // Until the witness has the layout, it keeps renewing the replaced machine's lease.
         if waiting.clone().any(|module| module.before.config.quorum == QuorumPolicy::Lease) {
             self.waiting_for = self.behind(&[NodeId::WITNESS], LayoutStage::Stored);
             if self.waiting_for.is_some() {
@@ -272,7 +274,8 @@ impl Reconfiguration {
         }
     }
 
-    /// Ends the hold once every node that took part in the change has applied the layout.
+    /// Lets the mirrors without replication become primary again, once every node that took part in
+    /// the change has applied the layout.
     fn settle(&mut self, out: &mut Out<ReconfigurationAction>) {
         let layout = &self.record.applied;
         let mut nodes = self.reachable(layout);

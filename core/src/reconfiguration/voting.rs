@@ -25,7 +25,8 @@ use crate::{
 
 /// A proposal is abandoned if a member has not voted within this time.
 const VOTE_LIMIT: Duration = Duration::from_secs(5);
-/// How long a node that is to be shut out may take to object. Its silence counts as consent.
+/// How long a node that is to be shut out (removed or replaced) may take to object. Its silence
+/// counts as consent.
 const OBJECTION_LIMIT: Duration = Duration::from_secs(2);
 
 /// The reason why a membership change was not made. The cluster is unchanged.
@@ -168,7 +169,8 @@ impl Reconfiguration {
         if self.stage < LayoutStage::Applied && !shuts_out || self.must_switch() {
             return Some("the previous change is not complete on this node yet".to_owned());
         }
-        // A spare cannot tell which nodes run modules, so it might shut out a whole mirror.
+        // A node without modules cannot tell which nodes run modules, so it might shut out both
+        // nodes of a mirror.
         let shut_out =
             newest.0.node_ids().filter(|it| !asked.layout.0.shares_member(&newest.0, *it));
         if asked.from == self.node && survey.modules.is_empty() && shut_out.count() > 1 {
@@ -292,7 +294,8 @@ pub fn witness_reply(
     match message {
         ReconfigurationMessage::Propose { layout, .. } => {
             let [old, new] = [current, &layout.0].map(|it| Some(&it.witness.as_ref()?.addr));
-            // A witness behind NAT has neither address.
+            // Object only if the witness has its old address, because a witness behind NAT has
+            // neither the old nor the new address on an interface.
             let is_lost = |new: &&String| {
                 old.is_some_and(|old| has_address(old) == Some(true))
                     && has_address(new) == Some(false)

@@ -1,6 +1,6 @@
 //! Finds out whether other processes have a file open, including processes that this process cannot
 //! see. The kernel refuses a file lease (see fcntl(2)) while a conflicting descriptor or mapping
-//! exists. Each lease is returned at once.
+//! exists. A lease that is granted is released at once.
 
 use std::{
     io,

@@ -253,8 +253,9 @@ impl LayoutWorld {
         self.ask(host, Command::Module { module: MODULE, command });
     }
 
-    /// Drives the node's part in membership changes. At most one lasting action is carried out in a
-    /// tick, so that a fault can strike between any two of them.
+    /// Drives the node's part in membership changes. A tick carries out at most one step (storing a
+    /// record, switching layout or confirming a change), so that a fault can strike between any two
+    /// steps.
     fn run_changes(&mut self, host: usize) {
         let (now, mut out) = (self.now, Out::new());
         while let Some(daemon) = &mut self.hosts[host].daemon {

@@ -111,8 +111,9 @@ async fn begin(
         Ok(provider) => provider,
         Err(error) => return refuse(&console, place.address, &headers, &error.into()),
     };
-    // The provider's own session must not bypass the idle lock. A user who authenticated longer ago
-    // than the lock time must therefore authenticate again.
+    // The provider's own session must not bypass the idle lock. A user must therefore have
+    // authenticated at the provider within the last `lock_seconds`, which is the idle time after
+    // which a session locks.
     let lock_seconds = SessionTimes::of(&console.shared).lock_seconds;
     let attempt = SignInAttempt {
         state: secrets::random_text(),

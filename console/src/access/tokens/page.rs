@@ -130,7 +130,7 @@ async fn take_back(visit: Visit, Form(ApiTokenName { name }): Form<ApiTokenName>
     if unreached.is_empty() {
         return Ok(FormAnswer::GoTo(PATH.to_owned()));
     }
-    // Such a node accepts the token until it learns of the revocation.
+    // A node that was not reached accepts the token until it learns of the revocation.
     Ok(FormAnswer::Show(html! {
         @for node in unreached { (note(Tone::Warn, access::words::unreached(l, node))) }
     }))

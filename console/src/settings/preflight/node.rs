@@ -211,7 +211,8 @@ fn absent_process(
     if runs(&name) {
         return None;
     }
-    // A link proves nothing until its target runs: Debian's `redis-server` is a link too.
+    // Suggest the target of a symbolic link only if a process of that name runs. A link alone does
+    // not prove that the name is wrong: Debian's `redis-server` is a link too.
     let linked = program.filter(|program| runs(program));
     let similar = nearest(&name, running.iter().map(String::as_str)).filter(|_| !is_installed);
     let (is_certain, actual) = (linked.is_some(), linked.or_else(|| similar.map(str::to_owned)));

@@ -19,7 +19,7 @@ pub(crate) const REPAIR: &str = "/api/v1/setup/repair";
 /// Folders that must not be replicated, because overwriting one would break the receiving server.
 const SYSTEM_FOLDERS: &str = "/etc /lib /lib64 /root /run /tmp /usr /usr/lib /usr/lib64 /usr/local \
     /usr/share /var /var/cache /var/lib /var/log /var/run /var/spool";
-/// Likewise, but nothing inside these folders may be replicated either.
+/// System folders that must not be replicated, either as a whole or in part.
 const SYSTEM_TREES: &str = "/bin /boot /dev /proc /sbin /sys /usr/bin /usr/sbin /lib/modules \
     /lib/systemd /usr/lib/modules /usr/lib/systemd /etc/apt /etc/network /etc/NetworkManager \
     /etc/netplan /etc/pam.d /etc/security /etc/ssh /etc/sudoers.d /etc/systemd /var/lib/apt \

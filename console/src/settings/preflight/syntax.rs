@@ -53,7 +53,8 @@ pub(super) async fn faults(package: &Package) -> Vec<SyntaxFault> {
 /// Returns the interpreter that the line `#!` names.
 fn interpreter_of<'a>(path: &str, text: &'a str) -> Option<&'a str> {
     let Some(line) = text.lines().next()?.strip_prefix("#!") else {
-        // Other scripts include such a file. Their shell is unknown, so take the most lenient one.
+        // A `.sh` file without `#!` is included by other scripts. Their shell is unknown, so take
+        // the most lenient one.
         let shells = ["/bin/bash", "/bin/sh"].into_iter().filter(|_| path.ends_with(".sh"));
         return shells.into_iter().find(|shell| std::path::Path::new(shell).exists());
     };

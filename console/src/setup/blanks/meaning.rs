@@ -1,5 +1,6 @@
-//! Finds out what a blank means: a label from the setting that it fills, and the comment with which
-//! the package's author explains it.
+//! Explains a *blank*, which is a value of an imported package that the user must fill in. The
+//! explanation is a label from the setting that the blank fills, and the comment of the package's
+//! author.
 
 use havre_core::config::edit::WrittenElement;
 

@@ -249,8 +249,8 @@ pub(super) async fn end(console: Arc<Console>, caller: Caller, node: String) -> 
         let (mut refusals, recorded) = (Vec::new(), console.shared.get(&key(&node)));
         let has_failed = recorded.is_some_and(|record: EvacuationRecord| !record.is_complete);
         for module in status.to_start.iter().filter_map(|name| cluster_status.module(name)) {
-            // If the other node failed to start the application, it has the latest data. Starting
-            // it too lets it resync this node and fail back.
+            // If the other node failed to start the application, it has the latest data. Start the
+            // module there too, so that the other node can resync the evacuated node and fail back.
             let is_down = has_failed && module.verdict.serving.is_empty();
             let mut nodes = module.members.clone();
             nodes.retain(|it| {

@@ -110,8 +110,8 @@ impl LayoutEdit {
         nonce: u64,
     ) -> Result<ClusterLayout, LayoutEditError> {
         let mut next = current.clone();
-        // A node that is shut out has no vote, so it may have committed a change of its own.
-        // Skipping a revision makes that change the older one.
+        // A node that is removed or replaced need not vote, so it may have committed a change of
+        // its own. Skipping a revision makes that node's change the older one.
         let shuts_out = matches!(self, Self::ReplaceNode { .. } | Self::RemoveNode { .. });
         let revision = current.history.id.revision + 1 + u64::from(shuts_out);
         self.edit(&mut next, revision)?;
@@ -217,7 +217,8 @@ impl ClusterConfig {
             nodes.remove(&node);
             nodes.len() > 1
         });
-        // A module that has not been placed needs two nodes too.
+        // A module that has not been placed runs only on nodes that are not spares, and needs two
+        // of them. If too few remain, one spare becomes an ordinary node.
         if self.node_ids().count() < self.history.spares.len() + 2 {
             self.history.spares.pop_first();
         }

@@ -46,7 +46,7 @@ use crate::{
 const CONFIRM_LIMIT: Duration = Duration::from_secs(15);
 /// The API restarts when a layout is applied. This pause lets the proposer's reply leave first.
 const REPLY_PAUSE: Duration = Duration::from_millis(300);
-/// The maximum number of proposals, and of messages, that wait for the machine.
+/// The maximum number of proposals, and of messages, that wait for the state machine.
 const WAITING_MAX: usize = 64;
 
 /// A request to make the running daemon use the membership that is on its disk.
@@ -299,8 +299,8 @@ pub(super) fn retire_moved_modules(
             && module.config.service.mode != ServiceMode::Light
             && !module.config.members.contains(&membership.node())
         {
-            // The records go first. If the module returned, they would make a resync skip the
-            // changes that were made while it was elsewhere.
+            // Delete the records first. If they survived and the module returned to this node, a
+            // resync would skip the changes made while the module was elsewhere.
             ModuleRecords::open(state_dir)?.forget(id)?;
             folders.deactivate(&module.name)?;
             folders.uninstall(&module.name)?;

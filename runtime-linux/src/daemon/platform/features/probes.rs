@@ -150,7 +150,8 @@ pub(super) fn fanotify() -> io::Result<()> {
     Ok(())
 }
 
-/// Looks for the file in the slice of systemd's services, because the root group never has it.
+/// Looks for `cgroup.kill` in systemd's `system.slice`, because the root cgroup never has that
+/// file.
 pub(super) fn cgroup_kill() -> io::Result<()> {
     let slices = ["/sys/fs/cgroup/system.slice", "/sys/fs/cgroup/unified/system.slice"];
     let has_kill = slices.iter().any(|slice| Path::new(slice).join("cgroup.kill").exists());
