@@ -8,7 +8,10 @@ mod refusals;
 use std::{collections::BTreeSet, fs, path::Path};
 
 use havre_core::status::State;
-use havre_lab::machines::servers::{SHARED, ServerSpec, Servers};
+use havre_lab::machines::{
+    Lab,
+    servers::{SHARED, ServerSpec, Servers},
+};
 use havre_runtime::packages::archive::Package;
 use tempfile::TempDir;
 
@@ -179,7 +182,8 @@ fn every_machine_is_patched_and_two_are_replaced() {
     shop.give(0, "havre waitstate -m shop PRIM --timeout 120");
     shop.follow(&patching.section("The witness"));
 
-    for (machine, section) in [(1, "A node"), (2, "The witness")] {
+    let set_witness = format!("set-witness {}", Lab::machine_v4(0, 2));
+    for (machine, change) in [(1, "replace-node node2"), (2, &set_witness)] {
         shop.give(0, "havre waitstate -m shop PRIM --timeout 120");
         shop.until(0, "havre evacuate --check");
         shop.site.replace(machine).expect("a new server");
@@ -188,7 +192,11 @@ fn every_machine_is_patched_and_two_are_replaced() {
             1 => drop(shop.give(0, "havre waitstate -m shop ALONE --timeout 120")),
             _ => shop.until(1, "havre evacuate --check 2>&1 | grep 'repair the witness'"),
         }
-        shop.follow(&page("replacing").section(section));
+        let printed = shop.give(machine, "systemctl enable --now havre; havre setup");
+        let line = printed.lines().find(|line| line.starts_with("Setup code")).expect("a code");
+        let code = line.rsplit(' ').next().expect("a word");
+        shop.give(0, &format!("echo {code} | havre cluster {change}"));
+        shop.serves();
     }
     // Power off node1, so that only the two replacement machines remain.
     shop.give(0, "havre waitstate -m shop PRIM --timeout 120");

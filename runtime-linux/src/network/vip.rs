@@ -104,12 +104,19 @@ pub enum VipError {
         addr: IpAddr,
     },
     /// A system call failed.
-    #[error("{addr}: {error}; the daemon needs CAP_NET_ADMIN and CAP_NET_RAW")]
+    #[error("{addr}: {error}{}", remedy(error))]
     System {
         addr: IpAddr,
         /// The kernel's error.
         error: io::Error,
     },
+}
+
+fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => "; the daemon needs CAP_NET_ADMIN and CAP_NET_RAW",
+        _ => "",
+    }
 }
 
 /// The keeper thread, which renews the addresses of all modules of a node. It runs in the network

@@ -164,7 +164,9 @@ impl DirectoryTrial {
         let mut file = self.write("fenced", PIECES)?;
         file.sync_all()?;
         self.server = None;
-        eprintln!("  Windows may wait a minute or two for the server that was killed");
+        eprintln!(
+            "  The test has killed the iSCSI target. Windows may take two minutes to notice."
+        );
         let begun = Instant::now();
         self.disks.detach(DismountKind::Forced)?;
         let elapsed = begun.elapsed();
@@ -173,7 +175,7 @@ impl DirectoryTrial {
         ensure!(late.is_err(), "a file that was opened before the fence can still be written");
         self.compare("fenced", PIECES)?;
         Ok(format!(
-            "the disk was gone {elapsed:.1?} after its server was killed; flushed data are kept"
+            "the disk was gone {elapsed:.1?} after its target was killed; flushed data are kept"
         ))
     }
 

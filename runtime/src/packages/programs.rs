@@ -60,7 +60,7 @@ pub(super) fn check(
             } else {
                 script.to_owned()
             };
-            let message = format!("bin/{name} never runs: Havre runs {script}");
+            let message = format!("bin/{name} never runs, because Havre looks for bin/{script}");
             Some(warn("<user", message, &format!("rename the file to {script}")))
         }));
     }

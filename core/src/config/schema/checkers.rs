@@ -87,8 +87,8 @@ static PROC: E = E::new("proc", "Monitors one process or service.")
             "start_after",
             ValueKind::Count(0, 100_000),
             "0",
-            "Polling cycle in which monitoring begins, counted from 1. The value 0 is the same as \
-             1.",
+            "Polling cycle in which monitoring begins. The values 0 and 1 mean no delay, and each \
+             further cycle delays monitoring by `polltimer`.",
         ),
     ]);
 

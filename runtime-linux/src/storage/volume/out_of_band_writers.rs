@@ -23,7 +23,7 @@ use std::{
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
-        mpsc::{Receiver, RecvTimeoutError, Sender, channel},
+        mpsc::{Receiver, Sender},
     },
     time::{Duration, Instant},
 };
@@ -35,8 +35,9 @@ use havre_core::{
         record::{FileTime, Location},
     },
 };
-use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
+use havre_replication::files::directories::ReplicatedDirectories;
 
+pub(super) use self::handle::ForeignWriters;
 use self::{
     anchor::DirectoryAnchor, kernel_scan::KernelScan, observing::OutsideLinks,
     suspects::StoredSuspects,
@@ -44,14 +45,14 @@ use self::{
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    offline_changes::{KnownCopyState, before_now, changed_since},
+    offline_changes::{before_now, changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
     watch::{DirectoryWatch, InvisibleUse, MappingCoverage, NameWatch, Vigilance},
     ways::{self, AccessPath, FileSystemPlace},
     written_files::{FileAt, items, location, replicated_names},
 };
-use crate::{process::waker::Waker, storage::descriptor_store::DescriptorStoreClient};
+use crate::process::waker::Waker;
 
 /// The copies are compared only after out-of-band writes have stopped for this long.
 const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
@@ -64,13 +65,6 @@ const SCAN_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else {
 /// The maximum number of files that are reported individually. If more were written, everything is
 /// reported as changed.
 const FILES_MAX: usize = 1_024;
-/// How long to wait for the thread's first report, and for the thread to exit. The waits are
-/// limited because the thread may be blocked on a hung file system.
-const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
-const END_MAX: Duration = Duration::from_millis(200);
-
-/// The pause between two verifications, while out-of-band writes can go undetected.
-const VERIFY_PERIOD: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
 
 /// A report from the detection thread to the data path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,117 +95,6 @@ pub(super) fn event(text: Option<String>, busy: bool) -> Option<VolumeEvent> {
     text.map(
         |reason| if busy { VolumeEvent::Trouble { reason } } else { VolumeEvent::Warning(reason) },
     )
-}
-
-/// The data path's handle to the thread that detects out-of-band writers.
-#[derive(Debug)]
-pub(super) struct ForeignWriters {
-    reports: Receiver<ForeignWriterReport>,
-    halt: Arc<CoveringHalt>,
-    busy: bool,
-    /// The deadline for the first report.
-    first_until: Option<Instant>,
-    anchors: SharedAnchors,
-    is_limited: Arc<AtomicBool>,
-}
-
-impl ForeignWriters {
-    /// Starts detection. Call this after the directories have been mounted over. Detection runs
-    /// only inside a daemon, so it is disabled if `settings` names no descriptor store.
-    pub(super) fn begin(
-        settings: &VolumeSettings,
-        places: &ReplicatedDirectories,
-        waker: &Arc<Waker>,
-        serves: bool,
-    ) -> Self {
-        let (sender, reports) = channel();
-        let failures = sender.clone();
-        let mut search = ForeignWriterSearch::new(serves, settings, places, waker, sender);
-        let (halt, anchors) = (Arc::clone(&search.halt), SharedAnchors::default());
-        let (shared, is_limited) = (Arc::clone(&anchors), Arc::clone(&search.is_limited));
-        let mut busy = false;
-        if let Some(descriptor_store) = settings.descriptor_store.clone() {
-            busy = true;
-            let name = "havre-strangers"; // Stored name.
-            let thread = std::thread::Builder::new().name(name.to_owned());
-            if let Err(error) = thread.spawn(move || {
-                // Connect on this thread, so that an unresponsive store cannot block the data path.
-                let descriptor_store = DescriptorStoreClient::connect(&descriptor_store).ok();
-                search.own = OwnProcesses::with_descriptor_store(
-                    descriptor_store.and_then(|descriptor_store| descriptor_store.pid()),
-                );
-                search.run(&shared);
-            }) {
-                let text = format!(
-                    "cannot start the thread that detects out-of-band writers ({error}): raise the \
-                     limit on processes, and restart the module"
-                );
-                let _ =
-                    failures.send(ForeignWriterReport::Present { text: Some(text), busy: true });
-            }
-        }
-        let first_until = Some(Instant::now() + FIRST_MAX);
-        Self { reports, halt, busy, first_until, anchors, is_limited }
-    }
-
-    /// Returns how often the copies must be verified, if out-of-band writes can go undetected.
-    pub(super) fn verify_period(&self) -> Option<Duration> {
-        self.is_limited.load(Ordering::Relaxed).then_some(VERIFY_PERIOD)
-    }
-
-    /// Returns `true` if the copies must not be compared now. Also returns `true` while the data
-    /// path is waiting for the thread's first report.
-    pub(super) fn busy(&self) -> bool {
-        self.busy && self.first_until.is_none_or(|until| until > Instant::now())
-    }
-
-    pub(super) fn report(&mut self) -> Option<ForeignWriterReport> {
-        let report = self.reports.try_recv().ok()?;
-        self.busy = !matches!(report, ForeignWriterReport::Present { busy: false, .. });
-        self.first_until = None;
-        Some(report)
-    }
-
-    /// Stops detection, and marks the last reported writes as dirty. No more paths are covered
-    /// after this call, and the thread soon closes all its descriptors. Also unmounts Havre's
-    /// mounts that are no longer at their configured paths, because the caller would not find them.
-    pub(super) fn end(self, table: &mut DirtySet) {
-        self.halt.halt();
-        for mount in self.anchors.get().into_iter().flatten().filter_map(|it| it.stray_mount()) {
-            if let Err(error) = elsewhere::unmount(&mount) {
-                tracing::warn!(place = %mount.display(), %error, "cannot unmount this path");
-            }
-        }
-        let end = Instant::now() + END_MAX;
-        let next = || self.reports.recv_timeout(end.saturating_duration_since(Instant::now()));
-        loop {
-            let recorded = match next() {
-                Ok(ForeignWriterReport::Written { items, .. }) => {
-                    let regions: Vec<_> = items.into_iter().map(|item| table.id(item)).collect();
-                    table.persist(&regions)
-                }
-                Ok(_) => Ok(()),
-                Err(RecvTimeoutError::Disconnected) => return,
-                Err(RecvTimeoutError::Timeout) => break,
-            };
-            if let Err(error) = recorded {
-                tracing::error!(%error, "cannot record out-of-band writes in the write-intent log");
-            }
-        }
-        // The last report is missing, so the next data path must search for recent changes.
-        let known = KnownCopyState::of_killed(KnownCopyState::present()).encode();
-        if table.known().is_none()
-            && let Err(error) = table.set_known(Some(known))
-        {
-            tracing::error!(%error, "cannot record the shutdown time in the write-intent log");
-        }
-    }
-}
-
-impl Drop for ForeignWriters {
-    fn drop(&mut self) {
-        self.halt.halt();
-    }
 }
 
 /// Where the path of each replicated directory led at the start. The detection thread fills the
@@ -602,6 +485,7 @@ fn name(process: &Path) -> String {
 }
 
 mod anchor;
+mod handle;
 mod invisible_users;
 mod kernel_scan;
 mod observing;

@@ -49,8 +49,9 @@ impl StoredSuspects {
         self.earlier.clone()
     }
 
-    /// Stores the suspects that already existed at the last call. Most suspects are resolved sooner.
-    /// After a crash, the scan for offline changes finds the newer ones by their timestamps.
+    /// Stores the suspects that already existed at the last call. Most suspects are resolved
+    /// sooner. After a crash, the scan for offline changes finds the newer ones by their
+    /// timestamps.
     pub(super) fn store_lasting(&mut self, suspects: HashSet<FileIdentity>) {
         self.store(&suspects & &self.earlier);
         self.earlier = suspects;
