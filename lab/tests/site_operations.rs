@@ -195,7 +195,8 @@ fn every_machine_is_patched_and_two_are_replaced() {
         let printed = shop.give(machine, "systemctl enable --now havre; havre setup");
         let line = printed.lines().find(|line| line.starts_with("Setup code")).expect("a code");
         let code = line.rsplit(' ').next().expect("a word");
-        shop.give(0, &format!("echo {code} | havre cluster {change}"));
+        // The old machine counts as running until the farm's heartbeat timeout has passed.
+        shop.until(0, &format!("echo {code} | havre cluster {change}"));
         shop.serves();
     }
     // Power off node1, so that only the two replacement machines remain.

@@ -130,7 +130,10 @@ fn section(
         let _ = write!(text, " *{remark}*");
     }
     if spec.live {
-        text.push_str(" This element and everything inside it may change while the module runs.");
+        text.push_str(
+            " With [few exceptions](../settings.md#add-or-remove-a-folder-address-port-or-checker), \
+             this element and everything inside it may change while the module runs.",
+        );
     }
     text.push('\n');
     if !spec.attributes.is_empty() {

@@ -231,8 +231,8 @@ impl AffectedModule<'_> {
         let is_replaced = !new.shares_member(old, peer.node);
         if is_replaced && peer.alive {
             return Some(format!(
-                "{} is still running; switch it off first, or add the new server and move the \
-                 applications to it",
+                "{} is still running; switch it off and wait for the heartbeat timeout, or add the \
+                 new server and move the applications to it",
                 peer.name
             ));
         }
