@@ -32,7 +32,8 @@ const EVENT_LIMIT: Duration = Duration::from_secs(2);
 pub(super) struct ModuleCommandArgs {
     #[command(flatten)]
     pub(super) module: ModuleArg,
-    /// Apply the command to all of this node's modules, except those it cannot affect.
+    /// Apply the command to all of this node's modules. Modules that are in the wrong state for the
+    /// command are skipped.
     #[arg(long)]
     all: bool,
     /// Give the command on behalf of the checker or handler ID. The command then counts towards the

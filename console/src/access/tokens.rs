@@ -1,8 +1,10 @@
 //! API tokens, with which programs authenticate instead of a password (RFC 6750).
 //!
-//! A token is shown once. The shared settings store its description under the token's hash. That
-//! entry is written once and removed once, so no change on a node that is cut off can outrank a
-//! revocation. A token has 192 random bits, so it needs neither a slow hash nor a limit on guesses.
+//! A token is shown once. The shared settings store its description under the token's hash. When
+//! nodes merge their settings, the later change wins. A token's entry is never edited, so a node
+//! that was cut off has no later change that could undo a revocation.
+//!
+//! A token has 192 random bits, so it needs neither a slow hash nor a limit on guesses.
 
 pub(super) mod page;
 pub(super) mod words;

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use axum::{
     Json,
     extract::{Path, State},
@@ -136,7 +136,9 @@ pub(super) async fn try_on_new_nodes(
     let (mut source, mut new) = (None, Vec::new());
     for node in nodes {
         let client = console.client(node);
-        let offered = offered_by(&client).await.with_context(|| format!("no reply from {node}"))?;
+        let offered = offered_by(&client).await.with_context(|| {
+            format!("no reply from {node}. Start that node and check its network, or replace it")
+        })?;
         match offered.modules.into_iter().find(|it| it.name == module) {
             Some(offer) => source = Some((client, offer)),
             None => new.push((node.clone(), client)),
@@ -161,7 +163,8 @@ pub(super) async fn try_on_new_nodes(
 async fn offered_by(client: &AdminClient) -> Result<OfferedModules> {
     let deadline = Instant::now() + OFFER_WITHIN;
     loop {
-        match timeout_at(deadline, client.get(LIST)).await? {
+        let reply = timeout_at(deadline, client.get(LIST)).await;
+        match reply.map_err(|_| anyhow!("waited for {} s", OFFER_WITHIN.as_secs()))? {
             Err(_) if Instant::now() + PAUSE_MIN < deadline => tokio::time::sleep(PAUSE_MIN).await,
             reply => return Ok(reply?),
         }
@@ -196,7 +199,7 @@ pub(crate) async fn adopt_modules(console: Arc<Console>) {
             tracing::error!("{problem}");
         }
         if is_complete {
-            // Without the marker, the next start merely looks for modules again.
+            // Ignore a failure to write the marker: the next start then only repeats the search.
             return drop(on_a_thread(move || write_private(&marker, revision.as_bytes())).await);
         }
         pause = (pause * 2).min(PAUSE_MAX);

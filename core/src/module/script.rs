@@ -129,8 +129,8 @@ pub const fn is_start(name: ScriptName) -> bool {
     )
 }
 
-/// Returns the start script to report as failed, now that the script `name` has ended. `known` is
-/// the script that was reported as failed before.
+/// Updates which start script is reported as failed. Call this whenever a script ends: `name` is
+/// that script, and `known` is the previous result.
 pub fn failed(known: Option<StaticText>, name: ScriptName, ok: bool) -> Option<StaticText> {
     use ScriptName::{StartBoth, StartPrim, StartSec, StartSecond};
     let is = |script: ScriptName| known == Some(script.file_name());

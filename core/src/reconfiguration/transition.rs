@@ -252,7 +252,11 @@ impl Reconfiguration {
         let behind = members.iter().filter(|member| self.stage_of(**member) < stage);
         let names: Vec<&str> = behind.map(|member| self.running.0.name_of(*member)).collect();
         (!names.is_empty()).then(|| {
-            format!("waiting for {}; replace or remove a member that is dead", names.join(", "))
+            format!(
+                "waiting for {}. A member that is running shows its own reason for waiting. \
+                 Replace or remove a member only if it is dead",
+                names.join(", ")
+            )
         })
     }
 

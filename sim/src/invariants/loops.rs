@@ -12,8 +12,8 @@ use crate::{expect::Property, fact::Fact, oracle::InvariantContext, time::SimTim
 pub(super) struct LoopsBounded {
     repairs: [u32; 2],
     first: [SimTime; 2],
-    /// For each node, which came first after the last repair: saving the repair count, or a power
-    /// cut.
+    /// Records for each node whether the repair count was saved or the power was cut first, after
+    /// the last repair.
     sequel: [Option<RepairSequel>; 2],
     /// For each node, the last time that saving the repair count failed.
     refused: [Option<SimTime>; 2],
@@ -75,9 +75,9 @@ impl Invariant for LoopsBounded {
             // A disk failure has the count 0, because the restart limit does not apply to it.
             Actor::Detected(cause) if cause.count > 0 && !matches!(action, ModuleAction::Stop) => {
                 // The node may report the count 1 for two repairs in a row. That is correct if a
-                // delayed command reset the count between them, so reset `repairs` too. The
-                // exception is a power cut before the count was saved: the node may then have
-                // forgotten the first repair.
+                // delayed command reset the count between them, so reset `repairs` too. Do not
+                // reset it if the power was cut before the count was saved. The second 1 may then
+                // mean that the node forgot a repair, which this check must catch.
                 let was_reset = self.sequel[index].take() != Some(RepairSequel::PowerCut);
                 if self.repairs[index] == 1 && cause.count == 1 && was_reset {
                     self.repairs[index] = 0;

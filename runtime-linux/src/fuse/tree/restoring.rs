@@ -61,9 +61,9 @@ impl InodeTree {
                 self.pinned += 1;
             }
         }
-        // A hidden name keeps an open, deleted file on disk. Read these names from disk, because
-        // the table does not reveal them. A nameless node in the table could also be a new file
-        // that awaits its first name.
+        // A hidden name keeps an open, deleted file on disk. The table cannot tell which nodes have
+        // such a name: a nameless node may be a deleted file, or a new file that has no name yet.
+        // So read the hidden names from disk.
         for number in unnamed::numbers(self.top()) {
             self.nodes.entry(number).and_modify(|node| node.stowed = true);
         }

@@ -289,8 +289,9 @@ impl ForeignWriterSearch {
             self.bare.retain(|bare| bare.process.exists());
             self.scan_processes();
             self.check_other_modules();
-            // Collect the writes first. Once `is_exposed` is cleared, the watch ignores close
-            // events that may come from the daemon's own children.
+            // Collect the writes before clearing `is_exposed`. Afterwards the watch ignores close
+            // events that it cannot tell from those of the daemon's children, so it could miss a
+            // real write.
             self.report_writes();
             self.is_exposed &= self.has_foreign_writers()
                 || self.is_busy()
@@ -381,8 +382,9 @@ impl ForeignWriterSearch {
             user.files = replicated_names(&self.places, std::mem::take(&mut user.files));
         }
         self.users.extend(self.invisible_user());
-        // A newly found open file may have been written unobserved, so treat it as written. Do the
-        // same if the file's process has just become able to write without a fanotify event.
+        // A newly found open file may have been written unobserved, so treat it as written. Also
+        // treat a known file as written if, since the last scan, its process has gained a way to
+        // write that fanotify does not report.
         let is_known = |user: &ForeignProcess, file| {
             earlier.iter().any(|known| {
                 known.files.contains(file)

@@ -110,7 +110,8 @@ pub(super) struct LayoutDriver {
 }
 
 impl LayoutDriver {
-    /// Starts the task. The node must have booted with `record.applied` and with `restraint`.
+    /// Starts the task. The node must already be using the layout `record.applied`, and its mirrors
+    /// must already obey `restraint`.
     pub(super) fn start(self, record: LayoutRecord, restraint: NodeRestraint) -> LayoutDesk {
         let machine = Reconfiguration::new(self.node, record, restraint, (self.clock)());
         let (proposals, proposed) = mpsc::channel(WAITING_MAX);
@@ -235,7 +236,8 @@ impl LayoutDriver {
             for status in statuses {
                 let Some(before) = folders.active_named(&status.name, &old) else { continue };
                 let before = before.setup();
-                // A module that would be invalid counts as changed. The obstacle has the details.
+                // A module that would be invalid counts as changed. `survey.obstacle`, set below,
+                // says why it is invalid.
                 let changed = || havre_core::effect::ModuleSetup {
                     signature: !before.signature,
                     ..before.clone()
@@ -272,7 +274,7 @@ fn literals(
     places.filter_map(|it| literal(address(it))).collect()
 }
 
-/// Names a new IP address of `node` that this machine does not have.
+/// Returns a refusal if the new layout gives `node` an IP address that this machine lacks.
 fn missing_address(old: &ClusterConfig, new: &ClusterConfig, node: NodeId) -> Option<String> {
     let own = |cluster| literals(cluster, node, |it| it.local_addr.as_ref().unwrap_or(&it.addr));
     let is_missing = |ip: &_| !own(old).contains(ip) && UdpSocket::bind((*ip, 0)).is_err();

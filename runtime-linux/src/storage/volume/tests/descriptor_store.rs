@@ -32,7 +32,9 @@ fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     pair.source.settings.descriptor_store = Some(socket);
     // The test's own process is not watched, so only the scan after a restart can find its writes.
-    let mut bypass = File::create(pair.source.path("bypass")).expect("create");
+    // The file is not in the application's directory, which each resync compares anyway.
+    fs::create_dir(pair.source.path("quiet")).expect("mkdir");
+    let mut bypass = File::create(pair.source.path("quiet/bypass")).expect("create");
     let backing = File::open(&pair.source.dir).expect("open");
     let label = format!("/proc/self/fd/{}/.havre/label", backing.as_raw_fd());
     pair.source.boot();

@@ -20,7 +20,7 @@ fn stopped() -> Pair {
         write_synced(&path(name).join("gone"), b"x");
     }
     write_synced(&path("data/large"), &pattern(9 << 20, 1));
-    // Leave one write unsynced, to also test modification times that are applied late.
+    // Leave one write unsynced, because Havre defers setting such a file's modification time.
     fs::write(path("data/log"), b"not synced").expect("write");
     close(&mut pair);
     pair
