@@ -131,7 +131,8 @@ fn section(
     }
     if spec.live {
         text.push_str(
-            " With [few exceptions](../settings.md#add-or-remove-a-folder-address-port-or-checker), \
+            " With [few exceptions]\
+             (../settings.md#add-or-remove-a-folder-address-port-or-checker), \
              this element and everything inside it may change while the module runs.",
         );
     }
