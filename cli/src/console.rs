@@ -5,7 +5,6 @@ mod oidc;
 mod token;
 
 use std::{
-    fs,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     process::ExitCode,
@@ -23,7 +22,7 @@ use havre_console::{
     visit::AccountRole,
     words::Language,
 };
-use havre_runtime::{api::client::AdminClient, terminal::print};
+use havre_runtime::{api::client::AdminClient, system::plain, terminal::print};
 
 use crate::console::{directory::DirectoryCommand, oidc::OidcCommand, token::TokenCommand};
 
@@ -192,7 +191,7 @@ pub(super) async fn make(client: &AdminClient, change: &AccessChange) -> Result<
 }
 
 pub(super) fn read(file: &Path) -> Result<String> {
-    fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
+    plain::read_text(file, 1).with_context(|| format!("cannot read {}", file.display()))
 }
 
 fn addresses(summary: &AccessSummary) -> String {

@@ -33,6 +33,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
+use havre_runtime::{out, outln};
 use rustix::{
     mount::{MountPropagationFlags, mount_change},
     thread::UnshareFlags,
@@ -69,7 +70,7 @@ pub fn run(program: &[OsString], state_dir: &Path, words: &[OsString]) -> Result
     if let Some(name) = &arguments.work {
         let work = BenchmarkWork::ALL.into_iter().find(|work| work.name() == *name);
         let work = work.with_context(|| format!("there is no workload called {name}"))?;
-        println!("{}", work.measure(&arguments.directories.directory, arguments.seconds)?);
+        outln!("{}", work.measure(&arguments.directories.directory, arguments.seconds)?);
         return Ok(ExitCode::SUCCESS);
     }
     let plan = BenchmarkPlan::of(&arguments, program, state_dir)?;
@@ -77,8 +78,8 @@ pub fn run(program: &[OsString], state_dir: &Path, words: &[OsString]) -> Result
         keep_mounts_private().context("cannot create a mount namespace")?;
     }
     interrupt::catch();
-    println!("{}", machine::description());
-    print!("{}{}", interrupt::explain(measure(&plan))?, plan.legend());
+    outln!("{}", machine::description());
+    out!("{}{}", interrupt::explain(measure(&plan))?, plan.legend());
     Ok(ExitCode::SUCCESS)
 }
 

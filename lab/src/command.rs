@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
+use havre_runtime::{out, outln};
 pub(super) use havre_sim::command::{INCONCLUSIVE, INTERNAL, USAGE, VIOLATED};
 
 use super::{
@@ -221,7 +222,7 @@ fn cut_power(
         }
         worst = worse(worst, code);
     }
-    print!("\n{}", table.text());
+    out!("\n{}", table.text());
     Ok(ExitCode::from(worst))
 }
 
@@ -239,22 +240,22 @@ fn run_trial(
     let began = Instant::now();
     let mut log = |text: &str| {
         if verbose {
-            println!("  {:6.1} {text}", began.elapsed().as_secs_f64());
+            outln!("  {:6.1} {text}", began.elapsed().as_secs_f64());
         }
     };
     let (code, outcome) = match run(directory.path(), &program, &mut log) {
         Err(error) => {
-            println!("{name}: FAILED: {error:#}");
+            outln!("{name}: FAILED: {error:#}");
             (INTERNAL, None)
         }
         Ok(outcome) => {
-            println!("{name}: {}", outcome.words());
+            outln!("{name}: {}", outcome.words());
             (if outcome.is_right() { 0 } else { VIOLATED }, Some(outcome))
         }
     };
     if keep || code != 0 {
-        println!("          files of the machines: {}", directory.keep().display());
-        println!("          to repeat: havre lab {again}");
+        outln!("          files of the machines: {}", directory.keep().display());
+        outln!("          to repeat: havre lab {again}");
     }
     Ok((code, outcome))
 }

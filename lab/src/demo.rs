@@ -23,6 +23,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use application::Application;
 use havre_core::{effect::ModuleCommand, status::State};
+use havre_runtime::{out, outln};
 use report::{FailoverReport, FailoverRound};
 use workload::{AcknowledgedRecords, Workload};
 
@@ -87,7 +88,7 @@ pub fn run(args: &DemoArgs) -> Result<ExitCode> {
     pair.start_all()?;
     say(&format!("the application answers at the virtual IP address {}", pair.virtual_address()));
     let report = rounds(&mut pair, &application, args.rounds)?;
-    print!("{report}");
+    out!("{report}");
     if args.keep {
         say("the cluster keeps running. From another terminal, as root:");
         keep(&mut pair.cluster, "state", None, directory.path())?;
@@ -115,7 +116,7 @@ fn start_again(pair: &LaboratoryPair) -> Result<()> {
 }
 
 fn say(text: &str) {
-    println!("demo: {text}");
+    outln!("demo: {text}");
 }
 
 /// Returns the specification of the demo's pair, and creates its replicated directory inside
@@ -250,7 +251,7 @@ pub fn read_back(pair: &LaboratoryPair, application: &Application) -> Result<Vec
 /// each node.
 fn keep(cluster: &mut Cluster, words: &str, clients: Option<&str>, directory: &Path) -> Result<()> {
     (0..cluster.nodes()).try_for_each(|node| say_how_to_enter(cluster, node, words))?;
-    clients.iter().for_each(|line| println!("  {line}"));
+    clients.iter().for_each(|line| outln!("  {line}"));
     say(&format!("files are in {}", directory.display()));
     console::offer(cluster)?;
     console::switch_power(cluster)
@@ -259,7 +260,7 @@ fn keep(cluster: &mut Cluster, words: &str, clients: Option<&str>, directory: &P
 fn say_how_to_enter(cluster: &Cluster, node: usize, words: &str) -> Result<()> {
     let machine = cluster.lab().machine(node);
     let Some(first) = machine.first_process() else { return Ok(()) };
-    println!(
+    outln!(
         "  {}: nsenter -n -m -p -t {first} {} --state-dir {} {words}",
         machine.name(),
         std::env::current_exe()?.display(),

@@ -26,6 +26,7 @@ use std::{
     time::Duration,
 };
 
+use havre_runtime::outln;
 use rustix::net::sockopt;
 use scattered::ScatteredRecords;
 
@@ -43,7 +44,7 @@ const END: &str = ".";
 pub fn serve(path: &Path, address: SocketAddr) -> io::Result<()> {
     let ledger = Arc::new(LedgerStore::open(path)?);
     let listener = TcpListener::bind(address)?;
-    println!("ledger: {} lines in {}", ledger.lines()?.len(), path.display());
+    outln!("ledger: {} lines in {}", ledger.lines()?.len(), path.display());
     for client in listener.incoming() {
         let ledger = Arc::clone(&ledger);
         let client = client?;

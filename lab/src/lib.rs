@@ -50,6 +50,9 @@
 //! - **A step of scenario files:** its arm in `scenario/actions.rs`. Without that arm, the
 //!   laboratory skips the step and the run is inconclusive.
 
+// Use `havre_runtime::outln!`, because `println!` panics if the output is a closed pipe.
+#![cfg_attr(not(test), deny(clippy::print_stdout))]
+
 pub mod bench;
 pub mod command;
 pub mod copies;

@@ -6,8 +6,8 @@
 //! processes, from the modules' logs and from the client. A daemon's own status report is used only
 //! to evaluate conditions about a module's state.
 //!
-//! If a step is impossible on real machines, the outcome names that step, and the run cannot pass:
-//! at best it is inconclusive.
+//! If a step is impossible on real machines, the outcome is inconclusive and names that step. Most
+//! such steps are recognised before any machine boots.
 //!
 //! ```text
 //!  every 2 ms:  observer -> facts -> oracle, triggers    due steps -> actions -> cluster, firewall
@@ -39,7 +39,7 @@ use havre_sim::{
     fuzz::{self, ScenarioResult},
     net::HostId,
     oracle::{Oracle, Violation},
-    plan::{PlanAction, RunPlan, Trigger, When},
+    plan::{PlanAction, PlanStep, RunPlan, Trigger, When},
     run::RunReport,
     scenario::step_text,
     time::SimTime,
@@ -88,10 +88,13 @@ pub fn run(
     scale: f64,
     log: &mut dyn FnMut(SimTime, &str),
 ) -> Result<ScenarioOutcome> {
-    if let Some(why) = farm::too_large(&plan.setup) {
+    let steps = plan.steps.iter();
+    let steps = steps.filter_map(|step| Some(not_possible(step, actions::obstacle(&step.action)?)));
+    let skipped: Vec<String> = farm::too_large(&plan.setup).into_iter().chain(steps).collect();
+    if let Some(why) = skipped.first() {
         return Ok(ScenarioOutcome {
             verdict: ScenarioResult::Inconclusive(why.clone()),
-            skipped: vec![why],
+            skipped,
             not_judged: Vec::new(),
             acknowledged: 0,
             timeline: Vec::new(),
@@ -105,6 +108,11 @@ pub fn run(
         std::thread::sleep(LOOK_EVERY);
     }
     run.finish()
+}
+
+fn not_possible(step: &PlanStep, why: &str) -> String {
+    let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
+    format!("{line}{} not possible here: {why}", step_text(step))
 }
 
 /// A run in progress.
@@ -357,9 +365,7 @@ impl<'a> ScenarioRun<'a> {
 
     /// Records that a step is impossible on real machines.
     fn skip(&mut self, index: usize, why: &str) {
-        let step = &self.plan.steps[index];
-        let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
-        let text = format!("{line}{} not possible here: {why}", step_text(step));
+        let text = not_possible(&self.plan.steps[index], why);
         let now = self.now();
         (self.log)(now, &text);
         self.skipped.insert(Some(index), text);

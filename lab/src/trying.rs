@@ -27,7 +27,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::config::suggest;
-use havre_runtime::terminal;
+use havre_runtime::{out, terminal};
 use havre_sim::results::{ResultArguments, TestCase, TestOutcome};
 
 use self::{description::DescribedModule, faults::StandardFault, fitting::FittedModule};
@@ -38,7 +38,7 @@ use super::command::{INCONCLUSIVE, INTERNAL, USAGE, VIOLATED, factor, may_try, w
     own writable overlay, so install the application on this machine first. The module's folder \
     `try` holds the test client (docs/user/trying.md).\n\
     Exit codes: 0 every case passed, 1 the service did not come back, the application ran on both \
-    nodes, a write was lost or a stop script left a process, 2 wrong usage or module, 3 the \
+    nodes, a write was lost, duplicated or invented, or a stop script left a process, 2 wrong usage or module, 3 the \
     application is not installed, 5 failure of the laboratory itself.\n\
     Examples:\n  havre lab try modules/mariadb\n  \
     havre lab try shop.safe --with tests/try --faults power-cut,swap --junit results.xml")]
@@ -101,7 +101,7 @@ pub(super) fn run(arguments: &TryArguments) -> Result<ExitCode> {
     };
     let tried: Vec<_> = cases.iter().map(|case| run::case(case, &program, arguments)).collect();
     let summary = table::summary(&tried);
-    print!("{summary}");
+    out!("{summary}");
     let results: Vec<_> = tried.iter().flat_map(table::TriedCase::results).collect();
     let published = arguments.results.publish(&results).map_err(anyhow::Error::from);
     let put = arguments.table.as_ref().map_or(Ok(()), |file| {

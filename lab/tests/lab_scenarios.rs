@@ -255,4 +255,5 @@ fn a_step_that_the_laboratory_cannot_perform_is_named_and_never_green() {
     };
     assert!(why.contains("drift") && why.contains("not possible here"), "{why}");
     assert_eq!(outcome.skipped, std::slice::from_ref(why));
+    assert!(outcome.timeline.is_empty(), "no machine was booted");
 }

@@ -72,6 +72,24 @@ pub fn print_verbatim(text: &str) -> anyhow::Result<()> {
     }
 }
 
+/// Prints trusted text like `std::print!`, but never panics. A long test run therefore still cleans
+/// up and writes its reports after the reader of its output has gone (`| head`).
+#[macro_export]
+macro_rules! out {
+    ($($text:tt)*) => {
+        if let Err(error) = $crate::terminal::print_verbatim(&format!($($text)*)) {
+            eprintln!("cannot write to standard output: {error}");
+        }
+    };
+}
+
+/// Prints one line with [`out!`].
+#[macro_export]
+macro_rules! outln {
+    () => { $crate::out!("\n") };
+    ($($text:tt)*) => { $crate::out!("{}\n", format_args!($($text)*)) };
+}
+
 /// Prints one line, escaped as by [`print`].
 pub fn say(line: impl Display) -> anyhow::Result<()> {
     print(&format!("{line}\n"))

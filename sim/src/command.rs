@@ -5,6 +5,7 @@ pub mod directories;
 pub mod files;
 pub mod layouts;
 pub mod seeds;
+pub mod shards;
 
 use crate::{
     results::{RunResultArguments, RunResults},

@@ -390,7 +390,8 @@ fn fault(
                 reorder_us: draw.pick(&[20_000, 500_000]),
             };
             let (from, to) = (any_member(draw), Selector::Others);
-            push(at, PlanAction::Weather { from, to, weather, net: None, span: Some(span) });
+            let span = Some(span);
+            push(at, PlanAction::Weather { from, to, both: true, weather, net: None, span });
         }
         MirrorPlanFault::PowerCut | MirrorPlanFault::PowerCutInWrite => {
             let in_write = kind == MirrorPlanFault::PowerCutInWrite;

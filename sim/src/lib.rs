@@ -7,7 +7,7 @@
 //! same run, so every failure can be replayed. scenarios/README.md describes the scenario files.
 //!
 //! **Commands and searches**
-//! - [`command`] implements `havre-sim run`, `fuzz`, `shrink`, `files` and `members`.
+//! - [`command`] implements `havre-sim run`, `fuzz`, `merge`, `shrink`, `files` and `members`.
 //! - [`fuzz`] runs a plan with many seeds, and [`shrink`] minimises a plan that fails.
 //! - [`digest`] hashes timelines, to check that two builds behave identically.
 //! - [`incident`] replays the input journal of a real node.
@@ -71,6 +71,9 @@
 //!
 //! The laboratory (the crate in `lab/`) runs the same scenario files on real daemons, so it must
 //! also handle each new step and condition.
+
+// Use `havre_runtime::outln!`, because `println!` panics if the output is a closed pipe.
+#![cfg_attr(not(test), deny(clippy::print_stdout))]
 
 pub mod chance;
 pub mod command;

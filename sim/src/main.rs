@@ -1,9 +1,12 @@
-//! The command line of the simulator: `havre-sim run | fuzz | files | replay | shrink | explain |
-//! digest | bench`.
+//! The command line of the simulator: `havre-sim run | fuzz | merge | files | replay | shrink |
+//! explain | digest | bench`.
 //!
 //! Exit codes: 0 if the runs went as expected, 1 if a property was violated, 2 for wrong usage or
 //! an invalid scenario, 3 if the result is inconclusive, 4 if a run was not deterministic, and 5 if
 //! the simulator itself failed.
+
+// Use `havre_runtime::outln!`, because `println!` panics if the output is a closed pipe.
+#![cfg_attr(not(test), deny(clippy::print_stdout))]
 
 use std::{
     io::Write,
@@ -14,12 +17,14 @@ use std::{
 };
 
 use clap::{Parser, Subcommand};
+use havre_runtime::{out, outln};
 use havre_sim::{
     command::{
         INCONCLUSIVE, INTERNAL, NOT_DETERMINISTIC, USAGE, VIOLATED,
         directories::DirectoriesCommand,
         files::{ScenarioBatch, scenario_files},
         seeds::{FuzzLimits, fuzz_seeds, origin, shrink_seed},
+        shards::{self, FuzzShard},
         usage, with_results,
     },
     digest::{self, Renamed, Renaming},
@@ -29,7 +34,7 @@ use havre_sim::{
     incident::{self, JournalWindow, ReplayFormat, WrittenTime, stamp},
     plan::RunPlan,
     report,
-    results::RunResultArguments,
+    results::{ResultArguments, RunResultArguments},
     run::{Engine, RunOptions},
     scenario::{self, Scenario},
 };
@@ -80,7 +85,7 @@ enum SimulatorCommand {
         #[arg(long, value_enum, default_value = "direct")]
         engine: Engine,
         /// The number of runs per file, instead of the number in the file.
-        #[arg(long)]
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         runs: Option<u32>,
         /// The base seed, from which the seed of each run is derived.
         #[arg(long, default_value_t = 1)]
@@ -91,7 +96,7 @@ enum SimulatorCommand {
     /// Runs random fault plans that are generated from seeds.
     Fuzz {
         /// The number of seeds.
-        #[arg(long, conflicts_with = "budget")]
+        #[arg(long, conflicts_with = "budget", value_parser = clap::value_parser!(u64).range(1..))]
         seeds: Option<u64>,
         /// The time to spend, such as `90s` or `5min`.
         #[arg(long)]
@@ -112,8 +117,22 @@ enum SimulatorCommand {
         /// The directory in which to save a failing plan, shrunk and written as a scenario.
         #[arg(long, default_value = ".")]
         export: PathBuf,
+        /// Runs only one of N equal parts of the seeds. I counts from 1.
+        #[arg(long, value_name = "I/N", default_value = "1/1")]
+        shard: FuzzShard,
+        /// Saves the result in this file, for `havre-sim merge`.
+        #[arg(long, value_name = "FILE")]
+        summary: Option<PathBuf>,
         #[command(flatten)]
         reports: RunResultArguments,
+    },
+    /// Combines the summaries of `fuzz --shard` into one report.
+    Merge {
+        /// The files that `fuzz --summary` has written.
+        #[arg(required = true, value_name = "FILE")]
+        summaries: Vec<PathBuf>,
+        #[command(flatten)]
+        results: ResultArguments,
     },
     /// Tests directory replication on simulated file systems.
     #[command(subcommand)]
@@ -254,16 +273,22 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
             liveness,
             keep_going,
             export,
+            shard,
+            summary,
             reports,
         } => {
             let budget = match budget.as_deref().map(scenario::parse_span).transpose() {
                 Ok(budget) => budget,
                 Err(error) => return usage(&format!("{error:#}")),
             };
-            let recipe = recipe(liveness);
+            let (recipe, first) = (recipe(liveness), first_seed);
             let limits =
-                FuzzLimits { engine, recipe, seeds, budget, first: first_seed, keep_going };
+                FuzzLimits { engine, recipe, seeds, budget, first, keep_going, shard, summary };
             with_results(&reports, engine.name(), |results| fuzz_seeds(&limits, &export, results))
+        }
+        SimulatorCommand::Merge { summaries, results } => {
+            let reports = RunResultArguments { results, html: None };
+            with_results(&reports, "merge", |results| shards::merge(&summaries, results))
         }
         SimulatorCommand::Replay {
             journal: Some(path), jsonl, all, from, until, around, ..
@@ -297,7 +322,7 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
         SimulatorCommand::Explain { seed, liveness } => {
             let plan = recipe(liveness).plan(seed);
             let origin = origin(Engine::Direct, seed);
-            print!("{}", scenario::export(&plan, "The fault plan of one seed.", 20, &origin));
+            out!("{}", scenario::export(&plan, "The fault plan of one seed.", 20, &origin));
             0
         }
     }
@@ -332,13 +357,13 @@ fn replay(
     let options = RunOptions { record: true, stop_at_violation: file.is_none() };
     let report = fuzz::perform(engine, &plan, seed, options);
     if !jsonl {
-        println!("{command}");
+        outln!("{command}");
     }
     let text = if jsonl { report::jsonl(&report) } else { report::timeline(&report, all) };
-    print!("{text}");
+    out!("{text}");
     if !jsonl {
-        println!("{} events, hash {:016x}", report.events, report.hash);
-        println!("{command}");
+        outln!("{} events, hash {:016x}", report.events, report.hash);
+        outln!("{command}");
     }
     if fuzz::perform(engine, &plan, seed, options) != report {
         eprintln!("a second run with the same seed gave a different result");
@@ -389,7 +414,7 @@ fn replay_journal(path: &Path, form: &ReplayFormat) -> u8 {
 fn print_digest(engine: Engine, name: &str, plan: &RunPlan, seed: u64, renamed: &Renamed) {
     let options = RunOptions { record: true, stop_at_violation: false };
     let report = fuzz::perform(engine, plan, seed, options);
-    println!("{} {name} {seed}", digest::of(&report, renamed));
+    outln!("{} {name} {seed}", digest::of(&report, renamed));
 }
 
 fn digest_seeds(engine: Engine, recipe: PlanRecipe, seeds: Range<u64>, renamed: &Renamed) -> u8 {
@@ -428,12 +453,12 @@ fn bench(runs: u64) -> u8 {
         events += report.events;
         acked += report.acked;
         if let Some(violation) = report.violations.first() {
-            println!("seed {seed}: {}: {}", violation.property, violation.text);
+            outln!("seed {seed}: {}: {}", violation.property, violation.text);
             return VIOLATED;
         }
     }
     let took = began.elapsed().as_secs_f64().max(1e-9);
-    println!(
+    outln!(
         "{runs} runs of ten minutes in {took:.2} s: {:.1} runs per s, {:.0} simulated s per s, \
          {:.2} million events per s, {:.0} events and {:.1} transactions per simulated s",
         simulated_s as f64 / 600.0 / took,

@@ -366,8 +366,9 @@ pub enum PlanAction {
     /// Cut links carry messages again.
     Heal {
         from: Selector,
-        /// Both directions between `from` and `to` are healed.
         to: Selector,
+        /// Whether the opposite direction is healed too.
+        both: bool,
     },
     /// Every link is healed.
     HealAll,
@@ -433,8 +434,9 @@ pub enum PlanAction {
     /// The delay and error rates of links change.
     Weather {
         from: Selector,
-        /// Both directions between `from` and `to` change.
         to: Selector,
+        /// Whether the opposite direction changes too.
+        both: bool,
         weather: LinkConditions,
         /// The network to change, or `None` for all networks.
         net: Option<u8>,

@@ -4,31 +4,34 @@
 //! the file, the line and the column.
 
 use std::{
-    ops::Range,
+    ops::{Range, RangeInclusive},
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use anyhow::Context;
-use havre_core::config::module::BarrierAcknowledgement;
+use havre_core::config::{
+    module::BarrierAcknowledgement,
+    text::{TEXT_BYTES_MAX, decode},
+};
+use havre_runtime::system::plain;
 use serde::Deserialize;
 use toml::Spanned;
 
 use crate::{
-    expect::{Condition, Property},
+    direct,
+    expect::Property,
     net::{HOSTS, HostId, NODES_MAX},
-    plan::{
-        ClusterSetup, Expectations, FarmSetup, PlanAction, PlanStep, Policy, PreferredHost,
-        RunPlan, Selector, Start, When,
-    },
+    plan::{ClusterSetup, Expectations, FarmSetup, Policy, PreferredHost, RunPlan, Start},
     syntax::SyntaxError,
-    time::SimTime,
 };
 
 mod checks;
+mod frame;
 mod step;
 mod text;
 
+pub use frame::{ends_of, farm_steps, first_steps, pair_steps};
 pub use step::parse_span;
 pub(crate) use text::action_text;
 pub use text::{export, step_text};
@@ -37,9 +40,10 @@ pub use text::{export, step_text};
 const FORMAT: u64 = 1;
 /// The number of runs of a scenario that does not specify a number.
 const RUNS_DEFAULT: u32 = 20;
-/// Extra time that a run is given after its last step. The run gets the same time again for each
-/// step that waits for an event.
-const MARGIN: Duration = Duration::from_secs(120);
+/// The largest number of runs that a file may ask for.
+const RUNS_MAX: u64 = 1_000_000;
+/// The largest number of blocks that the client may use.
+const BLOCKS_MAX: u64 = 1 << 16;
 
 /// A parsed and validated scenario file.
 #[derive(Debug, Clone, PartialEq)]
@@ -108,6 +112,7 @@ struct RawFile {
 }
 
 type SpannedText = Option<Spanned<String>>;
+type SpannedNumber = Option<Spanned<u64>>;
 type SpannedPair = Option<Spanned<[String; 2]>>;
 
 #[derive(Deserialize, Default)]
@@ -159,11 +164,11 @@ struct RawDisk {
 #[serde(deny_unknown_fields)]
 struct RawLoad {
     every: SpannedText,
-    blocks: Option<u64>,
-    region: Option<u64>,
-    writes: Option<u64>,
-    reads: Option<f64>,
-    hot: Option<u64>,
+    blocks: SpannedNumber,
+    region: SpannedNumber,
+    writes: SpannedNumber,
+    reads: Option<Spanned<f64>>,
+    hot: SpannedNumber,
 }
 
 #[derive(Deserialize)]
@@ -192,7 +197,7 @@ struct RawExpect {
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 struct RawSim {
-    runs: Option<u32>,
+    runs: SpannedNumber,
 }
 
 /// Appends `path` to `into`, or all scenario files below `path` if it is a directory.
@@ -208,7 +213,10 @@ pub fn files_below(path: &Path, into: &mut Vec<PathBuf>) -> std::io::Result<()> 
         std::fs::read_dir(path)?.map(|entry| entry.map(|e| e.path())).collect::<Result<_, _>>()?;
     entries.sort();
     for entry in entries {
-        if entry.is_dir() || entry.extension().is_some_and(|e| e == "toml") {
+        // A module's `try.toml` describes the cases of `havre lab try`.
+        let is_scenario =
+            entry.extension().is_some_and(|e| e == "toml") && !entry.ends_with("try/try.toml");
+        if entry.is_dir() || is_scenario {
             files_below(&entry, into)?;
         }
     }
@@ -220,7 +228,7 @@ pub fn files_below(path: &Path, into: &mut Vec<PathBuf>) -> std::io::Result<()> 
 /// # Errors
 /// Fails if the file cannot be read or is not text. The error gives the position and the remedy.
 pub fn read(path: &Path) -> std::io::Result<String> {
-    let text = havre_core::config::text::decode(path, std::fs::read(path)?);
+    let text = decode(path, plain::read_whole(path, TEXT_BYTES_MAX >> 20)?);
     let text = text.map_err(std::io::Error::other)?;
     Ok(text.strip_prefix('\u{feff}').map_or(text.clone(), str::to_owned))
 }
@@ -238,11 +246,6 @@ pub fn load(path: &Path) -> anyhow::Result<Scenario> {
 /// The byte range of a mistake in the file, and the error message.
 type SpannedError = (Range<usize>, String);
 
-/// Converts a fraction between 0 and 1 to parts per million.
-fn ppm(share: f64) -> u32 {
-    (share.clamp(0.0, 1.0) * 1_000_000.0).round() as u32
-}
-
 /// The shortest heartbeat timeout. With a shorter timeout, the simulated nodes would do nothing but
 /// handle heartbeats.
 const TIMEOUT_MIN: Duration = Duration::from_millis(10);
@@ -251,7 +254,7 @@ const PULSE_MIN: Duration = Duration::from_millis(1);
 /// Checks that a fraction is between 0 and 1, and converts it to parts per million.
 fn share(share: f64) -> Result<u32, SyntaxError> {
     if (0.0..=1.0).contains(&share) {
-        return Ok(ppm(share));
+        return Ok((share * 1e6).round() as u32);
     }
     Err(SyntaxError::Invalid(format!(
         "{share} is not a fraction: write a number from 0 to 1, such as 0.3 for 30 %"
@@ -274,15 +277,20 @@ fn span_of(text: &Spanned<String>) -> Result<Duration, SpannedError> {
 }
 
 fn pair_us(pair: &Spanned<[String; 2]>) -> Result<(u64, u64), SpannedError> {
-    let [low, high] = pair.get_ref();
-    let at = |text: &str| {
-        parse_span(text).map(crate::time::micros).map_err(|error| (pair.span(), error.to_string()))
-    };
-    let (low, high) = (at(low)?, at(high)?);
-    if low > high {
-        return Err((pair.span(), "the minimum must not be greater than the maximum".into()));
+    step::range_us(pair.get_ref()).map_err(|error| (pair.span(), error.to_string()))
+}
+
+/// Returns the number that the file gives, after checking that it is in `range`.
+fn number_in(
+    range: RangeInclusive<u64>,
+    given: &SpannedNumber,
+) -> Result<Option<u64>, SpannedError> {
+    match given {
+        Some(given) if !range.contains(given.get_ref()) => {
+            Err((given.span(), format!("write a number from {} to {}", range.start(), range.end())))
+        }
+        _ => Ok(given.as_ref().map(|given| *given.get_ref())),
     }
-    Ok((low, high))
 }
 
 impl Scenario {
@@ -296,7 +304,8 @@ impl Scenario {
         };
         let raw: RawFile = toml::from_str(source)
             .map_err(|error| located(error.span().unwrap_or(0..0), error.message().to_owned()))?;
-        let line_of = |at: usize| source[..at.min(source.len())].matches('\n').count() + 1;
+        let line_ends: Vec<usize> = source.match_indices('\n').map(|(at, _)| at).collect();
+        let line_of = |at: usize| line_ends.partition_point(|end| *end < at) + 1;
         raw.into_scenario(&line_of).map_err(|(span, message)| located(span, message))
     }
 }
@@ -307,14 +316,19 @@ impl RawFile {
             return Err((self.format.span(), format!("`format` must be {FORMAT}")));
         }
         let setup = self.setup()?;
-        let mut steps = first_steps(setup.start);
+        let (mut steps, checkers) = (frame::first_steps_for(&setup), direct::checkers(&setup));
+        let formed = steps.len();
         for raw in &self.timeline {
-            let line = line_of(raw.span().start);
-            let step = step::read(raw.get_ref(), line).map_err(|m| (raw.span(), m.to_string()))?;
-            steps.push(step);
+            let step = step::read(raw.get_ref(), line_of(raw.span().start))
+                .and_then(|step| checks::has_subject(&step.action, &checkers).map(|()| step));
+            steps.push(step.map_err(|error| (raw.span(), error.to_string()))?);
+        }
+        if let Some(index) = frame::first_step_too_late(&steps) {
+            let place = self.timeline.get(index.saturating_sub(formed)).map_or(0..0, Spanned::span);
+            return Err((place, "the timeline is longer than the limit of 48 hours".into()));
         }
         let expect = self.expectations()?;
-        finish_steps(&mut steps, &expect);
+        frame::finish_steps(&mut steps, &expect);
         let plan = RunPlan {
             name: self.name,
             setup,
@@ -326,7 +340,7 @@ impl RawFile {
         Ok(Scenario {
             plan,
             about: self.about,
-            runs: self.sim.runs.unwrap_or(RUNS_DEFAULT).max(1),
+            runs: number_in(1..=RUNS_MAX, &self.sim.runs)?.map_or(RUNS_DEFAULT, |runs| runs as u32),
             healed_line: self.expect.healed.first().map(|first| line_of(first.span().start)),
         })
     }
@@ -478,117 +492,23 @@ impl RawLoad {
         let load = &mut setup.load;
         if let Some(every) = &self.every {
             load.every = span_of(every)?;
+            if load.every.is_zero() {
+                let remedy = "to stop the client, use the step `load = \"off\"`";
+                return Err((every.span(), format!("`every` must not be 0; {remedy}")));
+            }
         }
-        load.blocks = self.blocks.unwrap_or(load.blocks).clamp(1, 1 << 16);
-        load.region_blocks = self.region.unwrap_or(load.region_blocks).clamp(1, load.blocks);
-        load.writes_max = self.writes.unwrap_or(load.writes_max);
-        load.reads_ppm = self.reads.map_or(load.reads_ppm, ppm);
-        load.hot_blocks = self.hot.unwrap_or(load.hot_blocks);
+        load.blocks = number_in(1..=BLOCKS_MAX, &self.blocks)?.unwrap_or(load.blocks);
+        let region = number_in(1..=BLOCKS_MAX, &self.region)?;
+        load.region_blocks = region.unwrap_or(load.region_blocks).min(load.blocks);
+        load.writes_max = number_in(1..=BLOCKS_MAX, &self.writes)?.unwrap_or(load.writes_max);
+        if self.reads.is_some() {
+            load.reads_ppm = share_of(&self.reads)?;
+        }
+        load.hot_blocks = number_in(0..=BLOCKS_MAX, &self.hot)?.unwrap_or(load.hot_blocks);
         // Round up to whole regions, so that every block can be marked as dirty.
         load.blocks = load.blocks.next_multiple_of(load.region_blocks);
         Ok(())
     }
-}
-
-/// Returns the steps that form the cluster. They run before the steps in the file.
-pub fn first_steps(start: Start) -> Vec<PlanStep> {
-    match start {
-        Start::Pair => pair_steps(),
-        Start::Farm => farm_steps(),
-        Start::Blank => Vec::new(),
-    }
-}
-
-/// Returns the steps that form a mirror pair from two new nodes.
-pub fn pair_steps() -> Vec<PlanStep> {
-    use havre_core::{
-        effect::ModuleCommand,
-        status::{Phase, State},
-    };
-    let (a, b) = (Selector::Host(HostId::A), Selector::Host(HostId::B));
-    let then = |action| PlanStep { when: When::After(Duration::ZERO), action, line: None };
-    let expect = |condition, secs| {
-        then(PlanAction::Expect {
-            conditions: vec![condition],
-            within: Duration::from_secs(secs),
-            property: Property::Expected,
-        })
-    };
-    let prim = ModuleCommand::Prim { full_resync: false, force: false };
-    let first = PlanStep {
-        when: When::At(SimTime::from_millis(500)),
-        action: PlanAction::Command { who: a, command: prim },
-        line: None,
-    };
-    vec![
-        first,
-        expect(Condition::State(a, State::Alone, Some(Phase::Ready)), 30),
-        then(PlanAction::Command { who: b, command: ModuleCommand::Start }),
-        // Allow 120 s. Under load on a lossy network, a resync must slow the application's writes
-        // down to catch up. That alone may take 30 s.
-        expect(Condition::InSync, 120),
-    ]
-}
-
-/// Returns the steps that form a farm from new nodes.
-pub fn farm_steps() -> Vec<PlanStep> {
-    use havre_core::{
-        effect::ModuleCommand,
-        status::{Phase, State},
-    };
-    let who = Selector::Nodes;
-    let up = Condition::State(who, State::Up, Some(Phase::Ready));
-    let first = PlanStep {
-        when: When::At(SimTime::from_millis(500)),
-        action: PlanAction::Command { who, command: ModuleCommand::Start },
-        line: None,
-    };
-    let expect = PlanAction::Expect {
-        conditions: vec![up, Condition::SharesWhole],
-        within: Duration::from_secs(30),
-        property: Property::Expected,
-    };
-    vec![first, PlanStep { when: When::After(Duration::ZERO), action: expect, line: None }]
-}
-
-/// Adds the steps that check the `healed` conditions and end the run.
-fn finish_steps(steps: &mut Vec<PlanStep>, expect: &Expectations) {
-    if steps.last().is_some_and(|step| step.action == PlanAction::End) {
-        return;
-    }
-    let then = |span, action| PlanStep { when: When::After(span), action, line: None };
-    if !expect.healed.is_empty() {
-        steps.push(then(Duration::ZERO, PlanAction::Calm));
-        steps.push(then(
-            Duration::ZERO,
-            PlanAction::Expect {
-                conditions: expect.healed.clone(),
-                within: expect.healed_within,
-                property: Property::WaitsEnd,
-            },
-        ));
-        steps.push(then(Duration::ZERO, PlanAction::Load(false)));
-        steps.push(then(Duration::from_secs(3), PlanAction::Settled));
-    }
-    steps.push(then(Duration::ZERO, PlanAction::End));
-}
-
-/// Returns an upper bound on the length of a run with these steps.
-pub fn ends_of(steps: &[PlanStep]) -> SimTime {
-    let mut at = SimTime::ZERO;
-    for step in steps {
-        match step.when {
-            When::At(moment) => at = at.max(moment),
-            When::After(span) => at += span,
-            When::Event { delay, .. } => at += delay + MARGIN,
-        }
-        match &step.action {
-            PlanAction::Expect { within, .. } => at += *within,
-            PlanAction::Hold { span, .. } => at += *span,
-            _ => {}
-        }
-    }
-    at + MARGIN
 }
 
 /// If this number changes, update the list of hosts in scenarios/README.md.

@@ -9,6 +9,7 @@ use havre_sim::{
     command::{
         VIOLATED,
         seeds::{FuzzLimits, fuzz_seeds},
+        shards::FuzzShard,
     },
     failure::FailedRun,
     fuzz,
@@ -209,6 +210,8 @@ fn pages_of_planted_bugs_show_the_promise_and_what_was_lost() {
         let folder = kept.as_deref().unwrap_or(directory.0.path()).join(bug.name());
         let (_, first) = *detects::KNOWN.iter().find(|(known, _)| *known == bug).expect("a seed");
         let limits = FuzzLimits {
+            shard: FuzzShard::WHOLE,
+            summary: Some(directory.0.path().join("summary.json")),
             engine: Engine::Direct,
             recipe: detects::recipe(bug),
             seeds: Some(1),
@@ -221,9 +224,43 @@ fn pages_of_planted_bugs_show_the_promise_and_what_was_lost() {
         let mut results = RunResults::begin(&arguments, "direct").expect("writable");
         mutant::select(Some(bug));
         let code = fuzz_seeds(&limits, directory.0.path(), &mut results);
+        let (merged, printed) = directory.shell("havre-sim merge summary.json");
+        assert_eq!(merged, i32::from(VIOLATED), "{printed}");
+        has(&printed, &["havre-sim replay --seed"]);
         mutant::select(None);
         assert_eq!(code, VIOLATED);
         let page = fs::read_dir(folder).expect("it was made").flatten().next().expect("a page");
         has(&fs::read_to_string(page.path()).expect("text"), &parts);
     }
+}
+
+#[test]
+fn shards_merge_into_one_report_and_a_missing_shard_is_no_pass() {
+    let directory = WorkDirectory::new();
+    for index in 1..=3 {
+        let command =
+            format!("havre-sim fuzz --seeds 4 --shard {index}/3 --summary s/{index}.json");
+        assert_eq!(directory.shell(&command).0, 0);
+    }
+    let expect = |command: &str, code, part| {
+        let (found, printed) = directory.shell(command);
+        assert_eq!(found, code, "{command}: {printed}");
+        has(&printed, &[part]);
+    };
+    expect("havre-sim merge s/*.json --junit all.xml", 0, "3 of 3 shards, 4 seeds, 0 failed");
+    has(&directory.read("all.xml"), &[r#"tests="1" failures="0" errors="0""#]);
+    expect("havre-sim merge s/1.json s/3.json", 3, "missing shards: 2");
+    expect("havre-sim merge s/1.json s/1.json", 2, "given twice");
+    expect(": >s/2.json; havre-sim merge s/*.json", 3, "did not finish");
+    expect("havre-sim fuzz --summary all.xml", 2, "is not a summary");
+    expect("havre-sim fuzz --budget 1us", 3, "no seed has finished");
+}
+
+#[test]
+fn a_closed_pipe_does_not_change_the_result() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_havre-sim"));
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let output = command.args(["fuzz", "--seeds", "1"]).stdout(writer).output().expect("it runs");
+    assert_eq!((output.status.code(), &output.stderr[..]), (Some(0), &[][..]));
 }

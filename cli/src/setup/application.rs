@@ -1,10 +1,7 @@
 //! Steps 2 to 6 of the setup in a terminal: choose an application, answer its questions, check the
 //! servers, choose whose data to keep, and wait until the application is protected.
 
-use std::{
-    fs,
-    time::{Duration, Instant, UNIX_EPOCH},
-};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use havre_console::{
@@ -22,6 +19,7 @@ use havre_console::{
 };
 use havre_core::verdict::{Protection, Responsible};
 use havre_runtime::{events::time::stamp, terminal::say};
+use havre_runtime::{packages::archive::PACKAGE_BYTES_MAX, system::plain};
 
 use super::{EN, SetupCommand};
 use crate::dialogue::Dialogue;
@@ -63,7 +61,8 @@ fn choose(
     found: &FoundApplications,
 ) -> Result<Option<SetupPlan>> {
     if let Some(file) = &args.package {
-        let bytes = fs::read(file).with_context(|| file.display().to_string())?;
+        let bytes = plain::read_whole(file, PACKAGE_BYTES_MAX >> 20)
+            .with_context(|| file.display().to_string())?;
         let name = file.file_stem().unwrap_or_default().display().to_string();
         let plan = SetupPlan::of_package(&bytes, name)?;
         plan.check_system(EN)?;

@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Parser};
 use havre_linux::storage::volume::ConnectionSecurity;
+use havre_runtime::outln;
 
 use super::{
     block, database::DatabaseServer, paths, remote::RemoteNode, site::DirectoryKind,
@@ -260,7 +261,7 @@ fn works(arguments: &BenchmarkArguments) -> Result<Vec<BenchmarkWork>> {
     let (works, left_out): (Vec<BenchmarkWork>, Vec<BenchmarkWork>) =
         all.iter().copied().filter(asked).partition(possible);
     for work in left_out {
-        println!("skipped because its program is not installed: {}", work.name());
+        outln!("skipped because its program is not installed: {}", work.name());
     }
     ensure!(!works.is_empty(), "nothing to measure");
     Ok(works)

@@ -11,6 +11,7 @@ use std::{ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use havre_runtime::outln;
 
 use self::cases::{CopyCase, CopyTrial, Figure};
 use super::{
@@ -67,7 +68,7 @@ impl CopiesTable {
 
     fn print(&self, limit: Duration) {
         let line = |name: &str, cells: Vec<String>| {
-            println!("{name:58}{}", String::from_iter(cells.iter().map(|c| format!("{c:>11}"))));
+            outln!("{name:58}{}", String::from_iter(cells.iter().map(|c| format!("{c:>11}"))));
         };
         line("", self.columns.iter().map(|name| (*name).to_owned()).collect());
         let shown =
@@ -93,7 +94,7 @@ pub(super) fn run(words: &[OsString]) -> Result<ExitCode> {
     if is_installed("rsync") {
         copiers.push(("rsync", Copier::Rsync));
     } else {
-        println!("skipped because its program is not installed: rsync");
+        outln!("skipped because its program is not installed: rsync");
     }
     let asked = |case: &CopyCase| arguments.only.is_empty() || arguments.only.contains(case);
     let cases: Vec<CopyCase> = CopyCase::ALL.into_iter().filter(asked).collect();
@@ -114,19 +115,19 @@ pub(super) fn run(words: &[OsString]) -> Result<ExitCode> {
         );
     }
     interrupt::catch();
-    println!("{}", machine::description());
+    outln!("{}", machine::description());
     let mut table =
         CopiesTable { columns: copiers.iter().map(|c| c.0).collect(), rows: Vec::new() };
     for case in cases {
         interrupt::explain(measure(&trial, case, &copiers, arguments.setting.rounds, &mut table))?;
     }
     table.print(arguments.limit);
-    println!(
+    outln!(
         "Havre encrypts, and is timed until the secondary is in sync. rsync does not encrypt, and \
          is timed until its copy is on disk."
     );
-    println!("In the `return` rows (resyncs), rsync sends one file as large as the changed data.");
-    println!("Empty cells were not measured.");
+    outln!("In the `return` rows (resyncs), rsync sends one file as large as the changed data.");
+    outln!("Empty cells were not measured.");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -20,6 +20,7 @@ use havre_core::{
     effect::ModuleCommand,
     status::{ModuleStatus, Phase, State},
 };
+use havre_runtime::{out, outln};
 
 use super::{
     guest::{self, GuestFigures, GuestImage, GuestNotes},
@@ -148,14 +149,14 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
             filled_mib: arguments.filled.unwrap_or(size_mib),
         }),
     };
-    println!("{}", machine::description());
+    outln!("{}", machine::description());
     if let Some(image @ GuestImage { size_mib, filled_mib }) = plan.image {
         ensure_free_space(directory.path(), plan.count, image)?;
-        println!("writing and copying images of {size_mib} MiB, {filled_mib} MiB of data in each");
+        outln!("writing and copying images of {size_mib} MiB, {filled_mib} MiB of data in each");
     }
     let program = std::env::current_exe().context("this program")?;
     let measured = measure(directory.path(), &program, plan)?;
-    print!("{} modules, time-out {} ms\n{measured}", plan.count, arguments.timeout);
+    out!("{} modules, time-out {} ms\n{measured}", plan.count, arguments.timeout);
     ensure!(measured.guests.is_none_or(|guests| guests.lost == 0), "acknowledged data were lost");
     Ok(ExitCode::SUCCESS)
 }

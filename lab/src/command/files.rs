@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use havre_runtime::outln;
 use havre_sim::{
     command::{INCONCLUSIVE, INTERNAL, VIOLATED, usage, with_results},
     failure::FailedRun,
@@ -82,7 +83,7 @@ impl ScenarioArguments {
         let began = Instant::now();
         let mut log = |at, text: &str| {
             if self.verbose {
-                println!("{at} {text}");
+                outln!("{at} {text}");
             }
         };
         let outcome =
@@ -90,14 +91,14 @@ impl ScenarioArguments {
         let took = began.elapsed();
         let code = match outcome {
             Err(error) => {
-                println!("FAILED        {name}: {error:#}");
+                outln!("FAILED        {name}: {error:#}");
                 results.add(CaseSubject::File(name), took, broken(&error));
                 INTERNAL
             }
             Ok(outcome) => {
                 if self.verbose && !outcome.not_judged.is_empty() {
                     let names: Vec<&str> = outcome.not_judged.iter().map(|p| p.name()).collect();
-                    println!("properties that only the simulator checks: {}", names.join(", "));
+                    outln!("properties that only the simulator checks: {}", names.join(", "));
                 }
                 let code =
                     print(name, &outcome, scenario.plan.setup.farm.is_some(), took.as_secs_f64());
@@ -106,7 +107,7 @@ impl ScenarioArguments {
             }
         };
         if self.keep || code == VIOLATED || code == INTERNAL {
-            println!("              files of the machines: {}", directory.keep().display());
+            outln!("              files of the machines: {}", directory.keep().display());
         }
         Ok(code)
     }
@@ -134,7 +135,7 @@ impl ScenarioArguments {
                     repeat: format!("havre lab run -v --scale {} {}", self.scale, shell_word(name)),
                 };
                 if let Some(page) = results.add_failure(subject, took, &run) {
-                    println!("              page: {}", page.display());
+                    outln!("              page: {}", page.display());
                 }
             }
         }
@@ -150,21 +151,21 @@ fn print(name: &str, outcome: &ScenarioOutcome, farm: bool, took: f64) -> u8 {
         ScenarioResult::Passed => {
             let count = outcome.acknowledged;
             let what = if farm { "requests answered" } else { "records acknowledged" };
-            println!("pass          {name} ({count} {what}, {took:.1} s)");
+            outln!("pass          {name} ({count} {what}, {took:.1} s)");
             0
         }
         ScenarioResult::Inconclusive(why) => {
-            println!("inconclusive  {name}: {why}");
+            outln!("inconclusive  {name}: {why}");
             INCONCLUSIVE
         }
         ScenarioResult::Violated { violation, .. } => {
             let (property, at) = (violation.property, violation.at);
-            println!("VIOLATED      {name}: {property} at {at}: {}", violation.text);
+            outln!("VIOLATED      {name}: {property} at {at}: {}", violation.text);
             VIOLATED
         }
     };
     for skipped in outcome.skipped.iter().skip(usize::from(code == INCONCLUSIVE)) {
-        println!("              {skipped}");
+        outln!("              {skipped}");
     }
     code
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use havre_runtime::node::daemon::CONSOLE_PORT_DEFAULT;
+use havre_runtime::{node::daemon::CONSOLE_PORT_DEFAULT, outln};
 
 use super::{say, say_how_to_enter};
 use crate::machines::{ClientNamespace, cluster::Cluster};
@@ -37,9 +37,9 @@ pub(super) fn offer(cluster: &Cluster) -> Result<()> {
                 thread::spawn(move || relay(&browser, &place, console));
             }
         });
-        println!("  {}: {url}", machine.name());
+        outln!("  {}: {url}", machine.name());
     }
-    println!("  name: admin, password: {}", cluster.add_account("admin", "admin")?);
+    outln!("  name: admin, password: {}", cluster.add_account("admin", "admin")?);
     Ok(())
 }
 

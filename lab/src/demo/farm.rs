@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use havre_runtime::out;
 
 use super::{keep, say, simulated};
 use crate::{
@@ -72,7 +73,7 @@ pub(super) fn run(args: &DemoArgs) -> Result<ExitCode> {
         rounds.push(round(&mut farm, &crowd, number)?);
     }
     let report = FarmReport::new(&farm, &crowd.stop(), &rounds)?;
-    print!("{report}");
+    out!("{report}");
     if args.keep {
         say("the farm keeps running. From another terminal, as root:");
         let first = farm.cluster.lab().machine(farm.client()).first_process();

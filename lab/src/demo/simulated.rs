@@ -4,6 +4,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use havre_runtime::outln;
 use havre_sim::{
     fuzz::{self, ScenarioResult},
     report,
@@ -80,7 +81,7 @@ fn run(shown: &DemoScenario) -> Result<ExitCode> {
     std::panic::set_hook(hook);
     let timeline = report::timeline(&report, false);
     let is_shown = |line: &&str| shown.keywords.iter().any(|word| line.contains(word));
-    timeline.lines().filter(is_shown).for_each(|line| println!("{line}"));
+    timeline.lines().filter(is_shown).for_each(|line| outln!("{line}"));
     say(&format!("the timeline above shows the run with seed {seed}"));
     Ok(match verdict {
         ScenarioResult::Passed => {

@@ -7,6 +7,7 @@ use std::{
     path::Path,
 };
 
+use havre_runtime::outln;
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind, mount_change};
 
 use super::disks;
@@ -20,13 +21,13 @@ pub const READY: &str = "ready";
 /// consists of pairs: a directory or a disk image, followed by its mount point.
 pub fn run(arguments: &[OsString]) -> io::Result<()> {
     if let Err(error) = mount_disks(arguments) {
-        println!("{error}");
+        outln!("{error}");
         return Err(error);
     }
     // SAFETY: setting a disposition to "ignore" installs no handler. The kernel then reaps orphans
     // automatically, which is otherwise the duty of an init process.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
-    println!("{READY}");
+    outln!("{READY}");
     io::stdout().flush()?;
     // The laboratory keeps the other end of the pipe open for as long as it runs.
     let mut byte = [0];

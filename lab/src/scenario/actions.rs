@@ -50,6 +50,36 @@ pub(super) enum HitCounter {
     Scripts(Vec<HostId>, u64),
 }
 
+/// Returns why the laboratory cannot perform `action`, or `None` if it can.
+pub(super) fn obstacle(action: &PlanAction) -> Option<&'static str> {
+    let only_loses = |weather: &LinkConditions| {
+        *weather == LinkConditions { loss_ppm: weather.loss_ppm, ..LinkConditions::default() }
+    };
+    Some(match action {
+        PlanAction::PowerCut { in_write: true, .. } => {
+            "the power cut cannot be timed to hit a disk write"
+        }
+        PlanAction::Slow { .. } => "real CPUs cannot be slowed down",
+        PlanAction::Drift { .. } => "all machines share one clock",
+        PlanAction::Disk { .. } => "the host's disks cannot be made to fail",
+        PlanAction::Configuration { .. } | PlanAction::Reinstall(_) | PlanAction::Clone { .. } => {
+            "only the simulator has this step"
+        }
+        PlanAction::Script { kind: ScriptKind::Prestart | ScriptKind::StartSec, .. } => {
+            "only the start and stop scripts can be made to fail"
+        }
+        PlanAction::Weather { weather, .. } if !only_loses(weather) => {
+            "only the simulator can delay, duplicate and reorder messages"
+        }
+        PlanAction::Cut { .. } | PlanAction::Isolate(_) | PlanAction::Weather { .. }
+            if !LinkFaults::is_possible() =>
+        {
+            "the program nft is not installed (package nftables)"
+        }
+        _ => return None,
+    })
+}
+
 impl ScenarioRun<'_> {
     pub(super) fn perform(&mut self, due: DueAction) -> Result<()> {
         match due {
@@ -81,10 +111,10 @@ impl ScenarioRun<'_> {
         match action {
             PlanAction::Cut { from, to, both, net } => {
                 let pairs = self.pairs(*from, *to, *both);
-                self.cut(index, &pairs, *net)
+                self.cut(&pairs, *net)
             }
-            PlanAction::Heal { from, to } => {
-                let links = self.links(&self.pairs(*from, *to, true), None);
+            PlanAction::Heal { from, to, both } => {
+                let links = self.links(&self.pairs(*from, *to, *both), None);
                 self.firewall.cut(self.stage.cluster.lab(), &links, false)?;
                 Ok(HitCounter::Fixed(1))
             }
@@ -101,16 +131,9 @@ impl ScenarioRun<'_> {
                         inside.iter().flat_map(move |within| [(out, *within), (*within, out)])
                     })
                     .collect();
-                self.cut(index, &pairs, None)
+                self.cut(&pairs, None)
             }
-            PlanAction::PowerCut { who, in_write, back_after } => {
-                if *in_write {
-                    self.skip(
-                        index,
-                        "the power cut cannot be timed to hit a disk write, so the \
-                        power is cut immediately",
-                    );
-                }
+            PlanAction::PowerCut { who, back_after, .. } => {
                 self.each(*who, *back_after, DueAction::Return, Self::power_off)
             }
             PlanAction::PowerOn(who) => self.each(*who, None, DueAction::Return, Self::power_on),
@@ -127,12 +150,9 @@ impl ScenarioRun<'_> {
 
     fn act_more(&mut self, index: usize, action: &PlanAction) -> Result<HitCounter> {
         match action {
-            PlanAction::Slow { .. } => self.skip(index, "real CPUs cannot be slowed down"),
-            PlanAction::Drift { .. } => self.skip(index, "all machines share one clock"),
-            PlanAction::Disk { .. } => self.skip(index, "the host's disks cannot be made to fail"),
-            PlanAction::Weather { from, to, weather, net, span } => {
-                let links = self.links(&self.pairs(*from, *to, true), *net);
-                return self.weather(index, links, weather, *span);
+            PlanAction::Weather { from, to, both, weather, net, span } => {
+                let links = self.links(&self.pairs(*from, *to, *both), *net);
+                return self.weather(links, weather, *span);
             }
             PlanAction::Script { who, kind, fault, times } => {
                 let hosts = self.hosts(*who, &[]);
@@ -163,7 +183,7 @@ impl ScenarioRun<'_> {
             PlanAction::Calm => self.calm()?,
             PlanAction::Settled => self.settled = true,
             PlanAction::Expect { .. } | PlanAction::Hold { .. } | PlanAction::End => {}
-            _ => self.skip(index, "this laboratory does not know the step"),
+            _ => unreachable!("a plan with an impossible step is not run"),
         }
         Ok(HitCounter::Fixed(1))
     }
@@ -266,16 +286,7 @@ impl ScenarioRun<'_> {
         links
     }
 
-    fn cut(
-        &mut self,
-        index: usize,
-        pairs: &[(HostId, HostId)],
-        net: Option<u8>,
-    ) -> Result<HitCounter> {
-        if !LinkFaults::is_possible() {
-            self.skip(index, "the program nft is not installed (package nftables)");
-            return Ok(HitCounter::Fixed(1));
-        }
+    fn cut(&mut self, pairs: &[(HostId, HostId)], net: Option<u8>) -> Result<HitCounter> {
         let links = self.links(pairs, net);
         let before = self.firewall.hits(self.stage.cluster.lab(), &links)?.dropped;
         self.firewall.cut(self.stage.cluster.lab(), &links, true)?;
@@ -284,19 +295,10 @@ impl ScenarioRun<'_> {
 
     fn weather(
         &mut self,
-        index: usize,
         links: Vec<MachineLink>,
         weather: &LinkConditions,
         span: Option<Duration>,
     ) -> Result<HitCounter> {
-        let usual = LinkConditions { loss_ppm: weather.loss_ppm, ..LinkConditions::default() };
-        if *weather != usual {
-            self.skip(index, "only the simulator can delay, duplicate and reorder messages");
-        }
-        if !LinkFaults::is_possible() {
-            self.skip(index, "the program nft is not installed (package nftables)");
-            return Ok(HitCounter::Fixed(1));
-        }
         let before = self.firewall.hits(self.stage.cluster.lab(), &links)?.seen;
         self.lose(&links, weather.loss_ppm)?;
         if let Some(span) = span {

@@ -5,7 +5,7 @@
 //! of the service, not the timeout of the client.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     fs::{self, File},
     io,
     net::IpAddr,
@@ -44,12 +44,64 @@ pub(super) struct ClientRecord {
     pub(super) complaint: String,
 }
 
+/// How the numbers that `client read` printed differ from the numbers that the client wrote.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct ReadBack {
+    /// The acknowledged numbers that are missing.
+    pub(super) lost: Vec<u64>,
+    /// The numbers that appear more than once.
+    pub(super) duplicated: Vec<u64>,
+    /// The numbers that the client never tried to write.
+    pub(super) invented: Vec<u64>,
+}
+
 impl ClientRecord {
-    /// Returns the acknowledged numbers that are missing from the output of `client read`.
-    pub(super) fn lost(&self, read: &str) -> Vec<u64> {
-        let found: BTreeSet<u64> = read.lines().filter_map(|l| l.trim().parse().ok()).collect();
-        let numbers = self.calls.acknowledged.iter().map(|(number, _)| *number);
-        numbers.filter(|number| !found.contains(number)).collect()
+    /// Checks the output of `client read`. This record must date from before the read. `last` is
+    /// the last number that the client had begun to write when the read ended.
+    pub(super) fn compare(&self, read: &str, last: u64) -> ReadBack {
+        let mut found = BTreeMap::<u64, usize>::new();
+        for number in read.lines().filter_map(|line| line.trim().parse().ok()) {
+            *found.entry(number).or_default() += 1;
+        }
+        let acknowledged = self.calls.acknowledged.iter().map(|(number, _)| *number);
+        ReadBack {
+            lost: acknowledged.filter(|number| !found.contains_key(number)).collect(),
+            duplicated: found.iter().filter(|(_, count)| **count > 1).map(|(n, _)| *n).collect(),
+            invented: found.into_keys().filter(|number| !(1..=last).contains(number)).collect(),
+        }
+    }
+}
+
+impl ReadBack {
+    /// Fails with a description of every difference.
+    pub(super) fn judge(&self) -> anyhow::Result<()> {
+        let kinds = [
+            (
+                &self.lost,
+                "acknowledged writes are lost",
+                "Check that the application calls fsync before it replies, that all its data is in \
+                 a replicated directory, and that `client read` prints one number per line.",
+            ),
+            (
+                &self.duplicated,
+                "numbers are stored twice",
+                "Check that the application's recovery does not apply a write again, and that \
+                 `client write` does not retry.",
+            ),
+            (
+                &self.invented,
+                "numbers are stored that were never written",
+                "Check that the application discards torn writes, and that `client read` prints \
+                 no other numbers.",
+            ),
+        ];
+        let faults = kinds.iter().filter_map(|(numbers, what, advice)| {
+            let (count, first, last) = (numbers.len(), numbers.first()?, numbers.last()?);
+            Some(format!("{what}: {count} between number {first} and {last}\n{advice}"))
+        });
+        let text = faults.collect::<Vec<_>>().join("\n");
+        anyhow::ensure!(text.is_empty(), text);
+        Ok(())
     }
 }
 
@@ -168,5 +220,21 @@ impl Drop for RunningClient {
         self.shared.ending.store(true, Ordering::Relaxed);
         // If the thread panicked, the panic has already been printed.
         let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_duplicated_and_invented_numbers_are_found() {
+        let mut record = ClientRecord::default();
+        record.calls.acknowledged = [1, 2, 4].map(|number| (number, Instant::now())).into();
+        // The writes of 3 and 5 were not acknowledged, so they may or may not be stored.
+        assert!(record.compare("n\n1\n2\r\n4\n 5\n", 5).judge().is_ok());
+        let read_back = record.compare("1\n4\n4\n6\n", 5);
+        assert_eq!(read_back, ReadBack { lost: vec![2], duplicated: vec![4], invented: vec![6] });
+        assert_eq!(read_back.judge().expect_err("three faults").to_string().lines().count(), 6);
     }
 }

@@ -31,6 +31,7 @@ pub(super) struct DescribedModule {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CasesFile {
+    #[serde(default)]
     case: Vec<CaseDescription>,
 }
 
@@ -120,12 +121,14 @@ impl DescribedModule {
         }
         let stem = path.canonicalize()?.file_stem().unwrap_or_default().to_owned();
         let name = plain(&stem.to_string_lossy());
-        let mut cases = vec![CaseDescription::default()];
+        let mut cases = Vec::new();
         if let Some(file) = package.files.get(CASES) {
             let text = text::decode(Path::new(CASES), file.bytes.clone())?;
             cases = toml::from_str::<CasesFile>(&text).context(CASES)?.case;
         }
-        ensure!(!cases.is_empty(), "{CASES} has no [[case]]");
+        if cases.is_empty() {
+            cases.push(CaseDescription::default());
+        }
         for case in &mut cases {
             if case.name.is_empty() {
                 case.name.clone_from(&name);

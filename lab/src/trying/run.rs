@@ -8,8 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::ValueEnum;
+use havre_runtime::outln;
 use havre_sim::results::TestOutcome;
 
 use super::{
@@ -35,7 +36,7 @@ pub(super) fn case(module: &FittedModule, program: &Path, arguments: &TryArgumen
     } else if let Err(error) = on_servers(&mut case, module, program, arguments) {
         case.add(TriedStep::unplayed("laboratory", TestOutcome::Broken(format!("{error:#}"))));
     }
-    println!();
+    outln!();
     case
 }
 
@@ -66,7 +67,7 @@ fn on_servers(
     }
     if let Some(script) = &arguments.shell {
         let doors = site.servers.doors();
-        println!(
+        outln!(
             "  the servers are up. To run a command on node1, use {}/node1 COMMAND (likewise \
             for node2 and witness)",
             doors.display()
@@ -116,17 +117,9 @@ fn step<'m>(
         if site.module.client == ClientKind::Ask {
             return Ok(());
         }
-        let numbers = site.lost()?;
-        lost = Some(numbers.len());
-        if let (Some(first), Some(last)) = (numbers.first(), numbers.last()) {
-            bail!(
-                "acknowledged writes are lost: {} between number {first} and {last}\nCheck that \
-                 the application calls fsync before it replies, that all its data is in a \
-                 replicated directory, and that `client read` prints one number per line.",
-                numbers.len()
-            );
-        }
-        Ok(())
+        let read_back = site.read_back()?;
+        lost = Some(read_back.lost.len());
+        read_back.judge()
     });
     TriedStep {
         name,
@@ -156,6 +149,6 @@ fn keep_logs(case: &mut TriedCase, site: &mut TriedSite<'_>, folder: &Path) -> R
         let last = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES));
         case.log.extend(last.map(|line| format!("{name} {line}\n")));
     }
-    println!("  logs of the servers: {}", folder.display());
+    outln!("  logs of the servers: {}", folder.display());
     Ok(())
 }

@@ -15,10 +15,10 @@ use havre_core::{
     resource::{ResourceState, ResourceStatus},
     status::{Phase, State},
 };
-use havre_runtime::{system::host::quoted, terminal};
+use havre_runtime::{outln, system::host::quoted, terminal};
 
 use super::{
-    client::{ClientCaller, ClientCommand, ClientRecord, RunningClient},
+    client::{ClientCaller, ClientCommand, ClientRecord, ReadBack, RunningClient},
     description::{CLIENT, PREPARE},
     fitting::FittedModule,
     watch::ProcessWatch,
@@ -73,7 +73,7 @@ impl<'m> TriedSite<'m> {
     pub(super) fn log_progress(&self, text: &str) {
         let Some(begun) = self.verbose else { return };
         for line in text.lines() {
-            println!("    {:6.1} {}", begun.elapsed().as_secs_f64(), terminal::line(line));
+            outln!("    {:6.1} {}", begun.elapsed().as_secs_f64(), terminal::line(line));
         }
     }
 
@@ -296,15 +296,15 @@ impl<'m> TriedSite<'m> {
         self.is_served("the service did not come back")
     }
 
-    /// Returns the acknowledged numbers that the application no longer has.
-    pub(super) fn lost(&self) -> Result<Vec<u64>> {
+    /// Reads all numbers from the application, and compares them with the client's writes.
+    pub(super) fn read_back(&self) -> Result<ReadBack> {
         let record = self.record();
         let seconds = self.module.grace_period.as_secs().to_string();
         let read = self.program(CLIENT_MACHINE, &["timeout", &seconds, &in_module(CLIENT), "read"]);
         let mut failure = anyhow!("no address");
         for address in self.module.addresses().repeat(3) {
             match output_of(&mut read(address)) {
-                Ok(numbers) => return Ok(record.lost(&numbers)),
+                Ok(numbers) => return Ok(record.compare(&numbers, self.record().calls.last)),
                 Err(error) => failure = error,
             }
             std::thread::sleep(self.module.timeout / 2);

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use havre_runtime::{packages::archive::CONFIGURATION, terminal};
+use havre_runtime::{outln, packages::archive::CONFIGURATION, terminal};
 use havre_sim::results::{TestCase, TestOutcome};
 
 use super::{faults::StandardFault, fitting::FittedModule};
@@ -83,8 +83,8 @@ impl TriedCase {
         let name = module.case.name.clone();
         let application = module.case.application.clone().unwrap_or_else(|| name.clone());
         let timeout = seconds(Some(module.timeout));
-        println!("{name}: two nodes and a witness, heartbeat time-out {timeout}");
-        println!("{}", row(["fault", "gap", "served", "lost", "result"]));
+        outln!("{name}: two nodes and a witness, heartbeat time-out {timeout}");
+        outln!("{}", row(["fault", "gap", "served", "lost", "result"]));
         let path = &module.path;
         let file = if path.is_dir() { path.join(CONFIGURATION) } else { path.clone() };
         let file = file.display().to_string();
@@ -93,7 +93,7 @@ impl TriedCase {
 
     /// Adds a step and prints its row.
     pub(super) fn add(&mut self, step: TriedStep) {
-        println!("{}", step.row());
+        outln!("{}", step.row());
         self.steps.push(step);
     }
 

@@ -15,7 +15,7 @@ pub mod change;
 pub(crate) mod layout;
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -412,7 +412,9 @@ fn node_of(config: &ClusterConfig, name: &str) -> Result<NodeId, ClusterError> {
 }
 
 fn read_bundle(path: &Path) -> Result<Bundle, ClusterError> {
-    let text = fs::read_to_string(path)
+    /// A bundle holds a few certificates and `cluster.xml`, which has at most 1 MiB.
+    const MIB_MAX: usize = 16;
+    let text = crate::system::plain::read_text(path, MIB_MAX)
         .map_err(|source| ClusterError::Io { path: path.to_owned(), source })?;
     Ok(Bundle::parse(path, &text)?)
 }

@@ -1,5 +1,4 @@
-//! Reads files whose paths come from a user. Only regular files are accepted, and only a limited
-//! number of bytes is read.
+//! Reads files whose paths come from a user. Only a limited number of bytes is read.
 
 use std::{
     fs::{self, File},
@@ -18,6 +17,28 @@ pub fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
     let most = u64::try_from(most).unwrap_or(u64::MAX);
     open(path)?.take(most.saturating_add(1)).read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+/// Reads a whole file or pipe, such as `/dev/stdin`. `mib` is the limit in MiB.
+///
+/// # Errors
+/// The file cannot be read, or exceeds the limit.
+pub fn read_whole(path: &Path, mib: usize) -> io::Result<Vec<u8>> {
+    let (most, mut bytes) = (mib << 20, Vec::new());
+    File::open(path)?.take(most as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > most {
+        let text = format!("the file is larger than the limit of {mib} MiB; check its name");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
+    }
+    Ok(bytes)
+}
+
+/// Reads UTF-8 text like [`read_whole`].
+///
+/// # Errors
+/// The file cannot be read, exceeds the limit, or is not UTF-8.
+pub fn read_text(path: &Path, mib: usize) -> io::Result<String> {
+    io::read_to_string(read_whole(path, mib)?.as_slice())
 }
 
 /// Opens a regular file. The errors are the same as for [`read`].
@@ -54,6 +75,8 @@ mod tests {
         if cfg!(unix) {
             let error = read(Path::new("/dev/zero"), 2).expect_err("a device");
             assert!(error.to_string().contains("plain"), "{error}");
+            let error = read_whole(Path::new("/dev/zero"), 1).expect_err("it never ends");
+            assert!(error.to_string().contains("limit of 1 MiB"), "{error}");
         }
     }
 }

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Subcommand;
+use havre_runtime::outln;
 
 use super::{VIOLATED, usage};
 use crate::files::{
@@ -57,7 +58,7 @@ pub enum DirectoriesCommand {
 pub fn run_script(path: &Path) -> anyhow::Result<Option<FileFinding>> {
     let name = || path.display().to_string();
     let script: FileScript =
-        fs::read_to_string(path).with_context(name)?.parse().with_context(name)?;
+        crate::scenario::read(path).with_context(name)?.parse().with_context(name)?;
     Ok((1..=SCRIPT_SEEDS).find_map(|seed| {
         let options = FileRunOptions { seed, ..FileRunOptions::default() };
         let fault = run(&script, options).err()?;
@@ -70,16 +71,16 @@ impl DirectoriesCommand {
     pub fn perform(self) -> u8 {
         let (begun, mut code) = (Instant::now(), 0);
         let mut report = |FileFinding { script, options, fault }| {
-            println!("seed {}: {fault}\n  {script}", options.seed);
+            outln!("seed {}: {fault}\n  {script}", options.seed);
             code = VIOLATED;
             false
         };
         if let Self::Run { paths } = &self {
             for path in paths {
                 match run_script(path) {
-                    Ok(None) => println!("ok      {}", path.display()),
+                    Ok(None) => outln!("ok      {}", path.display()),
                     Ok(Some(finding)) => {
-                        println!("FAILED  {}", path.display());
+                        outln!("FAILED  {}", path.display());
                         report(finding);
                     }
                     Err(error) => return usage(&format!("{error:#}")),
@@ -102,9 +103,10 @@ impl DirectoriesCommand {
             Self::Run { .. } => {}
         }
         let (tally, seconds) = (search.tally, begun.elapsed().as_secs_f64());
-        println!(
+        outln!(
             "{} runs, {} operations and resync steps, {seconds:.1} s",
-            tally.runs, tally.operations
+            tally.runs,
+            tally.operations
         );
         code
     }

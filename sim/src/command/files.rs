@@ -2,6 +2,8 @@
 
 use std::{path::PathBuf, time::Instant};
 
+use havre_runtime::outln;
+
 use super::{INCONCLUSIVE, VIOLATED, performer, usage};
 use crate::{
     failure::FailedRun,
@@ -44,7 +46,6 @@ impl ScenarioBatch {
         let (name, base) = (self.engine.name(), self.base);
         let repeat =
             format!("seed={base} engine={name} -> havre-sim run --engine {name} --seed {base}");
-        println!("{repeat} PATH");
         let mut worst = 0;
         for file in &files {
             let scenario = match results.read(file) {
@@ -56,7 +57,7 @@ impl ScenarioBatch {
                 worst = code;
             }
         }
-        println!("{repeat} PATH");
+        outln!("{repeat} PATH");
         worst
     }
 
@@ -66,12 +67,12 @@ impl ScenarioBatch {
         let (subject, took) = (CaseSubject::File(file), began.elapsed());
         match verdict {
             ScenarioResult::Passed => {
-                println!("pass          {file} ({count} runs, {} ms)", took.as_millis());
+                outln!("pass          {file} ({count} runs, {} ms)", took.as_millis());
                 results.add(subject, took, TestOutcome::Passed);
                 0
             }
             ScenarioResult::Inconclusive(why) => {
-                println!("inconclusive  {file}: {why}");
+                outln!("inconclusive  {file}: {why}");
                 results.add(subject, took, TestOutcome::Skipped(why));
                 INCONCLUSIVE
             }
@@ -79,8 +80,8 @@ impl ScenarioBatch {
                 let (engine, word) = (self.engine.name(), shell_word(file));
                 let repeat =
                     format!("havre-sim replay --engine {engine} --scenario {word} --seed {seed}");
-                println!("VIOLATED      {file}: {}: {}", violation.property, violation.text);
-                println!("              {repeat}");
+                outln!("VIOLATED      {file}: {}: {}", violation.property, violation.text);
+                outln!("              {repeat}");
                 if results.are_wanted() {
                     // Timelines are not recorded by default, so repeat the failed seed with
                     // recording on.
@@ -94,7 +95,7 @@ impl ScenarioBatch {
                         repeat,
                     };
                     if let Some(page) = results.add_failure(subject, took, &run) {
-                        println!("              page: {}", page.display());
+                        outln!("              page: {}", page.display());
                     }
                 }
                 VIOLATED

@@ -1,5 +1,7 @@
 //! The command `havre-sim members`, which runs membership changes with many seeds.
 
+use havre_runtime::outln;
+
 use super::VIOLATED;
 use crate::layouts::{self, LayoutTally};
 
@@ -29,8 +31,8 @@ impl MembersSearch {
                         .timeline
                         .iter()
                         .filter(|_| self.seeds == 1)
-                        .for_each(|it| println!("{it}"));
-                    println!(
+                        .for_each(|it| outln!("{it}"));
+                    outln!(
                         "VIOLATED  havre-sim members --first {seed} --seeds 1  {}",
                         finding.text
                     );
@@ -39,7 +41,7 @@ impl MembersSearch {
             }
         }
         let LayoutTally { changes, faults, writes } = total;
-        println!(
+        outln!(
             "{} runs: {changes} changes, {faults} faults, {writes} acknowledged writes",
             self.seeds
         );

@@ -3,16 +3,24 @@
 
 use std::{
     io::IsTerminal,
-    path::Path,
+    path::{Path, PathBuf},
+    sync::mpsc,
     time::{Duration, Instant},
 };
 
-use super::{VIOLATED, performer};
+use havre_runtime::{out, outln};
+
+use super::{
+    INCONCLUSIVE, INTERNAL, VIOLATED, performer,
+    shards::{FailedSeed, FuzzCampaign, FuzzShard, ShardSummary},
+    usage,
+};
 use crate::{
     expect::Property,
     failure::FailedRun,
     faults::PlanRecipe,
     fuzz::{self, progress::FuzzProgress},
+    oracle::Violation,
     plan::RunPlan,
     report,
     results::{CaseSubject, RunResults, TestOutcome},
@@ -26,6 +34,10 @@ const SHRINK_RUNS: u32 = 500;
 /// The maximum number of failing seeds that get their own test case and HTML page. The limit exists
 /// because one bug may fail thousands of seeds.
 const REPORTED_MAX: u64 = 20;
+/// The number of seeds of a campaign that has neither a number nor a time budget.
+const SEEDS_DEFAULT: u64 = 1_000;
+/// A run gets as much stack on another thread as on the main thread.
+const STACK_BYTES: usize = 8 << 20;
 
 /// The seeds that the fuzzer runs, and its time budget.
 #[derive(Debug, Clone)]
@@ -36,6 +48,9 @@ pub struct FuzzLimits {
     pub budget: Option<Duration>,
     pub first: u64,
     pub keep_going: bool,
+    pub shard: FuzzShard,
+    /// The file in which to save the [`ShardSummary`].
+    pub summary: Option<PathBuf>,
 }
 
 impl FuzzLimits {
@@ -49,57 +64,118 @@ impl FuzzLimits {
         let (engine, flags) = (self.engine.name(), self.recipe.flags());
         format!("havre-sim {verb} --seed {seed} --engine {engine}{flags}")
     }
+
+    fn empty_summary(&self) -> ShardSummary {
+        let campaign = FuzzCampaign {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            engine: self.engine.name().to_owned(),
+            plans: self.plans(),
+            first_seed: self.first,
+            seeds: self.seeds.or(self.budget.is_none().then_some(SEEDS_DEFAULT)),
+        };
+        let (shard, failures) = (self.shard, Vec::new());
+        ShardSummary { campaign, shard, done: 0, failed: 0, simulated_s: 0, took_ms: 0, failures }
+    }
+
+    /// Runs one seed. Returns `None` if the budget ends first. One seed may take minutes, so that
+    /// run is abandoned, and ends with the process.
+    fn run(&self, seed: u64, began: Instant) -> Option<RunReport> {
+        let options = RunOptions { stop_at_violation: true, ..RunOptions::default() };
+        let (engine, recipe) = (self.engine, self.recipe);
+        let run = move || fuzz::perform(engine, &recipe.plan(seed), seed, options);
+        let Some(budget) = self.budget else { return Some(run()) };
+        let left = budget.checked_sub(began.elapsed())?;
+        let (sender, report) = mpsc::channel();
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+        thread.spawn(move || drop(sender.send(run()))).expect("a thread can be started");
+        match report.recv_timeout(left) {
+            Err(mpsc::RecvTimeoutError::Timeout) => None,
+            report => Some(report.expect("a plan can be generated from every seed")),
+        }
+    }
 }
 
 /// Runs the seeds and returns the exit code. When a failing plan has been shrunk, it is saved as a
 /// scenario file in the directory `export`.
 pub fn fuzz_seeds(limits: &FuzzLimits, export: &Path, results: &mut RunResults<'_>) -> u8 {
-    let count = limits.seeds.unwrap_or(if limits.budget.is_some() { u64::MAX } else { 1_000 });
-    let first = limits.first;
-    let engine = limits.engine.name();
-    let flag = limits.recipe.flags();
-    let repeat = format!("havre-sim fuzz --engine {engine} --first-seed {first}{flag}");
-    println!("seed={first} engine={engine} -> {repeat}");
-    let began = Instant::now();
-    let (mut done, mut simulated_s, mut acked, mut failed) = (0_u64, 0_u64, 0_u64, 0_u64);
-    let options = RunOptions { stop_at_violation: true, ..RunOptions::default() };
+    if let Some(Err(error)) = limits.summary.as_deref().map(ShardSummary::reserve) {
+        return usage(&format!("--summary: {error:#}"));
+    }
+    let (first, engine, flags) = (limits.first, limits.engine.name(), limits.recipe.flags());
+    let mut repeat = format!("havre-sim fuzz --engine {engine} --first-seed {first}{flags}");
+    if limits.shard != FuzzShard::WHOLE {
+        repeat += &format!(" --shard {}", String::from(limits.shard));
+    }
+    outln!("seed={first} engine={engine} -> {repeat}");
+    let (began, mut summary) = (Instant::now(), limits.empty_summary());
+    let (mut acked, mut covered) = (0, 0);
     let mut progress = FuzzProgress::new(std::io::stderr().is_terminal(), limits.budget);
-    while done < count && limits.budget.is_none_or(|budget| began.elapsed() < budget) {
-        let seed = first + done;
-        let report = fuzz::perform(limits.engine, &limits.recipe.plan(seed), seed, options);
-        done += 1;
-        simulated_s += report.ended.as_micros() / 1_000_000;
-        acked += report.acked;
-        failed += u64::from(!report.violations.is_empty());
-        if let Some(line) = progress.line(began.elapsed(), done, failed) {
+    for seed in limits.shard.seeds(first, summary.campaign.seeds.unwrap_or(u64::MAX)) {
+        let Some(report) = limits.run(seed, began) else { break };
+        (acked, covered) = (acked + report.acked, seed - first + 1);
+        summary.done += 1;
+        summary.simulated_s += report.ended.as_micros() / 1_000_000;
+        summary.failed += u64::from(!report.violations.is_empty());
+        if let Some(line) = progress.line(began.elapsed(), summary.done, summary.failed) {
             eprintln!("{line}");
         }
-        let Some(violation) = report.violations.first() else { continue };
-        println!("seed {seed}: at {} {}: {}", violation.at, violation.property, violation.text);
+        let Some(Violation { at, property, text, .. }) = report.violations.first() else {
+            continue;
+        };
+        outln!("seed {seed}: at {at} {property}: {text}");
+        if summary.failed > REPORTED_MAX {
+            continue;
+        }
+        let repeat = limits.command("replay", seed);
+        let (name, text) = (property.to_string(), text.clone());
+        summary.failures.push(FailedSeed { seed, property: name, text, repeat: repeat.clone() });
         if !limits.keep_going {
-            let shrunk = explain_failure(limits, seed, violation.property, export);
+            let shrunk = explain_failure(limits, seed, *property, export);
             let repeat = format!("{} --runs {SHRINK_RUNS}", limits.command("shrink", seed));
             note_failure(limits, seed, shrunk, repeat, results);
             break;
         }
-        if failed <= REPORTED_MAX {
-            let repeat = limits.command("replay", seed);
-            note_failure(limits, seed, limits.recipe.plan(seed), repeat, results);
-        }
+        note_failure(limits, seed, limits.recipe.plan(seed), repeat, results);
     }
-    let took = began.elapsed().as_secs_f64();
-    println!(
+    summary.took_ms = crate::time::micros(began.elapsed()) / 1_000;
+    let (ShardSummary { done, failed, simulated_s, .. }, took) = (&summary, began.elapsed());
+    outln!(
         "{done} seeds, {failed} failed, {simulated_s} simulated s, {acked} acknowledged \
-         transactions, {took:.1} s, {:.0} simulated s per s",
-        simulated_s as f64 / took.max(1e-9)
+         transactions, {:.1} s, {:.0} simulated s per s",
+        took.as_secs_f64(),
+        *simulated_s as f64 / took.as_secs_f64().max(1e-9)
     );
-    println!("seed={first} engine={engine} -> {repeat} --seeds {done}");
-    let outcome = match failed {
-        0 => TestOutcome::Passed,
-        _ => TestOutcome::Failed(format!("{failed} of {done} seeds failed, from seed {first} on")),
+    outln!("seed={first} engine={engine} -> {repeat} --seeds {covered}");
+    conclude(limits, &summary, results)
+}
+
+/// Records the result of all seeds, and returns the exit code.
+fn conclude(limits: &FuzzLimits, summary: &ShardSummary, results: &mut RunResults<'_>) -> u8 {
+    let (done, failed, first) = (summary.done, summary.failed, limits.first);
+    let (outcome, code) = match (done, failed) {
+        (0, _) => {
+            let why = "no seed has finished: raise --budget or --seeds";
+            outln!("inconclusive: {why}");
+            (TestOutcome::Skipped(why.to_owned()), INCONCLUSIVE)
+        }
+        (_, 0) => (TestOutcome::Passed, 0),
+        _ => {
+            let why = format!("{failed} of {done} seeds failed, from seed {first} on");
+            (TestOutcome::Failed(why), VIOLATED)
+        }
     };
-    results.add(CaseSubject::Seeds(&limits.plans()), began.elapsed(), outcome);
-    if failed > 0 { VIOLATED } else { 0 }
+    results.add(
+        CaseSubject::Seeds(&limits.plans()),
+        Duration::from_millis(summary.took_ms),
+        outcome,
+    );
+    if let Some(path) = &limits.summary
+        && let Err(error) = summary.write(path)
+    {
+        eprintln!("--summary {}: {error}", path.display());
+        return if code == VIOLATED { code } else { INTERNAL };
+    }
+    code
 }
 
 fn note_failure(
@@ -135,7 +211,7 @@ fn note_failure(
     };
     let name = format!("{} seed {seed}", limits.plans());
     if let Some(page) = results.add_failure(CaseSubject::Seeds(&name), Duration::ZERO, &run) {
-        println!("  page: {}", page.display());
+        outln!("  page: {}", page.display());
     }
 }
 
@@ -143,17 +219,17 @@ fn note_failure(
 /// scenario file. Returns the shrunk plan.
 fn explain_failure(limits: &FuzzLimits, seed: u64, property: Property, export: &Path) -> RunPlan {
     let engine = limits.engine;
-    println!("  {}", limits.command("replay", seed));
+    outln!("  {}", limits.command("replay", seed));
     let plan = limits.recipe.plan(seed);
     let run = |plan: &RunPlan, options| fuzz::perform(engine, plan, seed, options);
     let shrunk = shrink::shrink(&plan, property, SHRINK_RUNS, &run);
-    println!("  {} faults shrunk to {} in {} runs", shrunk.before, shrunk.after, shrunk.runs);
+    outln!("  {} faults shrunk to {} in {} runs", shrunk.before, shrunk.after, shrunk.runs);
     let report = run(&shrunk.plan, RunOptions { record: true, stop_at_violation: true });
-    print!("{}", report::excerpt(&report));
+    out!("{}", report::excerpt(&report));
     let name = export.join(format!("fail-{property}-{seed}.toml"));
     let text = exported(engine, &shrunk.plan, seed, property, &report);
     match std::fs::write(&name, text) {
-        Ok(()) => println!("  exported to {}", name.display()),
+        Ok(()) => outln!("  exported to {}", name.display()),
         Err(error) => eprintln!("  {}: {error}", name.display()),
     }
     shrunk.plan
@@ -178,14 +254,14 @@ pub fn shrink_seed(engine: Engine, plan: &RunPlan, seed: u64, runs: u32) -> u8 {
     let run = |plan: &RunPlan, options| fuzz::perform(engine, plan, seed, options);
     let report = run(plan, RunOptions { stop_at_violation: true, ..RunOptions::default() });
     let Some(violation) = report.violations.first() else {
-        println!("seed {seed} violates nothing");
+        outln!("seed {seed} violates nothing");
         return 0;
     };
     let shrunk = shrink::shrink(plan, violation.property, runs, &run);
     eprintln!("{} faults shrunk to {} in {} runs", shrunk.before, shrunk.after, shrunk.runs);
     let report = run(&shrunk.plan, RunOptions { record: true, stop_at_violation: true });
     eprint!("{}", report::excerpt(&report));
-    print!("{}", exported(engine, &shrunk.plan, seed, violation.property, &report));
+    out!("{}", exported(engine, &shrunk.plan, seed, violation.property, &report));
     VIOLATED
 }
 

@@ -167,15 +167,15 @@ impl DirectEngine<'_> {
                 let links = self.links(*from, *to, *both, *net);
                 return self.cut(links);
             }
-            PlanAction::Heal { from, to } => {
-                for (net, from, to) in self.links(*from, *to, true, None) {
+            PlanAction::Heal { from, to, both } => {
+                for (net, from, to) in self.links(*from, *to, *both, None) {
                     self.net.set_cut(net, from, to, false);
                 }
             }
             PlanAction::HealAll => self.net.heal_all(),
             PlanAction::Isolate(who) => return self.isolate(*who),
-            PlanAction::Weather { from, to, weather, net, span } => {
-                let links = self.links(*from, *to, true, *net);
+            PlanAction::Weather { from, to, both, weather, net, span } => {
+                let links = self.links(*from, *to, *both, *net);
                 for (net, from, to) in &links {
                     self.net.set_weather(*net, *from, *to, *weather);
                 }
@@ -314,33 +314,31 @@ impl DirectEngine<'_> {
         fault: &DiskStep,
         span: Option<std::time::Duration>,
     ) -> StepHits {
-        let hosts = self.machines_of(who);
+        let (hosts, mut done) = (self.machines_of(who), 0);
         for host in &hosts {
+            let machine = &mut self.machines[host.index()];
             match fault {
                 DiskStep::Faults(faults) => {
                     self.set_disk_faults(*host, *faults);
                     self.undo_later(index, *host, span);
                 }
                 DiskStep::Rot => self.rot(*host),
-                DiskStep::Replace if !self.machines[host.index()].powered => {
-                    self.machines[host.index()].disk.replace();
-                }
-                DiskStep::BackUp => self.machines[host.index()].disk.back_up(self.now),
-                DiskStep::Empty | DiskStep::PutBack if !self.machines[host.index()].powered => {
-                    let from_backup = *fault == DiskStep::PutBack;
-                    self.machines[host.index()].disk.put_back(from_backup);
-                }
-                DiskStep::Snapshot => self.machines[host.index()].disk.take_snapshot(),
-                DiskStep::Revert if !self.machines[host.index()].powered => {
-                    self.machines[host.index()].disk.revert();
-                }
-                DiskStep::Replace | DiskStep::Empty | DiskStep::PutBack | DiskStep::Revert => {}
+                DiskStep::BackUp => machine.disk.back_up(self.now),
+                DiskStep::Snapshot => machine.disk.take_snapshot(),
+                // The remaining steps work only while the host is off.
+                _ if machine.powered => continue,
+                DiskStep::Replace => machine.disk.replace(),
+                DiskStep::Empty => machine.disk.put_back(false),
+                DiskStep::PutBack => machine.disk.put_back(true),
+                DiskStep::Revert => machine.disk.revert(),
             }
+            done += 1;
         }
-        if matches!(fault, DiskStep::Snapshot | DiskStep::Revert) {
-            return StepHits::Fixed(hosts.len() as u64);
+        match fault {
+            DiskStep::Faults(_) => StepHits::disks(self, hosts, false),
+            DiskStep::Rot => StepHits::disks(self, hosts, true),
+            _ => StepHits::Fixed(done),
         }
-        StepHits::disks(self, hosts, !matches!(fault, DiskStep::Faults(_)))
     }
 
     /// Corrupts one block on `host`. It chooses a block that is intact on the other node.

@@ -175,7 +175,8 @@ fn fault(
                 reorder_us: 20_000,
             };
             let to = Selector::Nodes;
-            push(now, PlanAction::Weather { from: who, to, weather, net: None, span: Some(span) });
+            let span = Some(span);
+            push(now, PlanAction::Weather { from: who, to, both: true, weather, net: None, span });
         }
         FarmPlanFault::PowerCut => {
             push(now, PlanAction::PowerCut { who, in_write: false, back_after })

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use havre_core::{
+    checks::checker::CheckerSettings,
     checks_record::MaintenanceSwitch,
     config::{
         checker::CHECKERS,
@@ -19,7 +20,7 @@ use toml::Spanned;
 
 use super::{SpannedError, SpannedText, span_of};
 use crate::{
-    plan::{CheckCommand, CheckStep, RestartLimitSetup},
+    plan::{CheckCommand, CheckStep, PlanAction, RestartLimitSetup},
     syntax::SyntaxError,
 };
 
@@ -178,6 +179,23 @@ pub(super) const CHANGES: [(&str, CheckStep); 4] = [
     ("again", CheckStep::Again),
     ("silent", CheckStep::Silent),
 ];
+
+/// Fails if `action` changes the subject of a checker that the scenario does not define.
+pub(super) fn has_subject(
+    action: &PlanAction,
+    checkers: &[CheckerSettings],
+) -> Result<(), SyntaxError> {
+    let PlanAction::Check { what, .. } = action else { return Ok(()) };
+    let known = checkers.iter().map(|checker| checker.resource.as_str());
+    if known.clone().any(|name| name == what) {
+        return Ok(());
+    }
+    let remedy = match checkers {
+        [] => "define one with [[check]]".to_owned(),
+        _ => format!("known: {}", known.collect::<Vec<_>>().join(", ")),
+    };
+    Err(SyntaxError::Invalid(format!("no checker has the resource `{what}`; {remedy}")))
+}
 
 /// Parses the command of an `ask` step, such as `custom.x down` or `errd off`.
 pub(super) fn question(text: &str) -> Result<CheckCommand, SyntaxError> {

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::{
     checks::{CHANGES, question},
-    ppm, share,
+    share,
 };
 use crate::{
     disk::{DiskArea, DiskFaults},
@@ -19,24 +19,42 @@ use crate::{
     time::{SimTime, micros},
 };
 
-/// Parses a duration such as `300ms`, `2s`, `1.5s`, `40us` or `2min`.
+/// The longest duration that a scenario may contain.
+const SPAN_MAX: Duration = Duration::from_hours(365 * 24);
+
+/// Parses a duration such as `40us`, `300ms`, `1.5s`, `2min` or `1h`.
 pub fn parse_span(text: &str) -> Result<Duration, SyntaxError> {
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
+    let malformed = || {
+        let hint = "write 40us, 300ms, 1.5s, 2min, 1h or 1d";
+        SyntaxError::Invalid(format!("`{text}` is not a duration: {hint}"))
+    };
     let scale = match unit.trim() {
         "us" => 1.0,
         "ms" => 1e3,
         "s" => 1e6,
-        "min" => 60e6,
-        _ => {
-            return Err(SyntaxError::Invalid(format!(
-                "`{text}` is not a duration: write 40us, 300ms, 1.5s or 2min"
-            )));
-        }
+        "m" | "min" => 60e6,
+        "h" => 3_600e6,
+        "d" => 86_400e6,
+        _ => return Err(malformed()),
     };
-    let number: f64 =
-        number.parse().map_err(|_| SyntaxError::Invalid(format!("`{text}` is not a duration")))?;
-    Ok(Duration::from_micros((number * scale).round() as u64))
+    let number: f64 = number.parse().map_err(|_| malformed())?;
+    // The conversion saturates.
+    let span = Duration::from_micros((number * scale).round() as u64);
+    if span > SPAN_MAX {
+        return Err(SyntaxError::Invalid(format!("`{text}` is longer than the limit of 365 days")));
+    }
+    Ok(span)
+}
+
+/// Parses a minimum and a maximum duration into microseconds.
+pub(super) fn range_us([low, high]: &[String; 2]) -> Result<(u64, u64), SyntaxError> {
+    let (low, high) = (micros(parse_span(low)?), micros(parse_span(high)?));
+    if low > high {
+        return Err("the minimum must not be greater than the maximum".into());
+    }
+    Ok((low, high))
 }
 
 /// The names of the events that a step can wait for.
@@ -232,7 +250,7 @@ const VERBS: [(&str, VerbReader); 26] = [
     }),
     ("heal", |text, _| match text {
         "all" => Ok(PlanAction::HealAll),
-        _ => sides(text).map(|(from, to, _)| PlanAction::Heal { from, to }),
+        _ => sides(text).map(|(from, to, both)| PlanAction::Heal { from, to, both }),
     }),
     ("isolate", |who, _| Ok(PlanAction::Isolate(who.parse()?))),
     ("power_cut", |who, keys| {
@@ -311,17 +329,17 @@ const VERBS: [(&str, VerbReader); 26] = [
 ];
 
 fn weather(text: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
-    let (from, to, _) = sides(text)?;
+    let (from, to, both) = sides(text)?;
     let mut weather = LinkConditions {
         loss_ppm: keys.share("loss")?,
         duplicate_ppm: keys.share("duplicate")?,
         reorder_ppm: keys.share("reorder")?,
         ..LinkConditions::default()
     };
-    if let Some([low, high]) = keys.take::<[String; 2]>("spread")? {
-        weather.delay_us = (micros(parse_span(&low)?), micros(parse_span(&high)?));
+    if let Some(range) = keys.take("spread")? {
+        weather.delay_us = range_us(&range)?;
     }
-    Ok(PlanAction::Weather { from, to, weather, net: keys.net()?, span: keys.span("for")? })
+    Ok(PlanAction::Weather { from, to, both, weather, net: keys.net()?, span: keys.span("for")? })
 }
 
 fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
@@ -340,7 +358,7 @@ fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
         ),
         None => None,
     };
-    let rate = ppm(amount.unwrap_or(1.0));
+    let rate = || share(amount.unwrap_or(1.0));
     let healthy = DiskFaults { area, ..DiskFaults::default() };
     let once = |fault| match area {
         DiskArea::Whole => Ok(PlanAction::Disk { who, fault, span: None }),
@@ -355,11 +373,11 @@ fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
         "hangs" => DiskFaults { hangs: true, ..healthy },
         "full" => DiskFaults { full: true, ..healthy },
         "slow" => DiskFaults { slowdown: amount.unwrap_or(10.0) as u32, ..healthy },
-        "read-errors" => DiskFaults { read_error_ppm: rate, ..healthy },
-        "write-errors" => DiskFaults { write_error_ppm: rate, ..healthy },
-        "flush-errors" => DiskFaults { flush_error_ppm: rate, ..healthy },
+        "read-errors" => DiskFaults { read_error_ppm: rate()?, ..healthy },
+        "write-errors" => DiskFaults { write_error_ppm: rate()?, ..healthy },
+        "flush-errors" => DiskFaults { flush_error_ppm: rate()?, ..healthy },
         "lying-flush" => DiskFaults { lying_flush: true, ..healthy },
-        "misdirect" => DiskFaults { misdirect_ppm: rate, ..healthy },
+        "misdirect" => DiskFaults { misdirect_ppm: rate()?, ..healthy },
         "rot" => return once(DiskStep::Rot),
         "replace" => return once(DiskStep::Replace),
         "empty" => return once(DiskStep::Empty),

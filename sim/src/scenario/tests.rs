@@ -1,6 +1,11 @@
 //! Tests that scenario files are parsed strictly, and that an exported plan parses back unchanged.
 
 use super::*;
+use crate::{
+    fuzz::{ScenarioResult, run_scenario},
+    plan::{PlanAction, PlanStep},
+    run::Engine,
+};
 
 const MINIMAL: &str = r#"
 format = 1
@@ -96,5 +101,72 @@ fn an_exported_plan_reads_back_as_the_same_plan() {
 fn spans_have_a_unit() {
     assert_eq!(parse_span("1.5s"), Ok(Duration::from_millis(1_500)));
     assert_eq!(parse_span("40us"), Ok(Duration::from_micros(40)));
+    assert_eq!(parse_span("1m"), parse_span("1min"));
+    assert_eq!(parse_span("1d"), parse_span("24h"));
     assert!(parse_span("40").is_err());
+}
+
+fn with_steps(steps: &str) -> String {
+    MINIMAL.replace("{ at = \"10s\", cut = \"primary | others\" }", steps)
+}
+
+#[track_caller]
+fn result(source: &str) -> ScenarioResult {
+    let scenario = Scenario::parse("x.toml", source).expect("it is right");
+    run_scenario(Engine::Direct, &scenario, 1, 2)
+}
+
+#[test]
+fn a_fault_of_an_undefined_checker_is_an_error() {
+    let source = with_steps(r#"{ check = "a", of = "tcp.ap", do = "fails" }"#);
+    assert!(error(&source).starts_with("x.toml:5:3: no checker has the resource `tcp.ap`"));
+    let text = error(&format!("{source}[[check]]\nkind = 'tcp'\nident = 'app'\n"));
+    assert!(text.ends_with("known: tcp.app"), "{text}");
+}
+
+#[test]
+fn numbers_and_times_beyond_their_limits_are_errors() {
+    for table in [
+        "[sim]\nruns = 0",
+        "[load]\nblocks = 0",
+        "[load]\nwrites = 4000000000",
+        "[load]\nreads = 20",
+        "[load]\nevery = '0s'",
+    ] {
+        assert!(error(&format!("{MINIMAL}{table}")).starts_with("x.toml:8:"), "{table}");
+    }
+    for (steps, expected) in [
+        ("{ at = '99999999999999999999min', load = 'on' }", "limit of 365 days"),
+        ("{ after = '1d', load = 'on' }, { hold = 'in sync', for = '25h' }", "limit of 48 hours"),
+        ("{ disk = 'a', fault = 'read-errors 30' }", "not a fraction"),
+        ("{ weather = 'a | b', spread = ['2s', '1s'] }", "the minimum"),
+    ] {
+        let text = error(&with_steps(steps));
+        assert!(text.starts_with("x.toml:5:") && text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn weather_and_healing_can_act_in_one_direction() {
+    let lossy = "{ at = '5s', weather = 'a > w', loss = 1.0 }";
+    let plan = Scenario::parse("x.toml", &with_steps(lossy)).expect("it is right").plan;
+    assert!(export(&plan, "", 1, &[]).contains(r#"weather = "a > w""#));
+    let half_healed = "{ at = '5s', cut = 'a | b' }, { after = '5s', heal = 'a > b' }, \
+        { after = '1s', expect = 'in sync', within = '20s' }";
+    assert!(matches!(result(&with_steps(half_healed)), ScenarioResult::Violated { .. }));
+    let healed = with_steps(&half_healed.replace("a > b", "a | b"));
+    assert_eq!(result(&healed), ScenarioResult::Passed);
+}
+
+#[test]
+fn a_disk_step_that_needs_the_host_to_be_off_has_no_effect_while_it_runs() {
+    let steps = "{ at = '5s', disk = 'a', fault = 'snapshot' }, { disk = 'a', fault = 'revert' }";
+    assert!(matches!(result(&with_steps(steps)), ScenarioResult::Inconclusive(_)));
+}
+
+#[test]
+fn forming_the_cluster_waits_for_slow_scripts() {
+    let source = with_steps("{ at = '400s', expect = 'primary serves, in sync' }");
+    let source = format!("{source}[module]\nscripts = ['35s', '36s']");
+    assert_eq!(result(&source), ScenarioResult::Passed);
 }

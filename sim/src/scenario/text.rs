@@ -89,7 +89,7 @@ pub(crate) fn action_text(action: &PlanAction) -> String {
         PlanAction::Cut { from, to, both, net } => {
             format!("cut = {}{}", sides(*from, *to, *both), net_text(*net))
         }
-        PlanAction::Heal { from, to } => format!("heal = {}", sides(*from, *to, true)),
+        PlanAction::Heal { from, to, both } => format!("heal = {}", sides(*from, *to, *both)),
         PlanAction::HealAll => "heal = \"all\"".into(),
         PlanAction::Isolate(who) => format!("isolate = \"{}\"", who.name()),
         PlanAction::PowerCut { who, in_write, back_after } => {
@@ -115,8 +115,8 @@ pub(crate) fn action_text(action: &PlanAction) -> String {
             format!("slow = \"{}\", lag = {}{}", who.name(), span(*lag), for_text(*of))
         }
         PlanAction::Drift { who, ppm } => format!("drift = \"{}\", ppm = {ppm}", who.name()),
-        PlanAction::Weather { from, to, weather, net, span } => {
-            let (sides, net) = (sides(*from, *to, true), net_text(*net));
+        PlanAction::Weather { from, to, both, weather, net, span } => {
+            let (sides, net) = (sides(*from, *to, *both), net_text(*net));
             format!("weather = {sides}{net}{}{}", weather_text(weather), for_text(*span))
         }
         PlanAction::Disk { who, fault, span } => {
