@@ -175,6 +175,8 @@ mutants! {
     LayoutKeepsOldData,
     /// A node agrees to a membership change although another change is being made.
     LayoutRivalAccepted,
+    /// `prim` takes a lease although the peer may still use another witness.
+    LayoutTrustsAnyWitness,
 }
 
 #[cfg(feature = "mutants")]

@@ -21,7 +21,8 @@
 //! nodes work together again only when their signatures (digests of the module's configuration) are
 //! equal, which is when both have applied the layout. A mirror that replicates nothing has no copy
 //! that could be outdated. Its nodes are *held* instead: they do not become primary until every
-//! node has applied the layout.
+//! node has applied the layout. While the nodes may use different witnesses, `prim` is refused too,
+//! because a lease then does not show that the peer has stopped.
 //!
 //! The driver carries out the actions in order. `Survey`, `Persist` and `Switch` are always the
 //! last action of a step, and the next input must be their result.
@@ -67,13 +68,28 @@ pub struct LayoutRecord {
     pub has_parted: bool,
     /// Whether every node is known to have applied `applied`.
     pub is_settled: bool,
+    /// Whether the witness has changed since the last layout that every node had applied.
+    #[serde(default)]
+    pub has_new_witness: bool,
 }
 
 impl LayoutRecord {
     /// Returns the record of a member that has just applied `layout`, or has joined with it.
     pub const fn of(layout: ClusterLayout) -> Self {
         let is_settled = layout.id().revision == 0;
-        Self { applied: layout, next: None, has_parted: false, is_settled }
+        Self { applied: layout, next: None, has_parted: false, is_settled, has_new_witness: false }
+    }
+
+    /// Returns the record after this member has applied the newest layout.
+    fn advanced(&self) -> Self {
+        Self { has_new_witness: self.may_witness_differ(), ..Self::of(self.newest().clone()) }
+    }
+
+    /// Returns whether another node may use another witness. That is possible from the moment this
+    /// node has parted, which lets the others apply the layout, until all of them have applied it.
+    fn may_witness_differ(&self) -> bool {
+        let [old, new] = [&self.applied, self.newest()].map(|it| it.0.arrival_of(NodeId::WITNESS));
+        self.has_new_witness || self.has_parted && old != new
     }
 
     /// Returns the newest committed layout.
@@ -121,6 +137,7 @@ impl LayoutRecord {
         NodeRestraint {
             parted: modules.filter(|_| self.has_parted).collect(),
             is_held: self.is_held(),
+            may_witness_differ: self.may_witness_differ(),
         }
     }
 
@@ -404,6 +421,7 @@ impl Machine for Reconfiguration {
         self.stop_awaiting_leavers(now, out);
         if self.is_changing() && self.awaited.is_none() {
             self.restraint.is_held = self.record.is_held();
+            self.restraint.may_witness_differ = self.record.may_witness_differ();
             self.awaited = Some(AwaitedResult::Progress);
             let layout = self.record.newest().clone();
             out.push(ReconfigurationAction::Survey(self.restraint.clone(), layout));

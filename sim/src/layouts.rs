@@ -6,6 +6,9 @@
 //! that lacks an earlier write, or if a committed change is lost. After the faults end, the cluster
 //! must also become protected again.
 //!
+//! In every tenth run, an *impatient* administrator runs `prim` on each node that has lost its peer.
+//! That may lose writes, but the witness must still prevent two primaries.
+//!
 //! The data path is a model here (`volume`), because a change affects only which peer the data path
 //! talks to.
 
@@ -70,6 +73,7 @@ struct LayoutWorld {
     /// Whether the cluster may lack a witness. A partition would then cause a documented split
     /// brain.
     may_lack_witness: bool,
+    is_impatient: bool,
     /// The number of acknowledged writes.
     acknowledged: u64,
     /// The committed layouts, each with the host that proposed it.
@@ -90,7 +94,8 @@ pub fn run(seed: u64) -> Result<LayoutTally, LayoutFinding> {
     let mut world = LayoutWorld::new(seed);
     while world.failure.is_none() {
         world.tick();
-        if world.now > Instant::from_millis(CHANGES_MS.1 + 10_000) && world.is_complete() {
+        let is_calm = world.now > Instant::from_millis(CHANGES_MS.1 + 10_000);
+        if is_calm && (world.is_impatient || world.is_complete()) {
             return Ok(world.tally);
         }
         if world.now > Instant::from_millis(END_MS) {
@@ -132,6 +137,7 @@ impl LayoutWorld {
             heard_at: BTreeMap::new(),
             module,
             may_lack_witness,
+            is_impatient: seed.is_multiple_of(10) && !may_lack_witness,
             acknowledged: 0,
             committed: vec![(ClusterLayout(cluster), 0)],
             proposed: Vec::new(),

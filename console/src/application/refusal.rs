@@ -20,6 +20,7 @@ pub(super) fn sentence(l: Language, node: &str, refusal: &CommandRefusal) -> Str
         CommandRefusal::NotAMember => no_member(l, node),
         CommandRefusal::NoSharedAddress => balanced_elsewhere(l, node),
         CommandRefusal::DrainedAlready | CommandRefusal::NotDrained => so_already(l),
+        CommandRefusal::WitnessChanging(other) => witness_changing(l, other),
         CommandRefusal::NobodyElse => nobody_else(l, node),
     }
 }
@@ -31,6 +32,13 @@ crate::words::words! {
     stopped(node)
         "The application is stopped on {node}." "L’application est arrêtée sur {node}."
         "Die Anwendung ist auf {node} gestoppt." "La aplicación está detenida en {node}.";
+    witness_changing(node)
+        "The application may be running on {node}, and the change of the witness is not complete."
+        "L’application est peut-être en service sur {node}, et le changement de témoin n’est pas \
+         terminé."
+        "Die Anwendung läuft möglicherweise auf {node}, und der Wechsel des Witness ist nicht \
+         abgeschlossen."
+        "La aplicación puede estar ejecutándose en {node} y el cambio de testigo no ha terminado.";
     not_running(node)
         "The application must be running on {node}."
         "L’application doit être en service sur {node}."

@@ -16,6 +16,9 @@ pub struct NodeRestraint {
     pub parted: BTreeSet<ModuleId>,
     /// Whether the mirrors that replicate nothing must not become primary.
     pub is_held: bool,
+    /// Whether another node may use another witness than this node. A lease then does not prove
+    /// that the peer has stopped.
+    pub may_witness_differ: bool,
 }
 
 /// A module as configured on this node.

@@ -21,8 +21,9 @@ impl Module {
         out: &mut Out<Effect>,
     ) {
         if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
-            let (is_parted, is_held) = (restraint.parted.contains(&id), restraint.is_held);
-            pair.restrain(now, MirrorRestraint { is_parted, is_held }, out);
+            let NodeRestraint { is_held, may_witness_differ, .. } = *restraint;
+            let is_parted = restraint.parted.contains(&id);
+            pair.restrain(now, MirrorRestraint { is_parted, is_held, may_witness_differ }, out);
             self.watch.settle(now, &mut self.kind, out);
         }
     }

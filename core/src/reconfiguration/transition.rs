@@ -171,7 +171,7 @@ impl Reconfiguration {
         self.waiting_for = (self.behind(&peers, LayoutStage::Parted))
             .or_else(|| self.behind(&movers, LayoutStage::Applied));
         if self.waiting_for.is_none() {
-            self.persist(LayoutRecord::of(newest), out);
+            self.persist(self.record.advanced(), out);
         }
     }
 
@@ -288,7 +288,8 @@ impl Reconfiguration {
         });
         self.waiting_for = self.behind(&nodes, LayoutStage::Applied);
         if self.waiting_for.is_none() && !self.record.is_settled {
-            self.persist(LayoutRecord { is_settled: true, ..self.record.clone() }, out);
+            let record = self.record.clone();
+            self.persist(LayoutRecord { is_settled: true, has_new_witness: false, ..record }, out);
         }
     }
 }

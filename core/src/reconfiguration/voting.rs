@@ -263,7 +263,8 @@ impl AffectedModule<'_> {
         (self.gets_new_peer && !self.is_primary() && !self.has_only_copy()).then(|| {
             format!(
                 "this node may lack the newest data of {module}, which must run here first; \
-                 `havre state` says why it does not"
+                 `havre state` says why it does not; if the witness is dead too, see \"Two dead \
+                 members\" in the manual"
             )
         })
     }

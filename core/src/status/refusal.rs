@@ -60,6 +60,8 @@ pub enum CommandRefusal {
     NotDrained,
     /// No other node of the farm is serving.
     NobodyElse,
+    /// The witness is being replaced, so it cannot tell whether the other node is primary.
+    WitnessChanging(String),
 }
 
 impl CommandRefusal {
@@ -74,7 +76,7 @@ impl CommandRefusal {
                 RefusalCode::Stopped
             }
             Self::NotReady(..) => RefusalCode::NotReady,
-            Self::PrimaryElsewhere(..) => RefusalCode::PrimaryElsewhere,
+            Self::PrimaryElsewhere(..) | Self::WitnessChanging(..) => RefusalCode::PrimaryElsewhere,
             Self::NobodyToFollow(..) => RefusalCode::NoPrimaryYet,
             Self::InconsistentCopy => RefusalCode::InconsistentCopy,
             Self::NoRolesToSwap(..) => RefusalCode::SecondaryNotInSync,
@@ -113,6 +115,11 @@ impl CommandRefusal {
                      node; if the disk of {node} has failed, run `forcestop` there first"
                 )
             }
+            Self::WitnessChanging(node) => format!(
+                "{name} may be running on {node}: the change of the witness is not complete, so \
+                 the witness cannot rule that out; see `havre cluster members`; if {node} is dead, \
+                 see \"One node left, and no witness\" in the manual"
+            ),
             Self::NobodyToFollow(node) => {
                 format!("{name} is not primary on {node}: start it there first")
             }

@@ -27,6 +27,9 @@ impl LayoutWorld {
         if self.pick(25) == 0 {
             (0..self.hosts.len()).for_each(|host| self.adopt_module(host));
         }
+        if self.is_impatient && self.is_changing_time() && self.pick(25) == 0 {
+            (0..self.hosts.len()).for_each(|host| self.force_start(host));
+        }
         if self.pick(75) > 0 {
             return;
         }
@@ -37,6 +40,16 @@ impl LayoutWorld {
             let host = self.pick(self.hosts.len());
             let edit = self.draw_edit(&self.hosts[host].record.newest().0.clone());
             self.propose(host, &edit);
+        }
+    }
+
+    /// Runs `prim` on a node that receives no heartbeats from its peer.
+    fn force_start(&mut self, host: usize) {
+        let Some(status) = self.hosts[host].status(self.now) else { return };
+        let is_idle = matches!(status.state, State::Wait | State::Stop);
+        if is_idle && status.peers.iter().all(|peer| !peer.alive) {
+            self.note(host, "is told to become primary");
+            self.command(host, ModuleCommand::Prim { full_resync: false, force: true });
         }
     }
 

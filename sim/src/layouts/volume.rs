@@ -139,7 +139,7 @@ impl LayoutWorld {
 
     fn write(&mut self, source: usize, target: Option<usize>) {
         let (held, acknowledged) = (self.hosts[source].writes, self.acknowledged);
-        if held != acknowledged {
+        if held != acknowledged && !self.is_impatient {
             return self.fail(format!(
                 "host {source} serves {held} of {acknowledged} acknowledged writes"
             ));

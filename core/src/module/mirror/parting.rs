@@ -9,7 +9,7 @@ use crate::{
     machine::Out,
     module::decide::{Decision, RequestedRole},
     mutant::{self, Mutant},
-    quorum::QuorumInput,
+    quorum::{QuorumInput, policy::PolicyKind},
     status::{StateReason, WaitReason},
     time::Instant,
 };
@@ -23,11 +23,14 @@ pub struct MirrorRestraint {
     pub is_parted: bool,
     /// A mirror that replicates nothing must not become primary, unless an administrator forces it.
     pub is_held: bool,
+    /// The peer may hold a lease of another witness.
+    pub may_witness_differ: bool,
 }
 
 impl Mirror {
     pub(super) fn restrain(&mut self, restraint: MirrorRestraint, out: &mut Out<MirrorAction>) {
-        if self.is_held() && !restraint.is_held {
+        let agrees_now = self.restraint.may_witness_differ && !restraint.may_witness_differ;
+        if self.is_held() && !restraint.is_held || agrees_now {
             // The primary may still rely on a lease of the previous witness.
             out.push(MirrorAction::Quorum(QuorumInput::PeerServing));
         }
@@ -42,6 +45,22 @@ impl Mirror {
         self.restraint.is_held
             && !self.settings.procedure_options.replicated
             && !mutant::active(Mutant::LayoutHoldsNothing)
+    }
+
+    /// Returns whether `prim` must be refused, because this node's witness could grant a lease
+    /// while the peer runs the application with a lease of another witness.
+    pub(super) fn may_peer_hold_other_lease(&self) -> bool {
+        // The signature covers the witness. A parted peer may apply the new layout at any moment.
+        let has_same_witness = !self.restraint.is_parted
+            && self.summary().is_some_and(|it| it.signature == self.settings.signature);
+        let has_only_copy = self.settings.procedure_options.replicated
+            && self.up_to_date()
+            && !self.lineage().peer_in_sync;
+        self.restraint.may_witness_differ
+            && self.settings.policy == PolicyKind::Lease
+            && !has_same_witness
+            && !has_only_copy
+            && !mutant::active(Mutant::LayoutTrustsAnyWitness)
     }
 
     fn must_not_promote(&self) -> bool {
