@@ -1,6 +1,7 @@
 //! `havre verify` compares the two copies while the application runs, and repairs differences.
 
 use std::{
+    collections::BTreeSet,
     io::IsTerminal as _,
     process::ExitCode,
     time::{Duration, Instant, UNIX_EPOCH},
@@ -23,6 +24,8 @@ pub(super) const EXAMPLES: &str = "Run this on either node. The comparison conti
     --repair\nExit code 0: the copies are equal, 1: they differ, 2: unknown.";
 
 const NOT_KNOWN: u8 = 2;
+/// An application that keeps renaming a differing file must not make a repair run for ever.
+const FURTHER_ROUNDS_MAX: u32 = 4;
 /// If the resync for a repair reports a problem for this long, the command stops waiting.
 const STUCK_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
@@ -95,17 +98,22 @@ async fn carry_out(
     if !(args.status || args.repair && is_known) {
         report = follow(client, name, VerifyCommand::Start, report.completed_ms).await?;
     }
+    let (mut repaired, mut further_rounds) = (BTreeSet::new(), FURTHER_ROUNDS_MAX);
     while args.repair && !report.differences.is_empty() {
         let before = report;
         if !args.json {
             print(&listed(&before))?;
         }
         report = follow(client, name, VerifyCommand::Repair, before.completed_ms).await?;
-        // A comparison stops early when it has found the maximum number of differences. Repair
-        // again only if the comparison was cut short, because otherwise this repair has covered
-        // every difference.
-        if !before.is_cut_short || report.differences == before.differences {
+        // A repair covers only the listed paths. Others remain if the comparison was cut short at
+        // the maximum number of differences, or if a differing file has been renamed since.
+        repaired.extend(before.differences.iter().map(|it| it.path.clone()));
+        if report.differences.iter().all(|it| repaired.contains(&it.path)) {
             break;
+        }
+        further_rounds -= u32::from(!before.is_cut_short);
+        if further_rounds == 0 {
+            bail!("each repair is followed by differences in other files: run the command again");
         }
         trace::print_error("There are further differences.");
     }
@@ -184,8 +192,8 @@ fn text_of(name: &str, report: &VerificationReport) -> String {
         (count, _) => format!(
             "The copies of {name} differ in {count} place(s){}. `havre verify -m {name} --repair` \
              quarantines the secondary's version and copies the primary's. If the secondary \
-             has the correct data, or a repair has not helped, run `havre swap -m {name}` \
-             first.",
+             has the correct data, or if the same path still differs after a repair, run \
+             `havre swap -m {name}` first.",
             if report.is_cut_short { ", and the comparison stopped at that limit" } else { "" },
         ),
     });

@@ -132,6 +132,25 @@ fn every_kind_of_difference_is_named_changes_the_verdict_and_is_repaired() {
 }
 
 #[test]
+fn a_repair_follows_a_differing_file_that_was_renamed_after_the_verification() {
+    need::root();
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut pair = pair_with_files(directory.path());
+    pair.start_all().expect("both serve");
+    let data = directory.path().join("data");
+    hide_changes(&pair);
+    corrupt_byte(&pair.disk(1).join("db"), 5);
+    pair.cluster.havre(0, &["verify"]).expect_err("they differ");
+    let rename = || fs::rename(data.join("db"), data.join("many/moved"));
+    pair.cluster.lab().machine(0).enter(rename).expect("it is served");
+    // After a checkpoint, no resync has a reason to look at the file.
+    thread::sleep(havre_core::replication::source::CHECKPOINT_PERIOD * 3);
+    let output = pair.cluster.havre(0, &["verify", "--repair"]).expect("it is repaired");
+    assert!(output.contains("many/moved: the content differs"), "{output}");
+    assert!(output.contains("are equal") && is_intact(&pair.disk(1).join("many/moved")));
+}
+
+#[test]
 fn a_write_by_the_host_of_a_container_needs_no_verification() {
     need::root();
     let directory = tempfile::tempdir().expect("a directory");
