@@ -37,7 +37,7 @@ impl Mirror {
         let (state, phase) = self.shown();
         let follows = matches!(self.mode, MirrorMode::Secondary { data: FollowingProgress::Ready });
         match command {
-            ModuleCommand::Prim { .. } if !self.mode.runs() && self.may_peer_hold_other_lease() => {
+            ModuleCommand::Prim { .. } if self.may_peer_hold_other_lease() => {
                 Some(CommandRefusal::WitnessChanging(self.settings.peer_name.clone()))
             }
             ModuleCommand::Start | ModuleCommand::Prim { .. } | ModuleCommand::Second { .. } => {
