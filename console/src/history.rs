@@ -18,10 +18,11 @@ mod telling;
 mod timeline;
 mod words;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::routing::get;
 use havre_core::{effect::ModuleCommand, event::ModuleAction};
+use havre_runtime::events::time::now_ms;
 
 use self::incident::{Incident, IncidentCause, WaitPrecision};
 pub(crate) use self::story::HistoryState;
@@ -29,6 +30,9 @@ use crate::{context::Console, routes::RouteTable, visit::AccountRole, words::Lan
 
 /// The number of earlier interruptions that a confirmation page lists.
 const GAPS_MAX: usize = 3;
+/// How long an alarm waits for the log of a slow node.
+const LATE_LOG_LIMIT: Duration = Duration::from_secs(5);
+const LATE_LOG_POLL: Duration = Duration::from_millis(200);
 
 pub(crate) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Monitor, "/history", get(page::show));
@@ -77,8 +81,18 @@ pub(crate) async fn failure_after(
     module: &str,
     after_ms: u64,
 ) -> Option<(u64, [String; 4])> {
-    let story = story::of(console, module).await?;
-    let mut recent = story.incidents.iter().rev().take_while(|one| one.began_ms > after_ms);
-    let last = recent.find(|one| one.cause.is_failure() && one.interrupted)?;
-    Some((last.began_ms, Language::ALL.map(|language| telling::summary(language, last))))
+    let (asked_ms, begun) = (now_ms(), Instant::now());
+    let last = loop {
+        let story = story::of(console, module).await?;
+        let mut recent = story.incidents.iter().rev().take_while(|one| one.began_ms > after_ms);
+        let last = recent.find(|one| one.cause.is_failure() && one.interrupted)?;
+        // A switchover looks like an unexplained stop until the log with its command has arrived.
+        let is_unexplained = last.cause == IncidentCause::Ceased
+            && story.logs.iter().any(|log| log.known_until_ms() < asked_ms);
+        if !is_unexplained || begun.elapsed() > LATE_LOG_LIMIT {
+            break last.clone();
+        }
+        tokio::time::sleep(LATE_LOG_POLL).await;
+    };
+    Some((last.began_ms, Language::ALL.map(|language| telling::summary(language, &last))))
 }
