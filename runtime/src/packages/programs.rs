@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(
             found,
             [
-                "bin/start-prim never runs: Havre runs start_prim",
+                "bin/start-prim never runs, because Havre looks for bin/start_prim",
                 "exec=\"check_dor\": bin has no such file, so that checker fails",
             ]
         );
