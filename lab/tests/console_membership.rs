@@ -219,7 +219,12 @@ fn an_unfit_spare_gets_no_module_and_a_dead_spare_blocks_no_replacement() {
     let replace = format!("replace-node {dead} {}", new.address);
     let refusal = site.cluster(primary, &replace, &new.code).expect_err("a vote is missing");
     assert!(refusal.contains("no reply from node3"), "{refusal}");
-    site.cluster(primary, &format!("{replace} --also-remove node3"), &new.code).expect("replaced");
+    let page = site.open(primary, "/members");
+    // The first form is the one that replaces the dead node of the mirror.
+    page.wait_until("one('[data-job=replace_node]').open = true");
+    page.click("[data-job=replace_node] [name=also_remove][value=node3]");
+    page.inspect("8-members-dead-spare");
+    submit(&page, "replace_node", &[("address:net0", &new.address), ("code", &new.code)]);
     site.protects_on(primary, new.number);
 }
 
