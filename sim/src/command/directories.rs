@@ -1,7 +1,6 @@
 //! The command `havre-sim files`, which tests directory replication on simulated file systems.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     time::Instant,
 };

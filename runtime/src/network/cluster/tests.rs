@@ -1,5 +1,7 @@
 //! Tests of creating and joining clusters.
 
+use std::fs;
+
 use havre_core::{
     ids::ModuleId,
     wire::message::{ClaimDecision, Message},
