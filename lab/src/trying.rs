@@ -38,8 +38,8 @@ use super::command::{INCONCLUSIVE, INTERNAL, USAGE, VIOLATED, factor, may_try, w
     own writable overlay, so install the application on this machine first. The module's folder \
     `try` holds the test client (docs/user/trying.md).\n\
     Exit codes: 0 every case passed, 1 the service did not come back, the application ran on both \
-    nodes, a write was lost, duplicated or invented, or a stop script left a process, 2 wrong usage or module, 3 the \
-    application is not installed, 5 failure of the laboratory itself.\n\
+    nodes, a write was lost, duplicated or invented, or a stop script left a process, 2 wrong \
+    usage or module, 3 the application is not installed, 5 failure of the laboratory itself.\n\
     Examples:\n  havre lab try modules/mariadb\n  \
     havre lab try shop.safe --with tests/try --faults power-cut,swap --junit results.xml")]
 pub(super) struct TryArguments {

@@ -6,7 +6,7 @@
 //! that lacks an earlier write, or if a committed change is lost. After the faults end, the cluster
 //! must also become protected again.
 //!
-//! In every tenth run, an *impatient* administrator runs `prim` on each node that has lost its peer.
+//! In every tenth run, an *impatient* administrator runs `prim` on each node without a peer.
 //! That may lose writes, but the witness must still prevent two primaries.
 //!
 //! The data path is a model here (`volume`), because a change affects only which peer the data path

@@ -13,7 +13,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     process::ExitCode,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use clap::{Parser, Subcommand};
@@ -99,8 +99,8 @@ enum SimulatorCommand {
         #[arg(long, conflicts_with = "budget", value_parser = clap::value_parser!(u64).range(1..))]
         seeds: Option<u64>,
         /// The time to spend, such as `90s` or `5min`.
-        #[arg(long)]
-        budget: Option<String>,
+        #[arg(long, value_parser = scenario::parse_span)]
+        budget: Option<Duration>,
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         first_seed: u64,
@@ -277,10 +277,6 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
             summary,
             reports,
         } => {
-            let budget = match budget.as_deref().map(scenario::parse_span).transpose() {
-                Ok(budget) => budget,
-                Err(error) => return usage(&format!("{error:#}")),
-            };
             let (recipe, first) = (recipe(liveness), first_seed);
             let limits =
                 FuzzLimits { engine, recipe, seeds, budget, first, keep_going, shard, summary };

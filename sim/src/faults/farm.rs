@@ -174,8 +174,7 @@ fn fault(
                 reorder_ppm: draw.pick(&[0, 100_000]),
                 reorder_us: 20_000,
             };
-            let to = Selector::Nodes;
-            let span = Some(span);
+            let (to, span) = (Selector::Nodes, Some(span));
             push(now, PlanAction::Weather { from: who, to, both: true, weather, net: None, span });
         }
         FarmPlanFault::PowerCut => {
