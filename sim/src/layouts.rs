@@ -7,7 +7,8 @@
 //! must also become protected again.
 //!
 //! In every tenth run, an *impatient* administrator runs `prim` on each node without a peer.
-//! That may lose writes, but the witness must still prevent two primaries.
+//! That may lose writes, but the witness must still prevent two primaries. These runs have more
+//! changes of the witness, and more partitions between the nodes.
 //!
 //! The data path is a model here (`volume`), because a change affects only which peer the data path
 //! talks to.
@@ -193,6 +194,17 @@ impl LayoutWorld {
                 (0..self.hosts.len()).for_each(|it| self.cut(one, it, until))
             }
             _ => self.cut_power(one, until),
+        }
+    }
+
+    /// Cuts a host off from every node, but not from the witnesses.
+    fn cut_from_nodes(&mut self, host: usize) {
+        let until = self.now + Duration::from_secs(6);
+        self.tally.faults += 1;
+        for other in 0..self.hosts.len() {
+            if self.hosts[other].id != NodeId::WITNESS {
+                self.cut(host, other, until);
+            }
         }
     }
 

@@ -38,5 +38,5 @@ const SEEDS: [(Mutant, u64); 5] = [
     (Mutant::LayoutHoldsNothing, 10_108),
     (Mutant::LayoutKeepsOldData, 23),
     (Mutant::LayoutRivalAccepted, 1),
-    (Mutant::LayoutTrustsAnyWitness, 10),
+    (Mutant::LayoutTrustsAnyWitness, 90),
 ];

@@ -62,6 +62,7 @@ impl LayoutWorld {
         let [node, other] = [(); 2].map(|()| names[self.pick(names.len())].clone());
         let addresses = BTreeMap::from([("lan".to_owned(), address.clone())]);
         match self.pick(14) {
+            10.. if self.is_impatient => LayoutEdit::SetWitness { address },
             0..=2 if names.len() < NODES_MAX => {
                 LayoutEdit::AddNode { node: format!("n{}", self.hosts.len()), addresses }
             }

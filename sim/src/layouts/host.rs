@@ -292,6 +292,9 @@ impl LayoutWorld {
         if is_step && self.pick(10) == 0 {
             self.strike();
         }
+        if is_step && self.is_impatient && self.pick(8) == 0 {
+            self.cut_from_nodes(host);
+        }
         is_step
     }
 
