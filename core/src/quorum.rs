@@ -309,10 +309,15 @@ impl Quorum {
                 attempt.refusal = QuorumRefusal::Held(holder);
                 self.lease.retry_after(now, Duration::from_millis(remaining_ms.into()));
             }
-            (WitnessAnswer::RefusedNotInSync { .. }, QuorumStage::Acquiring(attempt)) => {
-                attempt.refusal = QuorumRefusal::NotInSync;
+            (WitnessAnswer::RefusedNotInSync { in_sync }, QuorumStage::Acquiring(attempt)) => {
+                let refusal = if in_sync.is_empty() {
+                    QuorumRefusal::NoRecord
+                } else {
+                    QuorumRefusal::NotInSync
+                };
+                attempt.refusal = refusal;
                 if !self.peer_alive {
-                    self.refuse(now, QuorumRefusal::NotInSync, out);
+                    self.refuse(now, refusal, out);
                 }
             }
             (WitnessAnswer::RefusedStarting { remaining_ms }, _) => {

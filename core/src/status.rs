@@ -174,6 +174,8 @@ pub enum WaitReason {
         /// The resources that triggered the rule, with their states.
         resources: Vec<String>,
     },
+    /// A membership change is not complete.
+    MembersChanging,
 }
 
 impl fmt::Display for WaitReason {
@@ -226,6 +228,9 @@ impl fmt::Display for WaitReason {
             Self::Fenced => f.write_str("the lease was lost: waiting for quorum"),
             Self::Volume(error) => write!(f, "replicated directory: {error}"),
             Self::Address(error) => write!(f, "virtual IP address: {error}"),
+            Self::MembersChanging => {
+                f.write_str("the cluster's members are being changed; see `havre cluster members`")
+            }
             Self::BootHold => f.write_str("waiting for an earlier lease to expire"),
             Self::Rule { rule, resources } if resources.is_empty() => {
                 write!(f, "failover rule {rule} keeps the module waiting")

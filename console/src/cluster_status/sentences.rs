@@ -132,6 +132,7 @@ pub(crate) fn wait(
         WaitReason::Fenced => (w::fenced(l, node), w::repair_network(l, node)),
         WaitReason::Volume(error) => (w::volume(l, node, error), w::repair_volume(l, node)),
         WaitReason::Address(error) => (w::address(l, node, error), w::repair_address(l, node)),
+        WaitReason::MembersChanging => (w::members_changing(l, node), w::finish_change(l)),
         WaitReason::BootHold => (w::boot_hold(l, node), w::be_patient(l)),
         WaitReason::Rule { rule, resources } => {
             let found = match &resources[..] {
@@ -280,6 +281,7 @@ mod tests {
             WaitReason::Volume("no space left".into()),
             WaitReason::Address("in use".into()),
             WaitReason::BootHold,
+            WaitReason::MembersChanging,
             WaitReason::Rule { rule: "gateway".into(), resources: vec!["ping.gw is down".into()] },
         ];
         let schema = schemars::schema_for!(WaitReason).to_value();

@@ -104,6 +104,8 @@ pub enum QuorumRefusal {
     Held(NodeId),
     /// The witness reports that the local copy lacks acknowledged writes.
     NotInSync,
+    /// The witness has no record of the module, for example because it is a new machine.
+    NoRecord,
     /// A promise that this node made before its last restart may still apply.
     BootHold,
 }

@@ -16,6 +16,17 @@ words! {
         "{node} a redémarré et attend quelques secondes pour écarter tout risque de split-brain."
         "{node} wurde neu gestartet und wartet einige Sekunden, um ein Split-Brain auszuschließen."
         "{node} se ha reiniciado y espera unos segundos para descartar un split-brain.";
+    members_changing(node)
+        "{node} is waiting until a change of the cluster is complete."
+        "{node} attend la fin d’une modification du cluster."
+        "{node} wartet, bis eine Änderung des Clusters abgeschlossen ist."
+        "{node} está esperando a que termine un cambio del clúster.";
+    finish_change()
+        "Check that every server is running and reachable, and replace any that is dead."
+        "Vérifiez que chaque serveur fonctionne et est joignable, et remplacez ceux qui sont hors \
+         service."
+        "Prüfen Sie, ob jeder Server läuft und erreichbar ist, und ersetzen Sie defekte Server."
+        "Compruebe que todos los servidores funcionan y son accesibles, y sustituya los averiados.";
     be_patient()
         "Wait a moment. If this persists, check the log."
         "Patientez un instant. Si cela persiste, consultez le journal."

@@ -181,6 +181,7 @@ impl Mirror {
             },
             QuorumRefusal::Held(node) => WaitReason::LeaseHeld(node),
             QuorumRefusal::NotInSync => WaitReason::NotInSync,
+            QuorumRefusal::NoRecord => WaitReason::NotUpToDate,
             QuorumRefusal::BootHold => WaitReason::BootHold,
         };
         self.give_up(now, from, reason, out);

@@ -14,8 +14,6 @@ use crate::{
     time::Instant,
 };
 
-const CHANGING: &str = "the cluster's members are being changed; see `havre cluster members`";
-
 /// What a mirror must not do during a membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct MirrorRestraint {
@@ -70,8 +68,12 @@ impl Mirror {
     /// Replaces a decision that the restraint forbids.
     pub(super) fn restrained(&self, decision: Decision) -> Decision {
         match decision {
-            Decision::Follow { .. } if self.is_parted() => Decision::Wait(changing()),
-            Decision::Promote(_) if self.must_not_promote() => Decision::Wait(changing()),
+            Decision::Follow { .. } if self.is_parted() => {
+                Decision::Wait(WaitReason::MembersChanging)
+            }
+            Decision::Promote(_) if self.must_not_promote() => {
+                Decision::Wait(WaitReason::MembersChanging)
+            }
             decision => decision,
         }
     }
@@ -80,11 +82,15 @@ impl Mirror {
     pub(super) fn obey_restraint(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         match self.mode {
             MirrorMode::Primary { .. } if self.is_parted() => {
-                self.lose_secondary(now, StateReason::Told(CHANGING.to_owned()), out);
+                self.lose_secondary(
+                    now,
+                    StateReason::Told(WaitReason::MembersChanging.to_string()),
+                    out,
+                );
             }
             MirrorMode::Acquiring { from, .. } if self.must_not_promote() => {
                 out.push(MirrorAction::Quorum(QuorumInput::Release));
-                self.give_up(now, from, changing(), out);
+                self.give_up(now, from, WaitReason::MembersChanging, out);
             }
             _ => {}
         }
@@ -111,8 +117,4 @@ impl Mirror {
         (self.trouble, self.restraint.is_parted) = (None, false);
         self.settings = settings;
     }
-}
-
-fn changing() -> WaitReason {
-    WaitReason::Volume(CHANGING.to_owned())
 }
