@@ -268,7 +268,9 @@ impl ForeignWriterSearch {
             // exiting.
             self.report_writes();
             self.present();
-            mounts_changed = self.halt.rest(PERIOD, list.as_ref());
+            let sleep = |span| self.halt.rest(span, list.as_ref());
+            mounts_changed =
+                self.names.as_ref().map_or_else(|| sleep(PERIOD), |it| it.rest(PERIOD, sleep));
         }
         self.report_writes();
         self.suspects.store(self.unresolved_suspects());

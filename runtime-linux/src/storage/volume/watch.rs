@@ -4,6 +4,7 @@
 //! The kernel does not report writes through a shared mapping.
 
 use std::{
+    cell::{Cell, RefCell},
     ffi::OsStr,
     io,
     os::{
@@ -11,6 +12,7 @@ use std::{
         unix::ffi::OsStrExt as _,
     },
     path::Path,
+    time::{Duration, Instant},
 };
 
 use havre_replication::files::directories::ReplicatedDirectories;
@@ -41,6 +43,14 @@ const BUFFER_BYTES: usize = 64 * 1024;
 /// If one call finds more events than this, the file system changes faster than Havre can follow.
 const BACKLOG_MAX: usize = 4 << 20;
 
+/// The kernel compares each new event with up to 128 queued events, to merge them. A long queue
+/// therefore slows down every change on the file system. After a call has found this many events,
+/// the queue is moved into memory every [`DRAIN_PERIOD`].
+const BUSY_MIN: usize = 512;
+const DRAIN_PERIOD: Duration = Duration::from_millis(10);
+/// Further events stay in the kernel's queue.
+const DRAINED_BYTES_MAX: usize = 16 << 20;
+
 /// The kernel's `fsid`, by which an event names its file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct FileSystemId(u64);
@@ -54,6 +64,9 @@ struct FanotifyGroup {
     file_systems: Vec<FileSystemId>,
     /// Whether writes and closes through the data path's own mounts cause no events.
     ignores_own_mounts: bool,
+    /// The events that were read from the kernel, but not taken yet.
+    drained: RefCell<Vec<u8>>,
+    is_busy: Cell<bool>,
 }
 
 impl FanotifyGroup {
@@ -70,7 +83,8 @@ impl FanotifyGroup {
         }
         // SAFETY: the descriptor was just created, so nothing else owns it.
         let events = unsafe { OwnedFd::from_raw_fd(group) };
-        Ok(Self { events, file_systems: Vec::new(), ignores_own_mounts: true })
+        let (file_systems, drained, is_busy) = Default::default();
+        Ok(Self { events, file_systems, ignores_own_mounts: true, drained, is_busy })
     }
 
     /// Watches the file systems of the replicated directories for file changes, and for the
@@ -133,17 +147,29 @@ impl FanotifyGroup {
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
+    /// Waits for `period`, and keeps the kernel's queue short meanwhile. `sleep` returns `true` to
+    /// end the wait early, and this function then returns `true` too.
+    fn rest(&self, period: Duration, mut sleep: impl FnMut(Duration) -> bool) -> bool {
+        let end = Instant::now() + period;
+        let left = || end.saturating_duration_since(Instant::now());
+        let (mut buffer, mut drained) = (Vec::new(), self.drained.borrow_mut());
+        while self.is_busy.get() && left() > DRAIN_PERIOD && drained.len() < DRAINED_BYTES_MAX {
+            buffer.resize(4 * BUFFER_BYTES, 0);
+            // The next call of `take` reports an error that lasts.
+            let len = rustix::io::read(&self.events, &mut buffer).unwrap_or(0);
+            drained.extend_from_slice(&buffer[..len]);
+            if sleep(DRAIN_PERIOD) {
+                return true;
+            }
+        }
+        sleep(left())
+    }
+
     /// Calls `taken` with the bytes of each pending event. Fails if the kernel has dropped events,
     /// or if there are too many. The caller must then start a new watch.
     fn take(&self, mut taken: impl FnMut(&[u8])) -> io::Result<()> {
         let (mut buffer, mut complete, mut count) = (vec![0; BUFFER_BYTES], Ok(()), 0);
-        while count < BACKLOG_MAX {
-            let len = match rustix::io::read(&self.events, &mut buffer) {
-                Ok(0) | Err(Errno::AGAIN) => return complete,
-                Err(Errno::INTR) => continue,
-                other => other?,
-            };
-            let mut rest = &buffer[..len];
+        let mut take_all = |mut rest: &[u8]| {
             while let Some(event) = parse(rest)
                 && let Some((bytes, after)) = rest.split_at_checked(event.len)
             {
@@ -153,13 +179,26 @@ impl FanotifyGroup {
                 taken(bytes);
                 (rest, count) = (after, count + 1);
             }
+            self.is_busy.set(count >= BUSY_MIN);
+            count
+        };
+        take_all(&self.drained.take());
+        loop {
+            let len = match rustix::io::read(&self.events, &mut buffer) {
+                Err(Errno::AGAIN) => 0,
+                Err(Errno::INTR) => continue,
+                other => other?,
+            };
+            let count = take_all(&buffer[..len]);
             // A short read means that the queue is nearly empty. Leave any later events for the
             // next call, because a busy file system produces events without end.
             if len < BUFFER_BYTES / 2 {
                 return complete;
             }
+            if count >= BACKLOG_MAX {
+                return Err(Errno::OVERFLOW.into());
+            }
         }
-        Err(Errno::OVERFLOW.into())
     }
 }
 

@@ -105,7 +105,7 @@ impl InvisibleUserWatch {
             let files = watch.locate_used(halt)?;
             let is_incomplete = watch.suspects.values().any(|it| it.untested > UNTESTED_MAX);
             report(InvisibleUse { files, is_incomplete });
-            halt.rest(PERIOD, None);
+            watch.group.rest(PERIOD, |span| halt.rest(span, None));
         }
         Ok(())
     }

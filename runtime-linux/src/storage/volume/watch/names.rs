@@ -8,6 +8,7 @@ use std::{
     collections::{BTreeMap, HashMap, HashSet},
     io,
     path::PathBuf,
+    time::Duration,
 };
 
 use havre_replication::{files::directories::ReplicatedDirectories, fs::FileIdentity};
@@ -81,6 +82,16 @@ impl NameWatch {
         let group = FanotifyGroup::of_file_systems(places, reports, names)?;
         let (outside, suspects) = Default::default();
         Ok(Self { group, outside, suspects, has_seen_link: false })
+    }
+
+    /// Waits for `period` between two calls of `take`. Ends early and returns `true` if `sleep`
+    /// returns `true`.
+    pub(in crate::storage::volume) fn rest(
+        &self,
+        period: Duration,
+        sleep: impl FnMut(Duration) -> bool,
+    ) -> bool {
+        self.group.rest(period, sleep)
     }
 
     /// Returns the suspects, and the files that may become suspects in the next call of `take`.
