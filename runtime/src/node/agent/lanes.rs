@@ -55,6 +55,12 @@ impl CommandQueues {
         let Some(lane) = CommandSequence::of(&effect) else { return Some(effect) };
         match self.busy.get_mut(&lane) {
             Some(queue) => {
+                // Every heartbeat extends the filter's table, and nothing awaits the result. If
+                // the extensions piled up, each would have expired before it was applied.
+                let extends = |effect: &Effect| {
+                    matches!(effect, Effect::Filter { request: FilterRequest::Extend { .. }, .. })
+                };
+                queue.pop_back_if(|last| extends(last) && extends(&effect));
                 queue.push_back(effect);
                 None
             }
@@ -140,6 +146,18 @@ mod tests {
         assert_eq!(lanes.admit(fence.clone()), Some(fence));
         assert_eq!(lanes.admit(later.clone()), None, "the first addition has not ended");
         assert_eq!(lanes.ended(CommandSequence::Address(ModuleId(1))), Some(later));
+    }
+
+    #[test]
+    fn only_the_latest_extension_of_a_filter_waits() {
+        let (mut lanes, module) = (CommandQueues::default(), ModuleId(1));
+        let extend = |op| {
+            let request = FilterRequest::Extend { until: Instant::from_millis(op) };
+            Effect::Filter { op: OpId(op), module, request }
+        };
+        (1..=9).for_each(|op| drop(lanes.admit(extend(op))));
+        assert_eq!(lanes.ended(CommandSequence::Filter(module)), Some(extend(9)));
+        assert_eq!(lanes.ended(CommandSequence::Filter(module)), None);
     }
 
     #[test]
