@@ -1,7 +1,6 @@
 //! `havre verify` compares the two copies while the application runs, and repairs differences.
 
 use std::{
-    collections::BTreeSet,
     io::IsTerminal as _,
     process::ExitCode,
     time::{Duration, Instant, UNIX_EPOCH},
@@ -24,8 +23,6 @@ pub(super) const EXAMPLES: &str = "Run this on either node. The comparison conti
     --repair\nExit code 0: the copies are equal, 1: they differ, 2: unknown.";
 
 const NOT_KNOWN: u8 = 2;
-/// An application that keeps renaming a differing file must not make a repair run for ever.
-const FURTHER_ROUNDS_MAX: u32 = 4;
 /// If the resync for a repair reports a problem for this long, the command stops waiting.
 const STUCK_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
@@ -98,24 +95,11 @@ async fn carry_out(
     if !(args.status || args.repair && is_known) {
         report = follow(client, name, VerifyCommand::Start, report.completed_ms).await?;
     }
-    let (mut repaired, mut further_rounds) = (BTreeSet::new(), FURTHER_ROUNDS_MAX);
-    while args.repair && !report.differences.is_empty() {
-        let before = report;
+    if args.repair && !report.differences.is_empty() {
         if !args.json {
-            print(&listed(&before))?;
+            print(&listed(&report))?;
         }
-        report = follow(client, name, VerifyCommand::Repair, before.completed_ms).await?;
-        // A repair covers only the listed paths. Others remain if the comparison was cut short at
-        // the maximum number of differences, or if a differing file has been renamed since.
-        repaired.extend(before.differences.iter().map(|it| it.path.clone()));
-        if report.differences.iter().all(|it| repaired.contains(&it.path)) {
-            break;
-        }
-        further_rounds -= u32::from(!before.is_cut_short);
-        if further_rounds == 0 {
-            bail!("each repair is followed by differences in other files: run the command again");
-        }
-        trace::print_error("There are further differences.");
+        report = follow(client, name, VerifyCommand::Repair, report.completed_ms).await?;
     }
     Ok(report)
 }

@@ -146,7 +146,7 @@ fn a_repair_follows_a_differing_file_that_was_renamed_after_the_verification() {
     // After a checkpoint, no resync has a reason to look at the file.
     thread::sleep(havre_core::replication::source::CHECKPOINT_PERIOD * 5 / 2);
     let output = pair.cluster.havre(0, &["verify", "--repair"]).expect("it is repaired");
-    assert!(output.contains("many/moved: the content differs"), "{output}");
+    wait_for_output(&pair, 1, &["quarantine", "list"], "many/moved");
     assert!(output.contains("are equal") && is_intact(&pair.disk(1).join("many/moved")));
 }
 

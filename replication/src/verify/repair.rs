@@ -4,12 +4,14 @@
 //!
 //! Afterwards the copy lacks those files. The caller must therefore first record durably that the
 //! copy is inconsistent.
+//!
+//! [`RepairRounds`] decides on the primary whether a repair must be followed by another one.
 
-use std::io;
+use std::{collections::BTreeSet, io};
 
-use havre_core::replication::{item::DirtyItem, quarantine::is_room_short};
+use havre_core::replication::{item::DirtyItem, quarantine::is_room_short, record::Location};
 
-use super::{CopyDifference, DifferenceKind};
+use super::{CopyDifference, DifferenceKind, walk::VerifyProgress};
 use crate::{
     ReplicationError,
     files::{
@@ -19,6 +21,35 @@ use crate::{
         removal::remove,
     },
 };
+
+/// An application that keeps renaming a differing file must not make a repair run for ever.
+const ROUNDS_MAX: u32 = 5;
+
+/// The rounds of one repair. A round covers only the paths that a verification has listed. Others
+/// remain if the verification stopped at its limit, or if a differing file has been renamed since.
+#[derive(Debug, Default)]
+pub struct RepairRounds {
+    repaired: BTreeSet<Location>,
+    /// The number of rounds that followed a complete verification.
+    rounds: u32,
+}
+
+impl RepairRounds {
+    /// Returns the differences that the next round must repair, or `None` if the repair is over.
+    /// `progress` holds the results of the verification that has just ended.
+    ///
+    /// A path that still differs after its repair is damaged on the primary, so it does not call
+    /// for another round.
+    pub fn next_round(&mut self, progress: &VerifyProgress) -> Option<Vec<CopyDifference>> {
+        let (differences, before) = (progress.differences(), self.repaired.len());
+        self.repaired.extend(differences.iter().map(|it| it.place.clone()));
+        self.rounds += u32::from(!progress.is_cut_short);
+        let can_repair =
+            differences.iter().all(|it| it.kind != DifferenceKind::UnreadableOnPrimary);
+        (can_repair && self.repaired.len() > before && self.rounds <= ROUNDS_MAX)
+            .then_some(differences)
+    }
+}
 
 /// Marks the differences as dirty and moves the differing entries into the quarantine folder
 /// `folder`.

@@ -24,6 +24,7 @@ use havre_replication::{
     files::geometry::FileGeometry,
     verify::{
         CopySide, DifferenceKind, VerifiedItem,
+        repair::RepairRounds,
         walk::{CopyVerifier, VerifyProgress},
     },
 };
@@ -85,6 +86,8 @@ pub struct SourceVerification {
     /// The generation in which the secondary was last in sync.
     generation: Option<Generation>,
     repair: Option<RepairStage>,
+    /// Present from the command to repair until the verification that follows the last round.
+    rounds: Option<RepairRounds>,
     /// The intervals at which this node and the secondary need runs, because they cannot detect
     /// every out-of-band write.
     demands: [Option<Duration>; 2],
@@ -118,6 +121,7 @@ impl SourceVerification {
             stream: None,
             generation: None,
             repair: None,
+            rounds: None,
             demands: [None; 2],
             steps: VecDeque::new(),
             now: Instant::ZERO,
@@ -223,7 +227,7 @@ impl SourceVerification {
                 self.steps.push_back(VerificationStep::Resync(reason.to_owned()));
             }
             (VerifyReply::RepairNoted(Err(error)), _) => {
-                self.repair = None;
+                (self.repair, self.rounds) = (None, None);
                 self.publish(Some(format!("the secondary cannot prepare the repair: {error}")));
             }
             (VerifyReply::RepairNoted(Ok(())), None) => {}
@@ -260,7 +264,7 @@ impl SourceVerification {
         );
         let differences = self.verifier.progress().differences();
         if !self.is_supported() {
-            self.repair = None;
+            (self.repair, self.rounds) = (None, None);
             if !std::mem::replace(&mut self.record.is_owed, true) {
                 self.save();
             }
@@ -289,6 +293,7 @@ impl SourceVerification {
             VerifyCommand::Stop => {
                 let was_active = self.repair.take().is_some() || self.verifier.is_running();
                 self.verifier.stop();
+                self.rounds = None;
                 self.end(was_active.then(|| "verification was stopped".to_owned()));
                 return Ok(());
             }
@@ -312,8 +317,8 @@ impl SourceVerification {
             }
             VerifyCommand::Repair => {
                 self.verifier.stop();
-                self.repair = Some(RepairStage::Sent);
-                self.ship(&VerifyRequest::Repair(differences));
+                self.rounds = Some(RepairRounds::default());
+                self.begin_round();
                 return Ok(());
             }
         };
@@ -323,6 +328,18 @@ impl SourceVerification {
             RefusalCode::Conflict
         };
         Err(Refusal::new(code, refusal))
+    }
+
+    /// Asks the secondary for the next round of a repair. Returns whether a round has begun.
+    fn begin_round(&mut self) -> bool {
+        let progress = self.verifier.progress();
+        let Some(differences) = self.rounds.as_mut().and_then(|it| it.next_round(progress)) else {
+            self.rounds = None;
+            return false;
+        };
+        self.repair = Some(RepairStage::Sent);
+        self.ship(&VerifyRequest::Repair(differences));
+        true
     }
 
     fn start(&mut self, is_urgent: bool) {
@@ -369,7 +386,13 @@ impl SourceVerification {
             let is_routine = self.demands != [None; 2]
                 && !self.record.is_urgent
                 && self.verifier.progress().differences().is_empty();
-            self.end((!is_routine).then(|| result_in_words(self.verifier.progress())));
+            let note = match self.begin_round() {
+                true => {
+                    "verification: further differences were found, so the repair goes on".into()
+                }
+                false => result_in_words(self.verifier.progress()),
+            };
+            self.end((!is_routine).then_some(note));
         } else if was_running && self.now >= self.publish_at {
             // Send a new difference immediately, because the secondary must know it before any
             // failover.

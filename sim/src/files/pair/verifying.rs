@@ -1,13 +1,17 @@
 //! Runs `havre verify` while a script runs. At the end of the script, deliberately damages one copy
 //! and runs `havre verify` again.
 
-use havre_core::{replication::record::Location, rng::Rng};
+use havre_core::{
+    replication::record::{Location, RenameMode},
+    rng::Rng,
+};
 use havre_replication::{
     files::directories::ReplicatedDirectories,
     fs::{ITSELF, InodeKind, NewEntry, OpenFor},
     verify::{
         CopyDifference, CopyReader as _, CopySide, VerifiedItem,
         reader::DirectoryReader,
+        repair::RepairRounds,
         walk::{CopyVerifier, VerifyProgress},
     },
 };
@@ -15,7 +19,6 @@ use havre_replication::{
 use super::{
     FileFault, FilePair,
     node::{FileNode, GEOMETRY},
-    secondary::Secondary,
 };
 use crate::files::tree::ComparedTree;
 
@@ -68,12 +71,12 @@ impl SimulatedVerification {
         self.verifier.progress().differences()
     }
 
-    fn whole_run(nodes: [&FileNode; 2]) -> Vec<CopyDifference> {
+    fn whole_run(nodes: [&FileNode; 2]) -> VerifyProgress {
         let mut verification = Self::new();
         loop {
-            let found = verification.advance(nodes);
+            verification.advance(nodes);
             if !verification.verifier.is_running() {
-                return found;
+                return verification.verifier.saved();
             }
         }
     }
@@ -114,7 +117,8 @@ fn damage(
 
 impl FilePair {
     /// Damages the secondary's copy. Checks that a verification reports a difference if and only if
-    /// the trees differ, and that the repair makes the trees equal again.
+    /// the trees differ, and that the repair makes the trees equal again. Sometimes the damaged
+    /// file is renamed between the verification and the repair.
     pub(super) fn judge_verification(&mut self) {
         if !self.is_in_sync() || self.fault.is_some() {
             return;
@@ -126,25 +130,48 @@ impl FilePair {
         let places: Vec<_> = good.places().collect();
         let place = places[self.rng.next_u64() as usize % places.len()];
         damage(&mut node.places(), place, &mut self.rng).expect("the disk works");
-        let found = SimulatedVerification::whole_run([&self.primary.node, &node]);
-        match (good.difference(&read(&node)), found.first()) {
+        let mut found = SimulatedVerification::whole_run([&self.primary.node, &node]);
+        match (good.difference(&read(&node)), found.differences().first()) {
             (Some(what), None) => self.fault = Some(FileFault::NotVerified(what)),
             (None, Some(found)) => self.fault = Some(FileFault::FalseAlarm(found.clone())),
             _ => {}
         }
-        self.primary.become_standalone();
-        self.secondary = Secondary::new(node);
-        self.secondary.prepare_repair(&found);
-        if !found.is_empty() {
+        if self.rng.next_u64().is_multiple_of(4) {
+            self.rename_on_both_nodes(place);
+        }
+        let mut rounds = RepairRounds::default();
+        while let Some(differences) = rounds.next_round(&found).filter(|_| self.fault.is_none()) {
+            self.restart(self.primary.node.clone(), self.secondary.node.clone());
+            self.secondary.prepare_repair(&differences);
             self.finish();
+            found = SimulatedVerification::whole_run([&self.primary.node, &self.secondary.node]);
+            // The copies may differ between two rounds, because the differences are then known.
+            if !found.differences().is_empty() {
+                self.fault.take_if(|fault| matches!(fault, FileFault::DifferentInSync(_)));
+            }
+        }
+        let left = read(&self.primary.node).difference(&read(&self.secondary.node));
+        self.fault = self.fault.take().or(left.map(FileFault::DifferentInSync));
+    }
+
+    /// Renames a file so long ago that no dirty region remains of the rename.
+    fn rename_on_both_nodes(&self, place: &Location) {
+        let is_file = |node: &FileNode| {
+            let status = node.places().status(place).ok().flatten();
+            status.is_some_and(|it| it.kind == InodeKind::File)
+        };
+        let nodes = [&self.primary.node, &self.secondary.node];
+        if nodes.into_iter().all(is_file) {
+            for node in nodes {
+                let (dir, name) = node.places().parent(place).expect("it has a parent");
+                dir.rename(name, (&*dir, b"moved"), RenameMode::NoReplace).expect("a free name");
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use havre_core::replication::record::RenameMode;
-
     use super::{super::BEGINNING, *};
 
     #[test]
