@@ -34,9 +34,12 @@ on("DOMContentLoaded", () => {
       const answer = await fetch(location.href, options);
       const page = new DOMParser().parseFromString(await answer.text(), "text/html");
       ended = answer.status === 401;
-      if (answer.redirected) return location.assign(answer.url);
+      // Leaving the page would cancel a form's request, or hide the reply to it.
+      const waiting = one("form[aria-busy]"), answered = one(".answer > *");
+      if (answer.redirected) return waiting || location.assign(answer.url);
       // The page's subject has disappeared or has come back.
-      if (one("#content", page) && !one("#missing") !== !one("#missing", page)) return location.reload();
+      const changed = one("#content", page) && !one("#missing") !== !one("#missing", page);
+      if (changed && !answered) return location.reload();
       if (ended || !one("#content", page)) return;
       showTimes(page);
       for (const region of all("[data-region]")) replace(region, page.getElementById(region.id));

@@ -221,6 +221,11 @@ fn the_application_is_removed_and_its_data_stays(site: &ConsoleSite, page: &Tab)
     page.wait_for(".answer .bad");
     page.inspect("6-remove");
     page.fill("[name=typed]", "demo");
+    // The page learns that the module is gone before the reply to the form arrives.
+    page.eval(
+        "post = (send => (...request) => send(...request).then(reply => \
+         new Promise(deliver => setTimeout(deliver, 3000, reply))))(post); 0",
+    );
     page.click("button.danger");
     page.wait_for("#removed");
     page.inspect("6-removed");
