@@ -72,22 +72,23 @@ fn under_wine(root: &Path, tools: &Tools, wine: &Path) -> Result<()> {
             .env("WINEPREFIX", built.join("prefix"))
             .env("WINEDEBUG", "-all")
             .env("LC_ALL", "C.UTF-8")
-            .env("CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER", wine)
+            // `lab/tests/wine_support/node.sh` explains the use of setarch.
+            .env(
+                "CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER",
+                format!("setarch -R {}", wine.display()),
+            )
             .env("HAVRE_WINDOWS_EXE", built.join("wine/havre.exe"))
             .env("HAVRE_TESTS_MAY_LACK", WINE_LACKS)
             .env("RUST_TEST_THREADS", "1");
         step(root, what, command)
     };
-    run("wine's prefix", Command::new("sh").arg("xtask/wine-prefix.sh"))?;
+    run("wine's prefix", Command::new("setarch").args(["-R", "sh", "xtask/wine-prefix.sh"]))?;
     run("tests under wine", tools.cargo("test")?.args(PROGRAM).arg("--lib"))?;
     run("self-test", tools.cargo("test")?.args(PROGRAM).args(["--test", "main", "selftest::"]))?;
     // Build the whole workspace. A single package would get different features than under `cargo
     // test --workspace`, and would therefore be compiled again.
     let tests = ["test", "--locked", "--workspace", "--test", "system", "wine_"];
-    run(
-        "nodes under wine",
-        Command::new("cargo").args(tests).args(["--", "--ignored", "--nocapture"]),
-    )
+    run("nodes under wine", Command::new("cargo").args(tests).args(["--", "--ignored"]))
 }
 
 fn step(root: &Path, what: &str, command: &mut Command) -> Result<()> {

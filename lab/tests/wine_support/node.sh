@@ -11,6 +11,8 @@ drive=${machine%/*}/c
 template=$WINEPREFIX
 export WINEPREFIX="$machine/prefix" TMPDIR="$machine" WINEDEBUG=-all LC_ALL=C.UTF-8
 export WINEDLLOVERRIDES='winedbg.exe,winemenubuilder.exe='
+# Without its preloader, wine fails to start whenever the kernel happens to place the heap at an
+# address that Windows reserves. setarch makes the addresses fixed.
 case $1 in
     --install)
         mkdir -p "$WINEPREFIX/dosdevices" "$drive/ProgramData" "$drive/Program Files/Havre/modules"
@@ -26,11 +28,11 @@ case $1 in
         # Wine's server and services keep running, so they must not inherit the caller's pipes.
         exec >>"$machine/trace.log" 2>&1
         "${WINELOADER%/*}/wineserver" --persistent
-        exec "$WINELOADER" cmd /c exit
+        exec setarch -R "$WINELOADER" cmd /c exit
         ;;
     --state-dir)
         shift 2
-        exec "$WINELOADER" 'C:\Program Files\Havre\havre.exe' "$@"
+        exec setarch -R "$WINELOADER" 'C:\Program Files\Havre\havre.exe' "$@"
         ;;
-    *) exec "$WINELOADER" "$@" ;;
+    *) exec setarch -R "$WINELOADER" "$@" ;;
 esac
