@@ -154,13 +154,15 @@ impl KernelWriterSearch {
 
     fn loop_devices(&mut self, places: &ReplicatedDirectories) -> Vec<KernelWriter> {
         let earlier = std::mem::take(&mut self.loops);
-        for entry in fs::read_dir("/sys/block").into_iter().flatten().flatten() {
-            let read = |name| fs::read(entry.path().join(name));
+        // Unlike /sys/block, this table omits the unused loop devices, which can be thousands.
+        let table = fs::read_to_string("/proc/partitions").unwrap_or_default();
+        for name in table.split_whitespace().filter(|word| word.starts_with("loop")) {
+            let read = |fact| fs::read(Path::new("/sys/block").join(name).join(fact));
             let Ok(file) = read("loop/backing_file") else { continue };
             if read("ro").is_ok_and(|flag| flag.starts_with(b"1")) {
                 continue;
             }
-            let device = Path::new("/dev").join(entry.file_name());
+            let device = Path::new("/dev").join(name);
             let key = (device, [file, read("diskseq").unwrap_or_default()].concat());
             // If the check fails, the next scan repeats it.
             let verdict = earlier.get(&key).copied().or_else(|| is_replicated(&key.0, places));

@@ -45,11 +45,15 @@ const BACKLOG_MAX: usize = 4 << 20;
 
 /// The kernel compares each new event with up to 128 queued events, to merge them. A long queue
 /// therefore slows down every change on the file system. After a call has found this many events,
-/// the queue is moved into memory every [`DRAIN_PERIOD`].
+/// the queue is moved into memory every [`DRAIN_PERIOD`], for [`BUSY_SPAN`].
 const BUSY_MIN: usize = 512;
+const BUSY_SPAN: Duration = Duration::from_secs(2);
 const DRAIN_PERIOD: Duration = Duration::from_millis(10);
 /// Further events stay in the kernel's queue.
 const DRAINED_BYTES_MAX: usize = 16 << 20;
+
+const IGNORE_MOUNT: libc::c_uint =
+    libc::FAN_MARK_MOUNT | libc::FAN_MARK_IGNORED_MASK | libc::FAN_MARK_IGNORED_SURV_MODIFY;
 
 /// The kernel's `fsid`, by which an event names its file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -62,11 +66,13 @@ struct FanotifyGroup {
     events: OwnedFd,
     /// The file system of each replicated directory.
     file_systems: Vec<FileSystemId>,
+    /// For each replicated directory, the directory through which its file system is watched.
+    tops: Vec<OwnedFd>,
     /// Whether writes and closes through the data path's own mounts cause no events.
     ignores_own_mounts: bool,
     /// The events that were read from the kernel, but not taken yet.
     drained: RefCell<Vec<u8>>,
-    is_busy: Cell<bool>,
+    busy_until: Cell<Instant>,
 }
 
 impl FanotifyGroup {
@@ -83,8 +89,10 @@ impl FanotifyGroup {
         }
         // SAFETY: the descriptor was just created, so nothing else owns it.
         let events = unsafe { OwnedFd::from_raw_fd(group) };
-        let (file_systems, drained, is_busy) = Default::default();
-        Ok(Self { events, file_systems, ignores_own_mounts: true, drained, is_busy })
+        // A watch starts with a role, so a resync is likely to follow at once.
+        let busy_until = Cell::new(Instant::now() + BUSY_SPAN);
+        let (file_systems, tops, drained) = Default::default();
+        Ok(Self { events, file_systems, tops, ignores_own_mounts: true, drained, busy_until })
     }
 
     /// Watches the file systems of the replicated directories for file changes, and for the
@@ -114,10 +122,10 @@ impl FanotifyGroup {
             // daemon of an earlier release. That mount is in the mount table, so other processes
             // can use it too.
             let own = mount_of(root)?;
-            let ignore = libc::FAN_MARK_IGNORED_MASK | libc::FAN_MARK_IGNORED_SURV_MODIFY;
             let writes = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
             group.ignores_own_mounts &= listed.iter().all(|mount| mount.id != own)
-                && group.mark(libc::FAN_MARK_MOUNT | ignore, writes, &top).is_ok();
+                && group.mark(IGNORE_MOUNT, writes, &top).is_ok();
+            group.tops.push(top);
         }
         Ok(group)
     }
@@ -137,10 +145,21 @@ impl FanotifyGroup {
         roots.filter(move |(_, own)| **own == file_system).map(|(root, _)| &**descriptor(root))
     }
 
+    /// Switches the events for files that are opened through the data path's own mounts on
+    /// (`FAN_MARK_REMOVE`) or off (`FAN_MARK_ADD`).
+    fn ignore_own_opens(&self, change: libc::c_uint) -> io::Result<()> {
+        let mut tops = self.tops.iter().filter(|_| self.ignores_own_mounts);
+        tops.try_for_each(|top| self.change_mark(change | IGNORE_MOUNT, libc::FAN_OPEN, top))
+    }
+
     fn mark(&self, flags: libc::c_uint, events: u64, on: &OwnedFd) -> io::Result<()> {
+        self.change_mark(libc::FAN_MARK_ADD | flags, events, on)
+    }
+
+    fn change_mark(&self, flags: libc::c_uint, events: u64, on: &OwnedFd) -> io::Result<()> {
         let path = magic_path(on.as_fd(), b"");
         let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
-        let (group, flags) = (self.events.as_raw_fd(), libc::FAN_MARK_ADD | flags);
+        let group = self.events.as_raw_fd();
         // SAFETY: the path is NUL-terminated, and the call only reads it.
         let result =
             unsafe { libc::fanotify_mark(group, flags, events, libc::AT_FDCWD, path.as_ptr()) };
@@ -153,7 +172,8 @@ impl FanotifyGroup {
         let end = Instant::now() + period;
         let left = || end.saturating_duration_since(Instant::now());
         let (mut buffer, mut drained) = (Vec::new(), self.drained.borrow_mut());
-        while self.is_busy.get() && left() > DRAIN_PERIOD && drained.len() < DRAINED_BYTES_MAX {
+        let is_busy = || Instant::now() < self.busy_until.get();
+        while is_busy() && left() > DRAIN_PERIOD && drained.len() < DRAINED_BYTES_MAX {
             buffer.resize(4 * BUFFER_BYTES, 0);
             // The next call of `take` reports an error that lasts.
             let len = rustix::io::read(&self.events, &mut buffer).unwrap_or(0);
@@ -179,7 +199,9 @@ impl FanotifyGroup {
                 taken(bytes);
                 (rest, count) = (after, count + 1);
             }
-            self.is_busy.set(count >= BUSY_MIN);
+            if count >= BUSY_MIN {
+                self.busy_until.set(Instant::now() + BUSY_SPAN);
+            }
             count
         };
         take_all(&self.drained.take());

@@ -96,6 +96,7 @@ impl InvisibleUserWatch {
     ) -> io::Result<()> {
         let reports = REPORTS | libc::FAN_REPORT_TID;
         let group = FanotifyGroup::of_file_systems(places, reports, libc::FAN_OPEN)?;
+        group.ignore_own_opens(libc::FAN_MARK_ADD)?;
         let (suspects, linked) = Default::default();
         let mut watch = Self { group, places: with_excluded(places)?, suspects, linked };
         watch.suspect_all(halt)?;
@@ -118,12 +119,11 @@ impl InvisibleUserWatch {
                 let file = (status.kind == InodeKind::File).then(|| {
                     places.open(&place, OpenFor::Reading).map(|it| descriptor(&*it).clone())
                 });
-                if let Some(Ok(file)) = file
-                    && let Ok(handle) = KernelHandle::of(&file)
-                {
-                    self.linked.extend(status.is_linked().then(|| (file_system, handle.clone())));
+                if let Some(Ok(file)) = file {
+                    let id = || KernelHandle::of(&file).ok().map(|handle| (file_system, handle));
+                    self.linked.extend(status.is_linked().then(id).flatten());
                     if OtherUsers::Writers.exist(&file).unwrap_or(true) {
-                        self.suspects.entry((file_system, handle)).or_default();
+                        self.suspects.extend(id().map(|id| (id, SuspectFile::default())));
                     }
                 }
                 entries += 1;
@@ -176,6 +176,7 @@ impl InvisibleUserWatch {
         if self.suspects.is_empty() {
             return Ok(());
         }
+        self.group.ignore_own_opens(libc::FAN_MARK_REMOVE)?;
         let (visible, mut used) = (visible_descriptors(), Vec::new());
         self.suspects.retain(|file, suspect| {
             let Some((opened, stat)) = self.group.open(&self.places, file) else { return false };
@@ -186,6 +187,7 @@ impl InvisibleUserWatch {
         });
         // A visible process that opened a file after the listing may have been taken for its user.
         let opened = self.read_events()?;
+        self.group.ignore_own_opens(libc::FAN_MARK_ADD)?;
         for file in used.into_iter().filter(|file| !opened.contains(file)) {
             let suspect = self.suspects.entry(file).or_default();
             (suspect.used, suspect.untested) = (suspect.used.saturating_add(1), 0);
