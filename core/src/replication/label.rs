@@ -31,6 +31,28 @@ pub struct NotedLabel {
     pub at_rest: bool,
 }
 
+/// The numbers that tell the file which holds a label from its copies and snapshots. They survive
+/// reboots and renames.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LabelFileId {
+    /// The number that the node stores in its note.
+    pub current: u64,
+    /// The number that release de88f15 stored. A snapshot of the file may have the same number.
+    pub released: u64,
+}
+
+impl LabelFileId {
+    /// Returns the id of a file for which all releases store the same number.
+    pub const fn plain(number: u64) -> Self {
+        Self { current: number, released: number }
+    }
+
+    /// Returns whether a note with the given number was written for this file.
+    pub const fn is_noted_as(self, noted: u64) -> bool {
+        noted == self.current || noted == self.released
+    }
+}
+
 /// A label that was read from a replicated directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundLabel {

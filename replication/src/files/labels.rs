@@ -9,7 +9,7 @@ use std::path::Path;
 
 use havre_core::{
     replication::{
-        label::{CopyIdentity, FoundLabel, standing},
+        label::{CopyIdentity, FoundLabel, LabelFileId, standing},
         record::FileTime,
     },
     rng::Rng,
@@ -20,11 +20,11 @@ mod line;
 pub use line::LINE_BYTES;
 use line::LabelNote;
 
-/// The content and inode number of a directory's `.havre/label` file.
+/// The content and id of a directory's `.havre/label` file.
 #[derive(Debug, Clone, Copy)]
 pub struct LabelFile<'a> {
     pub content: &'a [u8],
-    pub inode: u64,
+    pub id: LabelFileId,
 }
 
 /// This node's notes about the labels of one module.
@@ -75,7 +75,7 @@ impl LabelNotes {
         let Some(at) = self.position(directory) else { return CopyIdentity::Unlabelled };
         let note = &self.notes[at];
         let found = file.and_then(|file| {
-            let in_place = file.inode == note.inode;
+            let in_place = file.id.is_noted_as(note.inode);
             Some(FoundLabel { label: line::decode(file.content)?, in_place })
         });
         standing(Some(note.noted()), found)
@@ -105,7 +105,7 @@ impl LabelNotes {
             Some(there) => note.label.edition = note.label.edition.max(there.edition),
             None => note.label.copy = rng.next_u64().max(1),
         }
-        (note.inode, note.mounted) = (file.inode, mounted);
+        (note.inode, note.mounted) = (file.id.current, mounted);
         self.in_use.push(at);
     }
 

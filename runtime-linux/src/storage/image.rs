@@ -5,14 +5,16 @@ use std::{
     io,
     os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::Path,
-    time::UNIX_EPOCH,
 };
 
+use havre_core::replication::label::LabelFileId;
 use havre_runtime::volume::block::{BlockSystem, ImageFile};
 use rustix::{
     fs::{FallocateFlags, SeekFrom},
     io::Errno,
 };
+
+use super::origin::FileOrigin;
 
 pub const SYSTEM: BlockSystem = BlockSystem { open, clock: crate::daemon::clock::now, free_bytes };
 
@@ -83,9 +85,8 @@ impl ImageFile for DirectFile {
         path.metadata().map(inode).ok() == self.0.metadata().map(inode).ok()
     }
 
-    fn identity(&self) -> io::Result<u64> {
-        let about = self.0.metadata()?;
-        let born = about.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        Ok(about.ino() ^ born.unwrap_or_default().as_nanos() as u64)
+    fn identity(&self) -> io::Result<LabelFileId> {
+        let origin = FileOrigin::of(&self.0)?;
+        Ok(LabelFileId { current: origin.id(), released: origin.inode ^ origin.birth_ns })
     }
 }

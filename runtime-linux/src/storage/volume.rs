@@ -12,7 +12,7 @@ mod elsewhere;
 mod entries;
 mod error;
 pub mod fs;
-mod handles;
+pub(super) mod handles;
 pub mod intent_log;
 mod kernel_writers;
 mod label;

@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use havre_core::replication::label::LabelFileId;
 use havre_runtime::volume::block::{BlockSystem, ImageFile};
 use windows_sys::Win32::{
     Foundation::{
@@ -138,10 +139,11 @@ impl ImageFile for UnbufferedFile {
         self.0.set_len(bytes)
     }
 
-    fn identity(&self) -> io::Result<u64> {
+    fn identity(&self) -> io::Result<LabelFileId> {
         let mut facts = BY_HANDLE_FILE_INFORMATION::default();
         // SAFETY: the handle is open, and the structure has the type that the function fills in.
         check(unsafe { GetFileInformationByHandle(self.0.as_raw_handle(), &mut facts) })?;
-        Ok(u64::from(facts.nFileIndexHigh) << 32 | u64::from(facts.nFileIndexLow))
+        let index = u64::from(facts.nFileIndexHigh) << 32 | u64::from(facts.nFileIndexLow);
+        Ok(LabelFileId::plain(index))
     }
 }

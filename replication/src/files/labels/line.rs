@@ -20,7 +20,7 @@ pub(super) struct LabelNote {
     pub(super) place: u64,
     /// The label that was written last.
     pub(super) label: CopyLabel,
-    /// The inode number of the label file. A copy of the file has a different inode number.
+    /// The id of the label file. A copy or snapshot of the file has a different id.
     pub(super) inode: u64,
     /// Whether the directory was a mount point.
     pub(super) mounted: bool,

@@ -4,7 +4,7 @@
 use std::{
     io,
     os::{
-        fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd},
+        fd::{AsFd as _, AsRawFd, FromRawFd as _, OwnedFd},
         unix::ffi::OsStrExt as _,
     },
     path::PathBuf,
@@ -18,13 +18,15 @@ use super::fs::{descriptor, magic_path};
 
 /// The size of the header of a `struct file_handle`, which holds the handle's length and type.
 const HEADER_BYTES: usize = 8;
+/// The type of a handle that holds a `struct btrfs_fid` without a parent.
+const BTRFS_HANDLE: u32 = 0x4d;
 
 /// A `struct file_handle`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct KernelHandle(Vec<u8>);
+pub(in crate::storage) struct KernelHandle(Vec<u8>);
 
 impl KernelHandle {
-    pub(super) fn of(file: &OwnedFd) -> io::Result<Self> {
+    pub(in crate::storage) fn of(file: &impl AsRawFd) -> io::Result<Self> {
         Self::with_flags(file, libc::AT_EMPTY_PATH)
     }
 
@@ -34,7 +36,7 @@ impl KernelHandle {
         Self::with_flags(file, libc::AT_EMPTY_PATH | libc::AT_HANDLE_FID)
     }
 
-    fn with_flags(file: &OwnedFd, flags: libc::c_int) -> io::Result<Self> {
+    fn with_flags(file: &impl AsRawFd, flags: libc::c_int) -> io::Result<Self> {
         let mut bytes = libc::MAX_HANDLE_SZ.to_ne_bytes().to_vec();
         bytes.resize(HEADER_BYTES + libc::MAX_HANDLE_SZ as usize, 0);
         let (file, buffer, mut mount) = (file.as_raw_fd(), bytes.as_mut_ptr().cast(), 0);
@@ -50,9 +52,16 @@ impl KernelHandle {
     /// Returns the handle of the top-level subvolume's root directory. This handle is the same on
     /// every Btrfs file system: a `struct btrfs_fid` without a parent.
     pub(super) fn top_of_btrfs() -> Self {
-        let (length, kind, inode, subvolume) = (20u32, 0x4du32, 256u64, 5u64);
+        let (length, kind, inode, subvolume) = (20u32, BTRFS_HANDLE, 256u64, 5u64);
         let header = [length, kind].map(u32::to_ne_bytes).concat();
         Self([header, [inode, subvolume].map(u64::to_ne_bytes).concat(), vec![0; 4]].concat())
+    }
+
+    /// Returns the number of the file's subvolume, or `None` if the file is not on Btrfs.
+    pub(in crate::storage) fn btrfs_subvolume(&self) -> Option<u64> {
+        let is_btrfs = self.0.get(4..HEADER_BYTES)? == BTRFS_HANDLE.to_ne_bytes();
+        let number = self.0.get(HEADER_BYTES + 8..)?.first_chunk().filter(|_| is_btrfs)?;
+        Some(u64::from_ne_bytes(*number))
     }
 
     /// Splits `bytes` into the handle at their start and the remaining bytes.

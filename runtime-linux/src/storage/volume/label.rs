@@ -13,16 +13,17 @@
 use std::{
     fs::File,
     io,
-    os::{
-        fd::{AsFd as _, BorrowedFd, OwnedFd},
-        unix::fs::FileExt as _,
-    },
+    os::{fd::OwnedFd, unix::fs::FileExt as _},
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use havre_core::{config::module::ReplicatedConfig, replication::label::CopyIdentity, rng::Rng};
+use havre_core::{
+    config::module::ReplicatedConfig,
+    replication::label::{CopyIdentity, LabelFileId},
+    rng::Rng,
+};
 use havre_replication::files::{
     exclusions::HOUSEKEEPING,
     labels::{LINE_BYTES, LabelEdition, LabelFile, LabelNotes},
@@ -38,7 +39,7 @@ use super::{
     offline_changes::KnownCopyState,
     settings::VolumeSettings,
 };
-use crate::storage::leases::open_unleased;
+use crate::storage::{leases::open_unleased, origin::FileOrigin};
 use crate::{daemon::clock, process::waker::Waker};
 
 #[cfg(test)]
@@ -132,8 +133,8 @@ impl CopyLabels {
         }
         let place = dir.display();
         let label = open_root(dir).and_then(|root| open_label(&root, OFlags::RDONLY)).ok();
-        let found = label.map(|label| (content(&label), inode(label.as_fd())));
-        let file = found.as_ref().map(|(content, inode)| LabelFile { content, inode: *inode });
+        let found = label.map(|label| (content(&label), id_of(&label)));
+        let file = found.as_ref().map(|(content, id)| LabelFile { content, id: *id });
         let what = match self.notes.judge(dir, file) {
             CopyIdentity::Known => return DirectoryFinding::Known,
             CopyIdentity::Unlabelled => return DirectoryFinding::Unlabelled,
@@ -145,7 +146,7 @@ impl CopyLabels {
                  or snapshot had been restored"
             }
             CopyIdentity::Moved => {
-                "was put back from a backup, or copied from somewhere while it was in use"
+                "was put back from a backup or snapshot, or copied from somewhere while it was in use"
             }
             CopyIdentity::Missing if self.notes.was_mount_point(dir) && !is_mounted(dir) => {
                 return DirectoryFinding::Unavailable(format!(
@@ -199,7 +200,7 @@ impl CopyLabels {
         match label {
             Ok(label) => {
                 let content = if is_new_copy { Vec::new() } else { content(&label) };
-                let file = LabelFile { content: &content, inode: inode(label.as_fd()) };
+                let file = LabelFile { content: &content, id: id_of(&label) };
                 self.notes.begin(dir, file, is_mounted, &mut self.rng);
                 self.open.push(Arc::new(label));
             }
@@ -322,8 +323,9 @@ fn make_label(root: &OwnedFd) -> io::Result<File> {
     Ok(label)
 }
 
-fn inode(file: BorrowedFd<'_>) -> u64 {
-    rustix::fs::fstat(file).map_or(0, |stat| stat.st_ino)
+fn id_of(label: &File) -> LabelFileId {
+    let id = |origin: FileOrigin| LabelFileId { current: origin.id(), released: origin.inode };
+    FileOrigin::of(label).map_or(LabelFileId::plain(0), id)
 }
 
 /// Returns whether `dir` is on a different file system than its parent.

@@ -2,6 +2,8 @@
 
 use std::{io, path::Path};
 
+use havre_core::replication::label::LabelFileId;
+
 /// Opens an existing file for exclusive use by this process. Fails with
 /// [`io::ErrorKind::ResourceBusy`] if another process has the file open.
 pub type ImageOpener = fn(&Path) -> io::Result<Box<dyn ImageFile>>;
@@ -38,7 +40,6 @@ pub trait ImageFile: Send + Sync {
         true
     }
 
-    /// Returns a number that identifies the file. The number survives reboots and renames, and a
-    /// copy of the file has a different number.
-    fn identity(&self) -> io::Result<u64>;
+    /// Returns the numbers that tell the file from its copies and snapshots.
+    fn identity(&self) -> io::Result<LabelFileId>;
 }

@@ -21,7 +21,10 @@ use std::{
     },
 };
 
-use havre_core::replication::{label::CopyLabel, source::ENUMERATE_MAX};
+use havre_core::replication::{
+    label::{CopyLabel, LabelFileId},
+    source::ENUMERATE_MAX,
+};
 use havre_replication::blocks::{DiskShape, REGION_BYTES};
 
 use super::{BLOCK_BYTES, BlockBuffer, DiskExtent, ImageFile, ImageOpener};
@@ -184,7 +187,7 @@ impl DiskImage {
         lock(&self.label).0
     }
 
-    pub(super) fn identity(&self) -> io::Result<u64> {
+    pub(super) fn identity(&self) -> io::Result<LabelFileId> {
         self.file.identity()
     }
 

@@ -54,7 +54,8 @@ impl ImageNotes {
             label: CopyLabel { copy, edition },
             at_rest: state == ImageUse::AtRest,
         });
-        let in_place = image.map(DiskImage::identity).transpose()? == note.map(|note| note.file);
+        let id = image.map(DiskImage::identity).transpose()?;
+        let in_place = id.zip(note).is_some_and(|(id, note)| id.is_noted_as(note.file));
         Ok(standing(noted, image.map(|image| FoundLabel { label: image.label(), in_place })))
     }
 
@@ -115,7 +116,7 @@ impl ImageNotes {
         let note = serde_json::to_vec(&ImageNote {
             copy,
             edition,
-            file: image.identity()?,
+            file: image.identity()?.current,
             state,
             mount: mount_point(image.path()),
         })?;

@@ -94,7 +94,10 @@ impl FileNode {
     /// a backup for its current copy.
     pub(super) fn renew_label(&mut self, rng: &mut Rng) -> bool {
         let (directory, backup) = (Path::new("/data"), self.label.clone());
-        let file = LabelFile { content: &backup, inode: 1 };
+        let file = LabelFile {
+            content: &backup,
+            id: havre_core::replication::label::LabelFileId::plain(1),
+        };
         let mut notes = LabelNotes::decode(&self.notes);
         let is_own = !notes.judge(directory, Some(file)).is_foreign();
         notes.begin(directory, file, false, rng);

@@ -6,6 +6,7 @@ use havre_core::config::module::ReplicatedConfig;
 use tempfile::{TempDir, tempdir};
 
 use super::*;
+use havre_harness::need;
 
 /// A directory that is in use, with its label and note.
 struct Place {
@@ -118,6 +119,44 @@ fn a_restored_backup_is_foreign_whenever_it_was_made() {
     it.labels.end();
     it.put_back(&backup);
     assert_foreign(&it.look(), "older state");
+}
+
+/// Neither restore changes the label's content or its inode number.
+#[test]
+fn a_restore_is_recognised_although_no_edition_was_written_since_the_backup() {
+    need::root();
+    need::programs(&["mkfs.btrfs", "mkfs.ext4"]);
+    let subvolume = "btrfs -q subvolume";
+    for (format, create, restore) in [
+        (
+            "mkfs.btrfs",
+            format!("{subvolume} create data"),
+            format!("{subvolume} snapshot data new && mv data old && mv new data"),
+        ),
+        ("mkfs.ext4", "mkdir data".into(), "cp -a data .. && rm -r data && cp -a ../data .".into()),
+    ] {
+        let top = tempdir().expect("tempdir");
+        let run = |line: &str| {
+            let mut shell = std::process::Command::new("sh");
+            shell.args(["-c", line]).current_dir(&top).status().expect("sh runs").success()
+        };
+        assert!(run(&format!(
+            "truncate -s 256M disk && {format} -q disk && mkdir m && mount disk m"
+        )));
+        let is_created = run(&format!("cd m && {create}"));
+        let config = ReplicatedConfig { dir: top.path().join("m/data"), ..Default::default() };
+        let mut labels = Place::labels(top.path());
+        labels.begin(std::slice::from_ref(&config), false);
+        drop(labels);
+        let look = || Place::labels(top.path()).inspect(&config.dir);
+        let is_rebooted = run("umount m && mount disk m");
+        let before = look();
+        let is_restored = run(&format!("cd m && {restore}"));
+        let after = look();
+        assert!(run("umount m") && is_created && is_rebooted && is_restored);
+        assert_eq!(before, DirectoryFinding::Known, "{format}");
+        assert_foreign(&after, "put back from a backup");
+    }
 }
 
 #[test]

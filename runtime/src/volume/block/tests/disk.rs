@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use havre_core::rng::Rng;
+use havre_core::{replication::label::LabelFileId, rng::Rng};
 
 use crate::volume::block::{BLOCK_BYTES, HEADER_BYTES, ImageFile, image::lock};
 
@@ -146,7 +146,7 @@ impl ImageFile for MemoryImage {
         self.running().map(|mut state| state.bytes = bytes)
     }
 
-    fn identity(&self) -> io::Result<u64> {
-        Ok(self.1)
+    fn identity(&self) -> io::Result<LabelFileId> {
+        Ok(LabelFileId::plain(self.1))
     }
 }
