@@ -20,9 +20,9 @@
 //! that is recorded as outdated. An outdated copy never takes over, under either layout. The two
 //! nodes work together again only when their signatures (digests of the module's configuration) are
 //! equal, which is when both have applied the layout. A mirror that replicates nothing has no copy
-//! that could be outdated. Its nodes are *held* instead: they do not become primary until every
-//! node has applied the layout. While the nodes may use different witnesses, `prim` is refused too,
-//! because a lease then does not show that the peer has stopped.
+//! that could be outdated. If the change affects it, its nodes are *held* instead: they do not
+//! become primary until every node has applied the layout. While the nodes may use different
+//! witnesses, `prim` is refused too, because a lease then does not show that the peer has stopped.
 //!
 //! The driver carries out the actions in order. `Survey`, `Persist` and `Switch` are always the
 //! last action of a step, and the next input must be their result.
@@ -71,18 +71,30 @@ pub struct LayoutRecord {
     /// Whether the witness has changed since the last layout that every node had applied.
     #[serde(default)]
     pub has_new_witness: bool,
+    /// The modules that no change has affected since the last layout that every node had applied,
+    /// up to and including `applied`.
+    #[serde(default)]
+    pub unaffected: BTreeSet<ModuleId>,
 }
 
 impl LayoutRecord {
     /// Returns the record of a member that has just applied `layout`, or has joined with it.
     pub const fn of(layout: ClusterLayout) -> Self {
         let is_settled = layout.id().revision == 0;
-        Self { applied: layout, next: None, has_parted: false, is_settled, has_new_witness: false }
+        Self {
+            applied: layout,
+            next: None,
+            has_parted: false,
+            is_settled,
+            has_new_witness: false,
+            unaffected: BTreeSet::new(),
+        }
     }
 
     /// Returns the record after this member has applied the newest layout.
-    fn advanced(&self) -> Self {
-        Self { has_new_witness: self.may_witness_differ(), ..Self::of(self.newest().clone()) }
+    fn advanced(&self, unaffected: BTreeSet<ModuleId>) -> Self {
+        let has_new_witness = self.may_witness_differ();
+        Self { has_new_witness, unaffected, ..Self::of(self.newest().clone()) }
     }
 
     /// Returns whether another node may use another witness. That is possible from the moment this
@@ -137,6 +149,7 @@ impl LayoutRecord {
         NodeRestraint {
             parted: modules.filter(|_| self.has_parted).collect(),
             is_held: self.is_held(),
+            unaffected: if self.next.is_none() { self.unaffected.clone() } else { BTreeSet::new() },
             may_witness_differ: self.may_witness_differ(),
         }
     }
@@ -376,6 +389,9 @@ impl Reconfiguration {
         }
         if id != self.record.newest().id() {
             (self.stage, self.others) = (LayoutStage::Unknown, BTreeMap::new());
+        }
+        if id != self.record.newest().id() || record.is_settled && record.next.is_none() {
+            self.restraint.unaffected.clear();
         }
         (self.record, self.step_at) = (record, now);
     }

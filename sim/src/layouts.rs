@@ -4,7 +4,7 @@
 //!
 //! A run fails if two machines hold the virtual IP address, if a write is acknowledged on a copy
 //! that lacks an earlier write, or if a committed change is lost. After the faults end, the cluster
-//! must also become protected again.
+//! must also become protected again. `checks` has the rules for the verdict during a change.
 //!
 //! In every tenth run, an *impatient* administrator runs `prim` on each node without a peer.
 //! That may lose writes, but the witness must still prevent two primaries. These runs have more
@@ -14,6 +14,7 @@
 //! talks to.
 
 mod administrator;
+mod checks;
 mod host;
 mod volume;
 
@@ -82,6 +83,8 @@ struct LayoutWorld {
     proposed: Vec<ClusterLayout>,
     /// Whether the last change was refused because the module runs on the wrong node.
     is_switchover_advised: bool,
+    /// For each host, since when its verdict has been misleading.
+    misled_since: BTreeMap<usize, Instant>,
     tally: LayoutTally,
     timeline: Vec<String>,
     failure: Option<String>,
@@ -143,6 +146,7 @@ impl LayoutWorld {
             committed: vec![(ClusterLayout(cluster), 0)],
             proposed: Vec::new(),
             is_switchover_advised: false,
+            misled_since: BTreeMap::new(),
             tally: LayoutTally::default(),
             timeline: Vec::new(),
             failure: None,
@@ -164,6 +168,7 @@ impl LayoutWorld {
             self.run_volume(host);
         }
         self.administer();
+        self.check_verdicts();
         if self.rng.below(400) == 0 {
             self.strike();
         }

@@ -62,7 +62,8 @@ pub(crate) fn of(
     if is_about_data_path && cluster_status.is_resync_paused(module) {
         remedy = words::decide_resync(l);
     }
-    let mut headline = headline(l, verdict);
+    let is_silent = |node: &String| cluster_status.status(node, &module.name).is_none();
+    let mut headline = headline(l, verdict, module.members.iter().any(is_silent));
     if let files @ 1.. = module.quarantined_files() {
         let mut nodes: Vec<_> = module.quarantines().map(|(node, _)| node).collect();
         nodes.dedup();
@@ -161,7 +162,7 @@ pub(crate) fn advice(l: Language, advice: &VerdictAdvice) -> String {
     }
 }
 
-fn headline(l: Language, verdict: &Verdict) -> String {
+fn headline(l: Language, verdict: &Verdict, has_silent_node: bool) -> String {
     match (verdict.protection, &verdict.cause) {
         (Protection::Protected, _) => words::is_protected(l),
         (Protection::RunsTwice, _) => words::act_now(l),
@@ -170,6 +171,7 @@ fn headline(l: Language, verdict: &Verdict) -> String {
         (Protection::Unknown, _) => words::is_unknown(l),
         (_, VerdictCause::FirstStart) => words::not_started_yet(l),
         (_, VerdictCause::AllStopped) => words::is_stopped(l),
+        (Protection::NotRunning, _) if has_silent_node => words::is_not_running_nearby(l),
         (Protection::NotRunning, _) => words::is_not_running(l),
         (_, VerdictCause::Resynchronising { time_left: Some(left), .. }) => {
             words::unprotected_for(l, roughly(l, *left))

@@ -16,6 +16,8 @@ pub struct NodeRestraint {
     pub parted: BTreeSet<ModuleId>,
     /// Whether the mirrors that replicate nothing must not become primary.
     pub is_held: bool,
+    /// The mirrors that are not held, because the change does not affect them.
+    pub unaffected: BTreeSet<ModuleId>,
     /// Whether another node may use another witness than this node. A lease then does not prove
     /// that the peer has stopped.
     pub may_witness_differ: bool,

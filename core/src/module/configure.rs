@@ -21,7 +21,8 @@ impl Module {
         out: &mut Out<Effect>,
     ) {
         if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
-            let NodeRestraint { is_held, may_witness_differ, .. } = *restraint;
+            let may_witness_differ = restraint.may_witness_differ;
+            let is_held = restraint.is_held && !restraint.unaffected.contains(&id);
             let is_parted = restraint.parted.contains(&id);
             pair.restrain(now, MirrorRestraint { is_parted, is_held, may_witness_differ }, out);
             self.watch.settle(now, &mut self.kind, out);

@@ -1,6 +1,8 @@
 //! Takes one node from its layout to a newer committed layout, without stopping an application that
 //! runs on it.
 
+use std::collections::BTreeSet;
+
 use super::{
     AwaitedResult, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction, SurveyedModule,
 };
@@ -11,7 +13,7 @@ use crate::{
     },
     effect::ModuleCommand,
     generation::CopyState,
-    ids::NodeId,
+    ids::{ModuleId, NodeId},
     machine::Out,
     mutant::{self, Mutant},
     status::{Phase, State},
@@ -105,6 +107,15 @@ impl Reconfiguration {
         })
     }
 
+    /// Returns the modules that have the same signature under every layout that a node may use.
+    fn unaffected(&self, survey: &NodeSurvey) -> BTreeSet<ModuleId> {
+        let is_same = |it: &&SurveyedModule| {
+            it.before.signature == it.after.signature
+                && (self.record.is_settled || self.record.unaffected.contains(&it.status.module))
+        };
+        survey.modules.iter().filter(is_same).map(|it| it.status.module).collect()
+    }
+
     /// Takes the next step of the change that is in progress.
     pub(super) fn advance(
         &mut self,
@@ -119,7 +130,13 @@ impl Reconfiguration {
             return self.outwait_replaced_peers(now, survey, out);
         }
         // The survey has shown that the node obeys the restraint, on which the others now rely.
-        self.reach(now, LayoutStage::Stored, out);
+        // While this node cannot use the layout, they must not give up their protection for it.
+        if survey.obstacle.is_none() || self.record.has_parted || self.must_switch() {
+            self.reach(now, LayoutStage::Stored, out);
+        }
+        if !self.must_switch() {
+            self.restraint.unaffected = self.unaffected(survey);
+        }
         let (newest, mut stopped) = (self.record.newest().clone(), Vec::new());
         let affected: Vec<AffectedModule<'_>> = self.affected(survey, &newest).collect();
         let is_applied = self.must_switch();
@@ -171,7 +188,7 @@ impl Reconfiguration {
         self.waiting_for = (self.behind(&peers, LayoutStage::Parted))
             .or_else(|| self.behind(&movers, LayoutStage::Applied));
         if self.waiting_for.is_none() {
-            self.persist(self.record.advanced(), out);
+            self.persist(self.record.advanced(self.restraint.unaffected.clone()), out);
         }
     }
 
@@ -288,8 +305,8 @@ impl Reconfiguration {
         });
         self.waiting_for = self.behind(&nodes, LayoutStage::Applied);
         if self.waiting_for.is_none() && !self.record.is_settled {
-            let record = self.record.clone();
-            self.persist(LayoutRecord { is_settled: true, has_new_witness: false, ..record }, out);
+            let record = LayoutRecord::of(self.record.applied.clone());
+            self.persist(LayoutRecord { is_settled: true, ..record }, out);
         }
     }
 }

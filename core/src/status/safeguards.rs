@@ -44,6 +44,9 @@ pub struct MirrorSafeguards {
     /// The problem that this node has detected in its disks or in replication, if any.
     #[serde(default)]
     pub impediment: Option<super::Impediment>,
+    /// Whether a membership change keeps this node from replicating or from taking over.
+    #[serde(default)]
+    pub awaits_members: bool,
 }
 
 impl MirrorSafeguards {

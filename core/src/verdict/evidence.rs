@@ -8,7 +8,10 @@ use super::{NodeStatement, VerdictCause};
 use crate::{
     mutant::{self, Mutant},
     rules::RuleAction,
-    status::{MirrorSafeguards, ModuleStatus, PeerStatus, Phase, ReasonCode, State, WaitReason},
+    status::{
+        CommandRefusal, MirrorSafeguards, ModuleStatus, PeerStatus, Phase, ReasonCode, State,
+        WaitReason,
+    },
 };
 
 /// The status that one node reports for one module.
@@ -117,6 +120,16 @@ impl<'a> Member<'a> {
 
     pub(super) fn wait(&self) -> Option<&'a WaitReason> {
         self.status()?.wait.as_ref()
+    }
+
+    pub(super) fn awaits_members(&self) -> bool {
+        self.safeguards().is_some_and(|own| own.awaits_members)
+    }
+
+    /// Returns whether this node's peer may hold the lease of a witness that is being replaced.
+    pub(super) fn distrusts_witness(&self) -> bool {
+        let mut commands = self.status().into_iter().flat_map(|status| &status.commands);
+        commands.any(|it| matches!(it.refusal, Some(CommandRefusal::WitnessChanging(_))))
     }
 
     /// Returns whether this node reports that it receives no heartbeats from `other`.

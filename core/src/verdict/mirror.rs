@@ -125,7 +125,12 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if let Some(cause) = found.into_iter().min_by_key(is_held) {
         return Some(cause);
     }
+    let is_changing =
+        other.awaits_members() || primary.awaits_members() && !in_sync(primary, other);
     match other.shown {
+        Some(_) if is_changing => {
+            return Some(VerdictCause::Waits { node, reason: WaitReason::MembersChanging });
+        }
         None | Some((State::Stop, _)) => return Some(other.obstacle()),
         _ if primary.misses(other) || other.misses(primary) => {
             return Some(VerdictCause::NotHeard { node });
@@ -207,6 +212,12 @@ fn silent_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
 }
 
 fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
+    if pair.iter().any(|member| member.shown.is_none())
+        && let Some(left) = pair.iter().find(|member| member.distrusts_witness())
+    {
+        let cause = VerdictCause::Waits { node: left.name(), reason: WaitReason::MembersChanging };
+        return Verdict::new(Protection::Unknown, cause, &[]);
+    }
     let choice = choice::needed(pair);
     let cause = match choice {
         Some(DataChoice::FirstStart) => VerdictCause::FirstStart,

@@ -50,7 +50,7 @@ pub(super) struct LayoutHost {
 }
 
 pub(super) struct LayoutDaemon {
-    node: Node,
+    pub(super) node: Node,
     pub(super) changes: Reconfiguration,
     pub(super) running: ClusterConfig,
     pub(super) setup: Option<ModuleSetup>,

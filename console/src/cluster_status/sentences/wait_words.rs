@@ -22,11 +22,14 @@ words! {
         "{node} wartet, bis eine Änderung des Clusters abgeschlossen ist."
         "{node} está esperando a que termine un cambio del clúster.";
     finish_change()
-        "Check that every server is running and reachable, and replace any that is dead."
-        "Vérifiez que chaque serveur fonctionne et est joignable, et remplacez ceux qui sont hors \
-         service."
-        "Prüfen Sie, ob jeder Server läuft und erreichbar ist, und ersetzen Sie defekte Server."
-        "Compruebe que todos los servidores funcionan y son accesibles, y sustituya los averiados.";
+        "If this lasts, run `havre cluster members` on each server to see why. Replace a server \
+         only if it is dead."
+        "Si cela dure, lancez `havre cluster members` sur chaque serveur pour en voir la raison. \
+         Ne remplacez un serveur que s’il est hors service."
+        "Falls das andauert, zeigt `havre cluster members` auf jedem Server den Grund. Ersetzen \
+         Sie einen Server nur, wenn er defekt ist."
+        "Si continúa, ejecute `havre cluster members` en cada servidor para ver el motivo. \
+         Sustituya solo los servidores averiados.";
     be_patient()
         "Wait a moment. If this persists, check the log."
         "Patientez un instant. Si cela persiste, consultez le journal."

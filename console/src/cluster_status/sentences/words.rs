@@ -25,6 +25,11 @@ words! {
     is_not_running()
         "The application is not running" "L’application est hors service"
         "Die Anwendung läuft nicht" "La aplicación está fuera de servicio";
+    is_not_running_nearby()
+        "The application is not running on any reachable server"
+        "L’application est hors service sur tous les serveurs joignables"
+        "Die Anwendung läuft auf keinem erreichbaren Server"
+        "La aplicación está fuera de servicio en todos los servidores accesibles";
     is_stopped()
         "The application is stopped" "L’application est arrêtée"
         "Die Anwendung ist gestoppt" "La aplicación está detenida";

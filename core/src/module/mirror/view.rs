@@ -207,6 +207,7 @@ impl Mirror {
             timeout: self.settings.timeout,
             address_problem: self.no_address.clone(),
             impediment: self.impediment(now),
+            awaits_members: self.is_parted() || self.is_held(),
         }
     }
 }
