@@ -114,6 +114,25 @@ fn an_application_sees_only_a_pause_when_its_daemon_is_killed_and_restarted() {
 }
 
 #[test]
+fn a_primary_does_not_resume_on_a_directory_that_was_restored_while_its_daemon_was_dead() {
+    let mut fixture = PairUnderLoad::start();
+    let disk = fixture.pair.disk(0);
+    let shell = |line: &str| {
+        let done = std::process::Command::new("sh").args(["-c", line]).current_dir(&disk).status();
+        assert!(done.expect("a shell").success(), "{line}");
+    };
+    shell("cp -a . ../backup");
+    assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond");
+    let fault = Instant::now();
+    fixture.pair.cluster.kill_daemon(0).expect("the daemon runs");
+    shell("find . -mindepth 1 -delete && cp -a ../backup/. .");
+    fixture.pair.cluster.start(0).expect("it starts again");
+    assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond at the end");
+    assert_eq!(fixture.pair.wait_until_whole(LIMIT).expect("both serve"), 1);
+    fixture.nothing_is_lost(fault);
+}
+
+#[test]
 fn the_watchdog_stops_the_application_of_a_dead_daemon_and_the_peer_takes_over() {
     let mut fixture = PairUnderLoad::start();
     let fault = Instant::now();

@@ -126,13 +126,18 @@ impl CopyLabels {
     /// Compares a directory's label with its note. Call this before anything is mounted over the
     /// directory, and after [`settle`](Self::settle).
     pub(super) fn inspect(&self, dir: &Path) -> DirectoryFinding {
+        self.inspect_beneath(dir, open_root(dir).ok())
+    }
+
+    /// Works like [`inspect`](Self::inspect), but reads the label in the backing directory `root`.
+    pub(super) fn inspect_beneath(&self, dir: &Path, root: Option<OwnedFd>) -> DirectoryFinding {
         if let Some(error) = &self.read_error {
             // Refuse the directory. Without the note, a wrong copy could not be recognised.
             let path = self.path.display();
             return DirectoryFinding::Unavailable(format!("{path} cannot be read: {error}"));
         }
         let place = dir.display();
-        let label = open_root(dir).and_then(|root| open_label(&root, OFlags::RDONLY)).ok();
+        let label = root.and_then(|root| open_label(&root, OFlags::RDONLY).ok());
         let found = label.map(|label| (content(&label), id_of(&label)));
         let file = found.as_ref().map(|(content, id)| LabelFile { content, id: *id });
         let what = match self.notes.judge(dir, file) {

@@ -120,8 +120,15 @@ impl VolumeThread {
     fn inspect_directories(&mut self) -> Result<Option<String>, VolumeError> {
         self.labels.settle();
         let mut foreign = Vec::new();
-        for config in self.bare() {
-            match self.labels.inspect(&config.dir) {
+        for ReplicatedConfig { dir, .. } in &self.settings.rfs.directories {
+            // The backing directory can be restored even while an earlier daemon's mount covers it.
+            let finding = match mounting::is_held(&self.settings, dir) {
+                true => {
+                    self.labels.inspect_beneath(dir, mounting::beneath_held(&self.settings, dir))
+                }
+                false => self.labels.inspect(dir),
+            };
+            match finding {
                 DirectoryFinding::Known | DirectoryFinding::Unlabelled => {}
                 DirectoryFinding::Foreign(text) => foreign.push(text),
                 DirectoryFinding::Unavailable(text) => return Err(VolumeError::Label(text)),
