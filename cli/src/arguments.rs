@@ -242,6 +242,9 @@ pub(crate) enum CommandArguments {
     )]
     #[cfg(all(target_os = "linux", feature = "lab"))]
     Lab(PassedArguments),
+    /// Predict what each fault, and each pair of faults, does to your modules.
+    #[cfg(all(target_os = "linux", feature = "lab"))]
+    Whatif(crate::whatif::WhatIfArgs),
     /// Start, stop or check an application's Windows services. Meant for scripts.
     #[cfg(windows)]
     #[command(after_help = "Example: havre application start --services W3SVC")]

@@ -326,7 +326,7 @@ pub(super) fn module_of(file: &Path) -> String {
 }
 
 /// Returns whether a text is a `cluster.xml`, judging by its first element.
-fn is_cluster(text: &str) -> bool {
+pub(super) fn is_cluster(text: &str) -> bool {
     let mut rest = text;
     while let Some(start) = rest.find('<') {
         rest = &rest[start + 1..];

@@ -18,7 +18,7 @@ const GROUPS: [(&str, &str); 8] = [
          paths run kill application completions",
     ),
     ("Services", "daemon witness service"),
-    ("Testing", "lab bench"),
+    ("Testing", "whatif lab bench"),
 ];
 
 const EXAMPLES: &str = "\

@@ -29,6 +29,7 @@
 //! - `state` shows the state of the modules. `wait` waits for a state.
 //! - `log` shows the logs. `text` writes to a module's log.
 //! - `snapshot` collects an archive for support. `about` describes the installation.
+//! - `whatif` simulates faults on the site's configuration.
 //!
 //! **Services and operating systems**
 //! - `daemon` and `witness` run the two services.
@@ -80,6 +81,8 @@ mod together;
 mod verify;
 mod volume;
 mod wait;
+#[cfg(all(target_os = "linux", feature = "lab"))]
+mod whatif;
 #[cfg(windows)]
 pub mod windows;
 mod witness;
@@ -252,6 +255,8 @@ fn execute_locally<C: Commands>(
         CommandArguments::Bench(args) => havre_lab::bench::run(&["bench".into()], dir, &args.words),
         #[cfg(all(target_os = "linux", feature = "lab"))]
         CommandArguments::Lab(args) => havre_lab::command::run(&args.words),
+        #[cfg(all(target_os = "linux", feature = "lab"))]
+        CommandArguments::Whatif(args) => whatif::run(dir, &args),
         #[cfg(windows)]
         CommandArguments::Application(command) => command.run(),
         #[cfg(windows)]

@@ -389,6 +389,7 @@ impl Reconfiguration {
         }
         if id != self.record.newest().id() {
             (self.stage, self.others) = (LayoutStage::Unknown, BTreeMap::new());
+            self.waiting_for = Some("passing the change on to the other members".to_owned());
         }
         if id != self.record.newest().id() || record.is_settled && record.next.is_none() {
             self.restraint.unaffected.clear();

@@ -23,7 +23,7 @@ mod table;
 mod watch;
 mod wrapping;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::config::suggest;
@@ -49,6 +49,15 @@ pub(super) struct TryArguments {
     /// Inject only these faults, in this order.
     #[arg(long, value_name = "FAULT,...", value_delimiter = ',')]
     faults: Vec<StandardFault>,
+    /// Inject this many faults in a random order. They are drawn from --faults, or from all faults.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    random: Option<u32>,
+    /// The seed of the random order. The same seed gives the same faults.
+    #[arg(long, default_value_t = 1, requires = "random")]
+    seed: u64,
+    /// Fail if the client is not served for longer than this, for example 10s.
+    #[arg(long, value_name = "DURATION", value_parser = havre_sim::scenario::parse_span)]
+    max_gap: Option<Duration>,
     /// Run only the cases that have these names in try.toml.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     case: Vec<String>,
@@ -81,6 +90,9 @@ pub(super) struct TryArguments {
     /// Write the summary table into this Markdown file, replacing the previous table.
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
+    /// Write the results to this file, as one HTML page.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
     #[command(flatten)]
     results: ResultArguments,
     /// Print what happens.
@@ -107,7 +119,10 @@ pub(super) fn run(arguments: &TryArguments) -> Result<ExitCode> {
     let put = arguments.table.as_ref().map_or(Ok(()), |file| {
         table::put(file, &summary).with_context(|| file.display().to_string())
     });
-    let written = published.and(put).inspect_err(|error| eprintln!("havre: {error:#}"));
+    let page = arguments.html.as_ref().map_or(Ok(()), |file| {
+        std::fs::write(file, table::page(&tried)).with_context(|| file.display().to_string())
+    });
+    let written = published.and(put).and(page).inspect_err(|error| eprintln!("havre: {error:#}"));
     let codes = tried.iter().map(|case| match case.outcome() {
         TestOutcome::Passed => 0,
         TestOutcome::Skipped(_) => INCONCLUSIVE,
@@ -153,6 +168,11 @@ fn cases(arguments: &TryArguments) -> Result<Vec<FittedModule>> {
     if let Some(file) = &arguments.table {
         let opened = std::fs::File::options().create(true).append(true).open(file);
         opened.with_context(|| format!("--table {}", file.display()))?;
+    }
+    if let Some(file) = &arguments.html {
+        // A run that is killed must not leave the passing report of an earlier run.
+        std::fs::write(file, table::page(&[]))
+            .with_context(|| format!("--html {}", file.display()))?;
     }
     Ok(cases)
 }

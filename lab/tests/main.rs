@@ -76,6 +76,7 @@ mod site_sick_nodes;
 mod site_support;
 mod site_trying;
 mod site_tutorial;
+mod site_whatif;
 mod support;
 mod units;
 mod volume_direct;

@@ -129,6 +129,8 @@ fn a_primary_does_not_resume_on_a_directory_that_was_restored_while_its_daemon_w
     fixture.pair.cluster.start(0).expect("it starts again");
     assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond at the end");
     assert_eq!(fixture.pair.wait_until_whole(LIMIT).expect("both serve"), 1);
+    let state = || fixture.pair.cluster.havre(0, &["state", "--json"]).unwrap_or_default();
+    assert!(comes_true(|| state().contains(r#""protection": "protected""#)), "{}", state());
     fixture.nothing_is_lost(fault);
 }
 

@@ -106,6 +106,17 @@ fn an_application_that_starts_on_one_node_only_does_not_come_back() {
 }
 
 #[test]
+fn a_gap_beyond_the_limit_fails_a_random_sequence_and_its_page() {
+    need_servers();
+    let page = tempfile::NamedTempFile::new().expect("a temporary file");
+    let options = "--faults power-cut,none --random 2 --max-gap 1s --html";
+    let tried = try_edited_mirror(&[], &format!("{options} {}", page.path().display()));
+    tried.ends(1, "the gap exceeds --max-gap 1s");
+    tried.ends(1, "skipped: an earlier step failed");
+    assert!(fs::read_to_string(page.path()).expect("it was written").contains("exceeds --max-gap"));
+}
+
+#[test]
 fn a_checker_of_a_misspelt_process_fails_without_any_fault() {
     need_servers();
     let errd = r#"<errd><proc name="absent" class="prim" action="restart"/></errd></service>"#;

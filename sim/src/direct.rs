@@ -39,6 +39,7 @@ mod conditions;
 mod control;
 mod datapath;
 mod event;
+pub(crate) mod extension;
 mod farm;
 pub mod guided;
 pub(crate) mod hosted;
@@ -46,6 +47,8 @@ mod machine;
 mod node;
 mod os;
 mod queue;
+pub(crate) mod rehearsal;
+mod service;
 mod store;
 mod timely;
 mod trial;
@@ -94,20 +97,14 @@ struct DirectEngine<'p> {
     /// failures.
     trials: Option<trial::VerdictTrials>,
     timely: Option<timely::TimelyVerdict>,
+    service: service::ServiceMeter,
+    /// Present if a user of the library has added a workload or invariants.
+    extension: Option<Box<dyn extension::RunExtension + 'p>>,
 }
 
 /// Runs `plan`. The `seed` decides delays, losses and all other random draws.
 pub fn run(plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
-    let mut direct = DirectEngine::new(plan, seed, options);
-    direct.trials = trial::VerdictTrials::of(plan);
-    direct.timely = timely::TimelyVerdict::of(plan);
-    direct.begin();
-    while !direct.ended && direct.step() {
-        direct.check_verdict_timeliness();
-        direct.try_verdict();
-    }
-    direct.try_last_verdict();
-    direct.finish()
+    DirectEngine::new(plan, seed, options).run()
 }
 
 impl<'p> DirectEngine<'p> {
@@ -142,7 +139,21 @@ impl<'p> DirectEngine<'p> {
             hosting: None,
             trials: None,
             timely: None,
+            service: service::ServiceMeter::default(),
+            extension: None,
         }
+    }
+
+    fn run(mut self) -> RunReport {
+        self.trials = trial::VerdictTrials::of(self.plan);
+        self.timely = timely::TimelyVerdict::of(self.plan);
+        self.begin();
+        while !self.ended && self.step() {
+            self.check_verdict_timeliness();
+            self.try_verdict();
+        }
+        self.try_last_verdict();
+        self.finish()
     }
 
     fn begin(&mut self) {
@@ -334,6 +345,7 @@ impl<'p> DirectEngine<'p> {
         oracle.observe(self.now, &fact, self);
         let violated = !oracle.violations().is_empty();
         self.oracle = Some(oracle);
+        self.show_to_extension(&fact);
         self.triggered(&fact);
         if let Some(trials) = &mut self.trials {
             trials.observe(self.now, &fact);
@@ -371,6 +383,7 @@ impl<'p> DirectEngine<'p> {
             seen: oracle.seen().to_vec(),
             idle_steps: self.idle_steps(),
             acked: oracle.ledger().acked_count(),
+            outage: self.service.outage(self.now),
             events: self.events,
             hash: self.hash,
             ended: self.now,

@@ -13,6 +13,8 @@ mod lanes;
 mod page;
 mod story;
 
+pub use page::standalone;
+
 use crate::{
     expect::Property,
     fact::Fact,

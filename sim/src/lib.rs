@@ -1,6 +1,15 @@
 //! The deterministic simulator of Havre. It runs whole clusters on simulated time, networks and
 //! disks, injects faults, and checks that Havre keeps its guarantees.
 //!
+//! # Using the simulator in your tests
+//!
+//! A [`Scenario`] applies each [`Fault`] to a [`Server`] of a [`Cluster`], and returns a [`Report`]
+//! with every [`Violation`]. A [`Workload`] chooses each [`Request`] of the client. An [`Invariant`]
+//! checks each [`Event`], and can look up the [`WriteId`] in each block with a [`ClusterView`]. The
+//! folder `sim/examples` has three complete programs. Only these names are a stable interface.
+//!
+//! # Inside the simulator
+//!
 //! A *plan* describes a cluster, its faults and the expected behaviour. It comes from a scenario
 //! file or is generated from a seed. An *engine* runs the plan and reports what happens as *facts*.
 //! The *oracle* checks each fact against the invariants. The same plan and seed always give the
@@ -11,6 +20,7 @@
 //! - [`fuzz`] runs a plan with many seeds, and [`shrink`] minimises a plan that fails.
 //! - [`digest`] hashes timelines, to check that two builds behave identically.
 //! - [`incident`] replays the input journal of a real node.
+//! - [`whatif`] predicts the effect of faults on a real site's module.
 //!
 //! **Plans**
 //! - [`plan`] defines a plan.
@@ -75,32 +85,67 @@
 // Use `havre_runtime::outln!`, because `println!` panics if the output is a closed pipe.
 #![cfg_attr(not(test), deny(clippy::print_stdout))]
 
+mod api;
+#[doc(hidden)]
 pub mod chance;
+#[doc(hidden)]
 pub mod command;
+#[doc(hidden)]
 pub mod digest;
+#[doc(hidden)]
 pub mod direct;
+#[doc(hidden)]
 pub mod disk;
+#[doc(hidden)]
 pub mod expect;
+#[doc(hidden)]
 pub mod fact;
+#[doc(hidden)]
 pub mod failure;
+#[doc(hidden)]
 pub mod faults;
+#[doc(hidden)]
 pub mod files;
+#[doc(hidden)]
 pub mod fuzz;
+#[doc(hidden)]
 pub mod incident;
+#[doc(hidden)]
 pub mod invariants;
+#[doc(hidden)]
 pub mod layouts;
+#[doc(hidden)]
 pub mod ledger;
+#[doc(hidden)]
 pub mod net;
+#[doc(hidden)]
 pub mod oracle;
 mod pending;
+#[doc(hidden)]
 pub mod plan;
 mod port;
+#[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
 pub mod results;
+#[doc(hidden)]
 pub mod run;
+#[doc(hidden)]
 pub mod scenario;
+#[doc(hidden)]
 pub mod shrink;
+#[doc(hidden)]
 pub mod syntax;
+#[doc(hidden)]
 pub mod time;
+#[doc(hidden)]
 pub mod turmoil;
+#[doc(hidden)]
 pub mod volume;
+#[doc(hidden)]
+pub mod whatif;
+
+pub use api::{
+    Cluster, ClusterView, Event, Fault, Invariant, Report, Request, Scenario, Server, Violation,
+    Workload, WriteId,
+};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use havre_core::{
     checks_record::MaintenanceSwitch,
-    config::module::{BarrierAcknowledgement, ChecksConfig, StartFailure},
+    config::module::{BarrierAcknowledgement, ChecksConfig, ModuleConfig, StartFailure},
     effect::ModuleCommand,
     resource::{ResourceName, ResourceState},
 };
@@ -85,6 +85,18 @@ pub struct ClusterSetup {
     pub restart_limit: RestartLimitSetup,
     /// Present if the module is a farm. The settings for replicated data then have no effect.
     pub farm: Option<FarmSetup>,
+    /// Present if the module is that of a real site. Its settings override the other fields.
+    pub site: Option<Box<SiteSetup>>,
+}
+
+/// The module of a real site.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SiteSetup {
+    pub config: ModuleConfig,
+    /// The minimum and maximum duration of the application's start, in microseconds.
+    pub start_us: (u64, u64),
+    /// The same for the application's stop.
+    pub stop_us: (u64, u64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -222,6 +234,7 @@ impl Default for ClusterSetup {
             checks: ChecksConfig::default(),
             restart_limit: RestartLimitSetup::default(),
             farm: None,
+            site: None,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The choice of engine, the options of a run, and the report that a run produces.
 
+use std::time::Duration;
+
 use crate::{
     expect::{Occurrence, Property},
     fact::Fact,
@@ -57,6 +59,8 @@ pub struct RunReport {
     pub idle_steps: Vec<usize>,
     /// The number of acknowledged transactions.
     pub acked: u64,
+    /// The longest time for which clients were not served, after they had been served once.
+    pub outage: Duration,
     /// The number of events that the engine handled.
     pub events: u64,
     /// A hash of all events. Identical runs have the same hash.
@@ -76,6 +80,7 @@ impl RunReport {
             seen: Vec::new(),
             idle_steps: Vec::new(),
             acked: 0,
+            outage: Duration::ZERO,
             events: 0,
             hash: 0,
             ended: SimTime::ZERO,

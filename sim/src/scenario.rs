@@ -32,6 +32,7 @@ mod step;
 mod text;
 
 pub use frame::{ends_of, farm_steps, first_steps, pair_steps};
+pub(crate) use frame::{finish_steps, first_steps_for};
 pub use step::parse_span;
 pub(crate) use text::action_text;
 pub use text::{export, step_text};
@@ -248,7 +249,7 @@ type SpannedError = (Range<usize>, String);
 
 /// The shortest heartbeat timeout. With a shorter timeout, the simulated nodes would do nothing but
 /// handle heartbeats.
-const TIMEOUT_MIN: Duration = Duration::from_millis(10);
+pub(crate) const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 const PULSE_MIN: Duration = Duration::from_millis(1);
 
 /// Checks that a fraction is between 0 and 1, and converts it to parts per million.

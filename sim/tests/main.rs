@@ -16,6 +16,7 @@ mod restored;
 mod scenarios;
 mod scripts;
 mod verdict;
+mod whatif;
 
 #[test]
 fn no_file_is_forgotten() {

@@ -62,8 +62,11 @@ pub(crate) fn of(
     if is_about_data_path && cluster_status.is_resync_paused(module) {
         remedy = words::decide_resync(l);
     }
-    let is_silent = |node: &String| cluster_status.status(node, &module.name).is_none();
-    let mut headline = headline(l, verdict, module.members.iter().any(is_silent));
+    let misses_a_peer = |node: &String| {
+        let status = cluster_status.status(node, &module.name);
+        status.is_none_or(|status| status.peers.iter().any(|peer| !peer.alive))
+    };
+    let mut headline = headline(l, verdict, module.members.iter().any(misses_a_peer));
     if let files @ 1.. = module.quarantined_files() {
         let mut nodes: Vec<_> = module.quarantines().map(|(node, _)| node).collect();
         nodes.dedup();

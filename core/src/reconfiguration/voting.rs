@@ -35,8 +35,9 @@ pub enum ChangeRefusal {
     #[error("{member} objects: {why}")]
     Objection { member: String, why: String },
     #[error(
-        "no reply from {0}. Every remaining member must run this release and be reachable. Replace \
-         or remove a dead member first; if two are dead, see \"Two dead members\" in the manual"
+        "no reply from {0}. If another change is in progress, try again when it is complete. Every \
+         remaining member must run this release and be reachable. Replace or remove a dead member \
+         first; if two are dead, see \"Two dead members\" in the manual"
     )]
     Silent(String),
     #[error("a node cannot remove or replace itself: make this change on another node")]

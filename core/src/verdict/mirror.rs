@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     mutant::{self, Mutant},
-    status::{Arbiter, Impediment, MirrorSafeguards, Phase, State, WaitReason},
+    status::{Arbiter, Impediment, MirrorSafeguards, Phase, State, StateReason, WaitReason},
 };
 
 const PRIMARY: Option<(State, Phase)> = Some((State::Prim, Phase::Ready));
@@ -212,22 +212,29 @@ fn silent_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
 }
 
 fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
-    if pair.iter().any(|member| member.shown.is_none())
-        && let Some(left) = pair.iter().find(|member| member.distrusts_witness())
-    {
-        let cause = VerdictCause::Waits { node: left.name(), reason: WaitReason::MembersChanging };
-        return Verdict::new(Protection::Unknown, cause, &[]);
-    }
     let choice = choice::needed(pair);
+    let has_silent = pair.iter().any(|member| member.shown.is_none());
+    // During a membership change, this node may be unable to ask the witness about its peer.
+    let is_changing = |member: &&&Member<'_>| member.awaits_members() || member.distrusts_witness();
+    if let Some(left) = pair.iter().find(is_changing).filter(|_| has_silent) {
+        let cause = VerdictCause::Waits { node: left.name(), reason: WaitReason::MembersChanging };
+        let choice = choice.filter(|_| !left.distrusts_witness());
+        return Verdict { choice, ..Verdict::new(Protection::Unknown, cause, &[]) };
+    }
     let cause = match choice {
         Some(DataChoice::FirstStart) => VerdictCause::FirstStart,
         Some(DataChoice::Diverged) => VerdictCause::Diverged,
         _ => standstill(&pair),
     };
-    // The witness still grants the lease to the node that is not responding, so the application may
-    // be running there.
-    let runs_elsewhere = pair.iter().any(|member| member.shown.is_none())
-        && matches!(cause, VerdictCause::Waits { reason: WaitReason::LeaseHeld(_), .. });
+    // The application may be running on the node that is not responding, if the witness still
+    // grants it the lease, or if the secondary has not got the witness's reply yet.
+    let is_held = matches!(cause, VerdictCause::Waits { reason: WaitReason::LeaseHeld(_), .. });
+    let is_asking = |member: &&Member<'_>| {
+        member
+            .status()
+            .is_some_and(|it| it.state == State::Second && it.reason == StateReason::AsksForQuorum)
+    };
+    let runs_elsewhere = has_silent && (is_held || pair.iter().any(is_asking));
     let protection = if runs_elsewhere { Protection::Unknown } else { Protection::NotRunning };
     Verdict { choice, ..Verdict::new(protection, cause, &[]) }
 }

@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::Result;
 use clap::ValueEnum;
+use havre_core::rng::Rng;
 use havre_runtime::outln;
 use havre_sim::results::TestOutcome;
 
@@ -51,9 +52,8 @@ fn on_servers(
     let mut site = TriedSite::new(servers, module, arguments.verbose)?;
     case.add(TriedStep { gap: None, ..step(&mut site, START.to_owned(), TriedSite::install) });
     case.version = site.version();
-    let all = StandardFault::value_variants();
-    for fault in if arguments.faults.is_empty() { all } else { &arguments.faults } {
-        play(case, &mut site, *fault);
+    for fault in sequence(&site, arguments) {
+        play(case, &mut site, fault, arguments.max_gap);
     }
     if !case.has_failed() && !module.servers.data.is_empty() {
         let verify =
@@ -82,7 +82,27 @@ fn on_servers(
     Ok(())
 }
 
-fn play(case: &mut TriedCase, site: &mut TriedSite<'_>, fault: StandardFault) {
+/// Returns the faults to inject, in order.
+fn sequence(site: &TriedSite<'_>, arguments: &TryArguments) -> Vec<StandardFault> {
+    let all = StandardFault::value_variants();
+    let chosen = if arguments.faults.is_empty() { all } else { &arguments.faults };
+    let applies = |it: &&StandardFault| !it.steps().is_empty() && it.reason_to_skip(site).is_none();
+    let (possible, mut rng) =
+        (Vec::from_iter(chosen.iter().filter(applies)), Rng::new(arguments.seed));
+    match arguments.random.filter(|_| !possible.is_empty()) {
+        Some(count) => {
+            (0..count).map(|_| *possible[rng.below(possible.len() as u64) as usize]).collect()
+        }
+        None => chosen.to_vec(),
+    }
+}
+
+fn play(
+    case: &mut TriedCase,
+    site: &mut TriedSite<'_>,
+    fault: StandardFault,
+    max_gap: Option<Duration>,
+) {
     let after_failure = case.has_failed().then(|| "an earlier step failed".to_owned());
     if let Some(why) = after_failure.or_else(|| fault.reason_to_skip(site)) {
         for (name, _) in fault.steps() {
@@ -95,7 +115,13 @@ fn play(case: &mut TriedCase, site: &mut TriedSite<'_>, fault: StandardFault) {
         for (name, act) in fault.steps() {
             let place = (victims.len() > 1).then(|| format!(", {}", MACHINES[node]));
             let name = format!("{name}{}", place.unwrap_or_default());
-            case.add(TriedStep { fault, ..step(site, name, |site| act(site, node)) });
+            let mut step = TriedStep { fault, ..step(site, name, |site| act(site, node)) };
+            if let Some(limit) = max_gap.filter(|limit| step.gap > Some(*limit))
+                && step.outcome == TestOutcome::Passed
+            {
+                step.outcome = TestOutcome::Failed(format!("the gap exceeds --max-gap {limit:?}"));
+            }
+            case.add(step);
             if case.has_failed() {
                 return;
             }

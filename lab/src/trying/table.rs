@@ -1,5 +1,5 @@
-//! The results of `havre lab try`, in three forms: a row that is printed when each fault finishes,
-//! a summary in Markdown, and test cases for a CI server.
+//! The results of `havre lab try`, in four forms: a row that is printed when each fault finishes,
+//! a summary in Markdown, an HTML page, and test cases for a CI server.
 
 use std::{
     fs, io,
@@ -10,6 +10,7 @@ use std::{
 
 use havre_runtime::{outln, packages::archive::CONFIGURATION, terminal};
 use havre_sim::results::{TestCase, TestOutcome};
+use maud::html;
 
 use super::{faults::StandardFault, fitting::FittedModule};
 
@@ -17,6 +18,7 @@ const HEAD: &str = "| application | tested version | gap: power cut | kill | han
     lost writes | result |\n|---|---|--:|--:|--:|--:|--:|---|\n";
 const GAPS: [StandardFault; 4] =
     [StandardFault::PowerCut, StandardFault::Kill, StandardFault::Hang, StandardFault::Swap];
+const COLUMNS: [&str; 5] = ["fault", "gap", "served", "lost", "result"];
 const NOTHING: &str = "-";
 
 #[derive(Debug)]
@@ -45,6 +47,11 @@ impl TriedStep {
     }
 
     fn row(&self) -> String {
+        let [name, gap, served, lost, result] = self.cells();
+        row([&name, &gap, &served, &lost, &terminal::lines(&result).replace('\n', "\n      ")])
+    }
+
+    fn cells(&self) -> [String; 5] {
         let result = match &self.outcome {
             TestOutcome::Passed => [&["pass".to_owned()], &self.remarks[..]].concat().join("; "),
             TestOutcome::Skipped(why) => format!("skipped: {why}"),
@@ -52,8 +59,7 @@ impl TriedStep {
         };
         let number = |n: Option<usize>| n.map_or(NOTHING.to_owned(), |n| n.to_string());
         let served = number(Some(self.served).filter(|_| !self.took.is_zero()));
-        let result = terminal::lines(&result).replace('\n', "\n      ");
-        row([&self.name, &seconds(self.gap), &served, &number(self.lost), &result])
+        [self.name.clone(), seconds(self.gap), served, number(self.lost), result]
     }
 }
 
@@ -84,7 +90,7 @@ impl TriedCase {
         let application = module.case.application.clone().unwrap_or_else(|| name.clone());
         let timeout = seconds(Some(module.timeout));
         outln!("{name}: two nodes and a witness, heartbeat time-out {timeout}");
-        outln!("{}", row(["fault", "gap", "served", "lost", "result"]));
+        outln!("{}", row(COLUMNS));
         let path = &module.path;
         let file = if path.is_dir() { path.join(CONFIGURATION) } else { path.clone() };
         let file = file.display().to_string();
@@ -149,6 +155,24 @@ impl TriedCase {
 
 pub(super) fn summary(cases: &[TriedCase]) -> String {
     HEAD.to_owned() + &cases.iter().map(TriedCase::summary).collect::<String>()
+}
+
+pub(super) fn page(cases: &[TriedCase]) -> String {
+    let content = html! {
+        h1 { "Results of havre lab try" }
+        @if cases.is_empty() { p { "The run has not finished." } }
+        @for case in cases {
+            h2 { (case.application) @if let Some(version) = &case.version { " " (version) } }
+            table {
+                tr { @for column in COLUMNS { th { (column) } } }
+                @for step in &case.steps {
+                    tr.blocked[step.has_failed()] { @for cell in step.cells() { td { (cell) } } }
+                }
+            }
+            @if case.has_failed() { details { summary { "The nodes' logs" } pre { (case.log) } } }
+        }
+    };
+    havre_sim::failure::standalone("Results of havre lab try", &content).into_string()
 }
 
 /// Replaces the summary table in a file, or appends the table if the file has none.

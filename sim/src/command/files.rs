@@ -1,6 +1,9 @@
 //! The command `havre-sim run`, which runs each scenario file with many seeds.
 
-use std::{path::PathBuf, time::Instant};
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use havre_runtime::outln;
 
@@ -63,11 +66,13 @@ impl ScenarioBatch {
 
     fn run_one(self, file: &str, scenario: &Scenario, results: &mut RunResults<'_>) -> u8 {
         let began = Instant::now();
-        let (verdict, count) = self.judge(scenario);
+        let mut outage = Duration::ZERO;
+        let (verdict, count) = self.judge(scenario, &mut outage);
         let (subject, took) = (CaseSubject::File(file), began.elapsed());
         match verdict {
             ScenarioResult::Passed => {
-                outln!("pass          {file} ({count} runs, {} ms)", took.as_millis());
+                let (took_ms, outage) = (took.as_millis(), outage.as_secs_f64());
+                outln!("pass          {file} ({count} runs, {took_ms} ms), outage {outage:.1} s");
                 results.add(subject, took, TestOutcome::Passed);
                 0
             }
@@ -103,13 +108,19 @@ impl ScenarioBatch {
         }
     }
 
-    /// Runs a scenario, and returns its result and the number of runs.
-    fn judge(self, scenario: &Scenario) -> (ScenarioResult, u32) {
-        let Self { engine, runs, base } = self;
+    /// Runs a scenario, and returns its result and the number of runs. Raises `outage` to the
+    /// longest outage of any run.
+    fn judge(self, scenario: &Scenario, outage: &mut Duration) -> (ScenarioResult, u32) {
+        let (Self { engine, runs, base }, plan) = (self, &scenario.plan);
+        let mut run = |count| {
+            let seeds = (0..count).map(|number| fuzz::sub_seed(base, number));
+            let reports = seeds.map(|seed| fuzz::perform(engine, plan, seed, Default::default()));
+            fuzz::judge(plan, reports.inspect(|report| *outage = report.outage.max(*outage)))
+        };
         let count = runs.unwrap_or_else(|| engine.runs_first(scenario.runs));
-        match fuzz::run_scenario(engine, scenario, base, count) {
+        match run(count) {
             ScenarioResult::Inconclusive(_) if count < runs.unwrap_or(scenario.runs) => {
-                (fuzz::run_scenario(engine, scenario, base, scenario.runs), scenario.runs)
+                (run(scenario.runs), scenario.runs)
             }
             verdict => (verdict, count),
         }

@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, net::IpAddr, path::Path, sync::LazyLock, time::
 use havre_core::{
     config::{
         cluster::{ClusterConfig, Lan, LanNode, LinkTiming, WitnessAddress},
-        module::{self, DefaultPrimary, HeartConfig, HeartbeatConfig, ModuleConfig, QuorumPolicy},
+        module::{
+            self, DefaultPrimary, HeartConfig, HeartbeatConfig, ModuleConfig, QuorumPolicy,
+            RfsConfig, ServiceConfig,
+        },
     },
     effect::{NodeInput, SavedState},
     ids::{Incarnation, NodeId},
@@ -248,8 +251,8 @@ pub(super) fn daemon_config(
     for module in config.modules.values_mut() {
         module.signature += u64::from(is_outsider);
     }
-    // A farm replicates nothing, but a simulated farm node still has a data path.
-    let rfs = module_config(setup).rfs.expect("the module of a mirror replicates");
+    // A simulated node has a data path even if its module replicates nothing.
+    let rfs = module_config(setup).rfs.unwrap_or_default();
     let volume = VolumeConfig {
         module: MODULE,
         signature: config.modules[&MODULE].signature,
@@ -373,5 +376,21 @@ pub(super) fn module_config(setup: &ClusterSetup) -> ModuleConfig {
     service.automatic_reboot = setup.restart_limit.reboot;
     service.maxloop_retry = setup.restart_limit.retry;
     service.on_start_failure = setup.restart_limit.on_start_failure;
+    if let Some(site) = &setup.site {
+        adopt_settings(&mut config, &site.config);
+    }
     config
+}
+
+/// Gives the simulated module the settings of a real one, apart from its names and addresses.
+fn adopt_settings(config: &mut ModuleConfig, real: &ModuleConfig) {
+    let default_primary = config.service.default_primary;
+    config.service = ServiceConfig { default_primary, ..real.service.clone() };
+    (config.user, config.disk_timeout) = (real.user.clone(), real.disk_timeout);
+    config.checks = real.checks.clone();
+    let directories = config.rfs.take().unwrap_or_default().directories;
+    config.rfs = (real.rfs.clone()).map(|rfs| RfsConfig { directories, ..rfs });
+    for (own, real) in config.heart.heartbeats.iter_mut().zip(&real.heart.heartbeats) {
+        (own.ident, own.timing) = (real.ident.clone(), real.timing);
+    }
 }

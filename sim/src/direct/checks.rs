@@ -182,6 +182,14 @@ impl DirectEngine<'_> {
         }
     }
 
+    /// Returns whether no subject that belongs to the application has failed.
+    pub(super) fn application_works(&self, host: HostId) -> bool {
+        self.machines[host.index()].os.subjects.failing.iter().all(|name| {
+            let checker = self.checkers.iter().find(|it| it.resource.as_str() == name);
+            checker.is_some_and(|it| it.class == CheckerClass::Pre)
+        })
+    }
+
     /// Repairs the failed subjects. The predicate `of` selects them by the `CheckerClass` of their
     /// checker. A subject without a checker is always repaired.
     pub(super) fn repair(&mut self, host: HostId, of: impl Fn(&CheckerClass) -> bool) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    api::Request,
     chance::{Chance, DrawPurpose},
     direct::{DirectEngine, event::SimulatedEvent, machine::Daemon, os::ApplicationState},
     disk::Block,
@@ -79,6 +80,13 @@ impl DirectEngine<'_> {
             young && machines[open.host.index()].run == open.run
         });
         if !self.client.on || load.every.is_zero() {
+            // A client that asks for nothing sees no outage.
+            return self.service.last.iter_mut().for_each(|last| *last = now);
+        }
+        if self.plan.setup.site.as_ref().is_some_and(|site| site.config.rfs.is_none()) {
+            if HostId::DATA.into_iter().any(|host| self.serves_clients(host)) {
+                self.service.served(now);
+            }
             return;
         }
         let waits = |open: &Transaction| now.since(open.began).as_micros() < WAIT_LIMIT_US.into();
@@ -129,7 +137,6 @@ impl DirectEngine<'_> {
     }
 
     fn transact(&mut self, host: HostId, draws: Chance) {
-        let load = self.plan.setup.load;
         let mut transaction = Transaction {
             host,
             run: self.machines[host.index()].run,
@@ -140,16 +147,17 @@ impl DirectEngine<'_> {
             is_from_plan: false,
             read: None,
         };
-        if draws.hits(3, load.reads_ppm) {
-            let block = draws.below(4, load.blocks);
+        let own = self.extension.as_mut().and_then(|it| it.request(draws.bits(6)));
+        let request = own.unwrap_or_else(|| self.draw_request(draws));
+        if let Request::Read(block) = request {
             let id = self.client.call();
             transaction.read = Some((id, block, self.oracle().ledger().acked(block)));
             self.client.open.push(transaction);
             return self.volume_call(host, id, ApplicationCall::Read { block });
         }
         let mut calls = Vec::new();
-        for number in 0..draws.between(5, 1, load.writes_max.max(1)) {
-            let block = self.pick_block(draws, number);
+        let Request::Write(blocks) = request else { return };
+        for (number, block) in (0..).zip(blocks) {
             if transaction.writes.iter().any(|(b, _)| *b == block) {
                 continue;
             }
@@ -191,6 +199,15 @@ impl DirectEngine<'_> {
         );
     }
 
+    fn draw_request(&self, draws: Chance) -> Request {
+        let load = self.plan.setup.load;
+        if draws.hits(3, load.reads_ppm) {
+            return Request::Read(draws.below(4, load.blocks));
+        }
+        let numbers = 0..draws.between(5, 1, load.writes_max.max(1));
+        Request::Write(numbers.map(|number| self.pick_block(draws, number)).collect())
+    }
+
     fn pick_block(&self, draws: Chance, number: u64) -> u64 {
         let load = self.plan.setup.load;
         if load.hot_blocks == 0 {
@@ -198,6 +215,12 @@ impl DirectEngine<'_> {
         }
         let first = self.now.as_micros() / 1_000_000 % load.blocks;
         (first + draws.below(16 + number, load.hot_blocks)) % load.blocks
+    }
+
+    fn meter_reply(&mut self, host: HostId) {
+        if self.serves_clients(host) {
+            self.service.served(self.now);
+        }
     }
 
     /// Handles a reply from the data path. When all writes of a transaction have completed, the
@@ -229,6 +252,7 @@ impl DirectEngine<'_> {
         }
         if open.barrier == Some(id) {
             let done = self.client.open.remove(index);
+            self.meter_reply(host);
             return self.fact(Fact::Acked(host, done.writes));
         }
         open.pending.remove(&id);

@@ -433,6 +433,16 @@ impl DirectEngine<'_> {
     /// Ends every fault: heals the networks, resumes or boots the machines, repairs the disks, and
     /// starts the modules.
     fn calm(&mut self) {
+        self.end_faults();
+        // Give the machines time to boot, and then restart each module that an administrator
+        // stopped.
+        for host in self.plan.setup.nodes() {
+            self.at(self.now.plus_micros(3_000_000), SimulatedEvent::StartIfStopped(host));
+        }
+        self.at(self.now.plus_micros(3_000_000), SimulatedEvent::ChooseIfDiverged);
+    }
+
+    pub(super) fn end_faults(&mut self) {
         self.net.heal_all();
         let weather = self.plan.setup.weather;
         let everybody = self.plan.setup.everybody();
@@ -467,12 +477,6 @@ impl DirectEngine<'_> {
             }
         }
         self.fact(Fact::Calm);
-        // Give the machines time to boot, and then restart each module that an administrator
-        // stopped.
-        for host in self.plan.setup.nodes() {
-            self.at(self.now.plus_micros(3_000_000), SimulatedEvent::StartIfStopped(host));
-        }
-        self.at(self.now.plus_micros(3_000_000), SimulatedEvent::ChooseIfDiverged);
     }
 
     /// Called when the disk accepts an operation, which will complete at the time `ready`. If a

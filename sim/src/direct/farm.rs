@@ -166,7 +166,7 @@ impl DirectEngine<'_> {
     }
 
     /// Returns whether client packets reach the node and its replies reach the clients.
-    fn is_reached(&self, host: HostId) -> bool {
+    pub(super) fn is_reached(&self, host: HostId) -> bool {
         let machine = &self.machines[host.index()];
         let open = self.net.is_open(0, HostId::C, host) && self.net.is_open(0, host, HostId::C);
         machine.is_live() && machine.os.address && open
@@ -190,6 +190,7 @@ impl DirectEngine<'_> {
     /// Removes the connections that have finished, were lost, or are reset by another node.
     pub(super) fn farm_packets(&mut self) {
         self.at(self.now + PACKET, SimulatedEvent::FarmPackets);
+        self.meter_farm();
         for host in self.plan.setup.nodes() {
             if !self.daemon_runs(host) || !self.machines[host.index()].is_live() {
                 self.farm.down_at.insert(host, self.now);
@@ -372,8 +373,12 @@ pub(super) fn node_config(setup: &ClusterSetup, farm: &FarmSetup, host: HostId) 
         farm.leader_pulses
     );
     let read = module::parse(Path::new("userconfig.xml"), &text, &cluster, &BTreeMap::new());
-    let config = read.unwrap_or_else(|errors| panic!("a farm's configuration: {errors}")).value;
+    let mut config = read.unwrap_or_else(|errors| panic!("a farm's configuration: {errors}")).value;
     assert!(config.service.mode == ServiceMode::Farm, "the generated file configures a farm");
+    if let Some(site) = &setup.site {
+        (config.service, config.user) = (site.config.service.clone(), site.config.user.clone());
+        config.checks = site.config.checks.clone();
+    }
     let module = ModuleSetup { name: "web".into(), signature: 0xfa53, config };
     NodeConfig { cluster, node: node_of(host), modules: BTreeMap::from([(MODULE, module)]) }
 }

@@ -99,8 +99,13 @@ impl SimulatedSystem {
 
 impl DirectEngine<'_> {
     pub(super) fn run_script(&mut self, host: HostId, op: OpId, call: ScriptCall) {
-        let (low, high) = self.plan.setup.script_us;
         let (start, stop) = self.app_scripts();
+        let (low, high) = match &self.plan.setup.site {
+            Some(site) if call.name == start => site.start_us,
+            // A stop script returns at once if the application is not running.
+            Some(site) if self.machines[host.index()].os.has_guest => site.stop_us,
+            _ => self.plan.setup.script_us,
+        };
         let machine = &mut self.machines[host.index()];
         let name = call.name;
         let of_app = name == start || name == stop;

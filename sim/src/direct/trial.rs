@@ -290,6 +290,7 @@ impl DirectEngine<'_> {
             hosting: None,
             trials: None,
             timely: None,
+            extension: None,
             ..*self
         }
     }

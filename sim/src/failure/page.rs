@@ -28,26 +28,30 @@ const PARAGRAPH_MAX: usize = 4_000;
 
 pub(super) fn render(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
     let name = story::shortened(&run.scenario.plan.name, PARAGRAPH_MAX);
+    let content = html! {
+        h1 { "Failed: " (name) }
+        (summary(run, file))
+        @if run.timeline.is_empty() {
+            p { "The run was aborted and recorded no timeline." }
+        } @else {
+            (charts(run)) (steps(run)) (messages(run)) (details(run))
+        }
+    };
+    standalone(&format!("{} violated: {name}", run.violation.property), &content)
+}
+
+/// Puts the content of a report on a page that needs no other file.
+pub fn standalone(title: &str, content: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
-                title { (run.violation.property) " violated: " (name) }
+                title { (title) }
                 style { (PreEscaped(STYLE)) }
             }
-            body {
-                main {
-                    h1 { "Failed: " (name) }
-                    (summary(run, file))
-                    @if run.timeline.is_empty() {
-                        p { "The run was aborted and recorded no timeline." }
-                    } @else {
-                        (charts(run)) (steps(run)) (messages(run)) (details(run))
-                    }
-                }
-            }
+            body { main { (content) } }
         }
     }
 }

@@ -6,10 +6,13 @@ use havre_core::{
     effect::ModuleCommand,
     status::{CommandRefusal, ModuleStatus},
     time::Instant,
-    verdict::{NodeStatement, Verdict, VerdictCause},
+    verdict::{NodeStatement, Protection, Verdict, VerdictCause},
 };
 
-use super::{LayoutWorld, host::MODULE_NAME};
+use super::{
+    LayoutWorld,
+    host::{LayoutHost, MODULE_NAME},
+};
 
 /// A node needs a few steps to find out which mirrors a change affects.
 const DELAY_MAX: Duration = Duration::from_secs(1);
@@ -48,8 +51,13 @@ impl LayoutWorld {
                 verdict.cause,
                 VerdictCause::Resynchronising { .. } | VerdictCause::Stopped { .. }
             );
+        let is_down = verdict.protection == Protection::NotRunning
+            && !it.holds_address()
+            && module.peers.iter().all(|peer| !peer.alive);
         if verdict.choice.is_some() && refuses_prim(module) {
             Some("offers to choose a copy, but refuses `prim`")
+        } else if awaits_members && is_down && self.hosts.iter().any(LayoutHost::holds_address) {
+            Some("says that the application is down, while it runs on the unreachable peer")
         } else if awaits_members && is_unaffected {
             Some("holds back a mirror that the change does not affect")
         } else if awaits_members && expects_resync {

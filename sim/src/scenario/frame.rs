@@ -35,7 +35,7 @@ pub fn first_steps(start: Start) -> Vec<PlanStep> {
 }
 
 /// Returns [`first_steps`], with waits that are long enough for the scripts of `setup`.
-pub(super) fn first_steps_for(setup: &ClusterSetup) -> Vec<PlanStep> {
+pub(crate) fn first_steps_for(setup: &ClusterSetup) -> Vec<PlanStep> {
     let scripts = Duration::from_micros(setup.script_us.1) * SCRIPTS_OF_A_START;
     let mut steps = first_steps(setup.start);
     for step in &mut steps {
@@ -94,7 +94,7 @@ pub fn farm_steps() -> Vec<PlanStep> {
 }
 
 /// Adds the steps that check the `healed` conditions and end the run.
-pub(super) fn finish_steps(steps: &mut Vec<PlanStep>, expect: &Expectations) {
+pub(crate) fn finish_steps(steps: &mut Vec<PlanStep>, expect: &Expectations) {
     if steps.last().is_some_and(|step| step.action == PlanAction::End) {
         return;
     }
