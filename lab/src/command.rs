@@ -42,7 +42,7 @@ enum LaboratoryCommand {
         Example: havre lab run scenarios/mirror/swap.toml --junit reports/lab.xml --html reports")]
     Run(files::ScenarioArguments),
     /// Inject the standard faults into a module and its real application. Needs root.
-    Try(super::trying::TryArguments),
+    Try(Box<super::trying::TryArguments>),
     /// Repeatedly cut the power of one or both nodes and count lost data. Needs root.
     #[command(
         after_help = "Each round builds a pair with its own disks, writes acknowledged records, \

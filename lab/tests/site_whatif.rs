@@ -1,4 +1,4 @@
-//! Tests from which sources `havre whatif` reads a site. `sim/tests/whatif.rs` tests its predictions.
+//! Tests how `havre whatif` reads a site. `sim/tests/whatif.rs` tests its predictions.
 
 use std::{fs, path::Path, process::Command};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use havre_sim::{Cluster, Fault, Scenario, Server};
+use havre_sim::{Fault, Server, SimCluster, SimScenario};
 
 fn main() {
     for timeout in [1, 5, 30].map(Duration::from_secs) {
-        let scenario = Scenario::new(Cluster::mirror().timeout(timeout))
+        let scenario = SimScenario::new(SimCluster::mirror().timeout(timeout))
             .after(Duration::from_secs(2), Fault::PowerCut(Server::Primary))
             .after(timeout * 3, Fault::Repair);
         let reports = Vec::from_iter((0..5).map(|seed| scenario.run(seed)));

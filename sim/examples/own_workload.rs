@@ -1,8 +1,8 @@
-//! Adds a workload that behaves like a database: it appends to a log, and sometimes updates a table.
+//! Adds a workload that behaves like a database: it appends to a log and updates a table.
 
 use std::time::Duration;
 
-use havre_sim::{Cluster, Fault, Request, Scenario, Server, Workload};
+use havre_sim::{Fault, Request, Server, SimCluster, SimScenario, SimWorkload};
 
 const LOG_BLOCKS: u64 = 16;
 const TABLE_BLOCKS: u64 = 48;
@@ -12,7 +12,7 @@ struct Database {
     commits: u64,
 }
 
-impl Workload for Database {
+impl SimWorkload for Database {
     fn next(&mut self, random: u64) -> Request {
         let row = LOG_BLOCKS + random / 4 % TABLE_BLOCKS;
         if random.is_multiple_of(4) {
@@ -25,7 +25,7 @@ impl Workload for Database {
 }
 
 fn main() {
-    let scenario = Scenario::new(Cluster::mirror())
+    let scenario = SimScenario::new(SimCluster::mirror())
         .workload(Database::default())
         .after(Duration::from_secs(3), Fault::Switchover)
         .after(Duration::from_secs(5), Fault::PowerCut(Server::Primary))

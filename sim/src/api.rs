@@ -6,7 +6,7 @@ use std::{path::Path, time::Duration};
 
 use havre_core::effect::ModuleCommand;
 
-pub use self::observing::{ClusterView, Event, Invariant, Request, Workload, WriteId};
+pub use self::observing::{ClusterView, Request, SimEvent, SimInvariant, SimWorkload, WriteId};
 use crate::{
     direct,
     disk::{DiskArea, DiskFaults},
@@ -25,14 +25,14 @@ use crate::{
 /// ```
 /// use std::time::Duration;
 ///
-/// let cluster = havre_sim::Cluster::mirror().timeout(Duration::from_secs(5));
-/// assert!(havre_sim::Scenario::new(cluster).run(1).passed());
+/// let cluster = havre_sim::SimCluster::mirror().timeout(Duration::from_secs(5));
+/// assert!(havre_sim::SimScenario::new(cluster).run(1).passed());
 /// ```
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct Cluster(ClusterSetup);
+pub struct SimCluster(ClusterSetup);
 
-impl Cluster {
+impl SimCluster {
     /// Two nodes and a witness, with a heartbeat timeout of 1 s. Node 0 starts as primary.
     pub fn mirror() -> Self {
         Self(ClusterSetup::default())
@@ -81,7 +81,7 @@ pub enum Server {
     Witness,
 }
 
-/// Something that happens to the cluster. [Scenario files](Scenario::from_file) have more kinds.
+/// Something that happens to the cluster. [Scenario files](SimScenario::from_file) have more kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
@@ -107,9 +107,9 @@ pub enum Fault {
 ///
 /// ```
 /// use std::time::Duration;
-/// use havre_sim::{Cluster, Fault, Scenario, Server};
+/// use havre_sim::{SimCluster, Fault, SimScenario, Server};
 ///
-/// let report = Scenario::new(Cluster::mirror())
+/// let report = SimScenario::new(SimCluster::mirror())
 ///     .after(Duration::from_secs(5), Fault::PowerCut(Server::Primary))
 ///     .after(Duration::from_secs(10), Fault::Repair)
 ///     .run(7);
@@ -117,16 +117,16 @@ pub enum Fault {
 /// assert!(report.outage < Duration::from_secs(3));
 /// ```
 #[must_use]
-pub struct Scenario {
+pub struct SimScenario {
     /// The plan, without the steps that end it.
     plan: RunPlan,
     additions: observing::Additions,
 }
 
-impl Scenario {
+impl SimScenario {
     /// Creates a scenario without faults. Each run checks all of Havre's own guarantees. It ends by
     /// repairing every fault, and by checking that the cluster is protected again.
-    pub fn new(cluster: Cluster) -> Self {
+    pub fn new(cluster: SimCluster) -> Self {
         let setup = cluster.0;
         let healed = match setup.farm {
             Some(_) => vec![Condition::SharesWhole],
@@ -168,31 +168,31 @@ impl Scenario {
     }
 
     /// Replaces the requests of a mirror's client. Each run gets its own clone of `workload`.
-    pub fn workload(mut self, workload: impl Workload + Clone + 'static) -> Self {
+    pub fn workload(mut self, workload: impl SimWorkload + Clone + 'static) -> Self {
         self.additions.workload = Some(Box::new(move || Box::new(workload.clone())));
         self
     }
 
     /// Adds an invariant. Each run gets its own clone of `invariant`.
-    pub fn invariant(mut self, invariant: impl Invariant + Clone + 'static) -> Self {
+    pub fn invariant(mut self, invariant: impl SimInvariant + Clone + 'static) -> Self {
         self.additions.invariants.push(Box::new(move || Box::new(invariant.clone())));
         self
     }
 
     /// Runs the scenario once. The same seed always gives the same run.
-    pub fn run(&self, seed: u64) -> Report {
+    pub fn run(&self, seed: u64) -> SimReport {
         let mut plan = self.plan.clone();
         scenario::finish_steps(&mut plan.steps, &self.plan.expect);
         plan.ends = scenario::ends_of(&plan.steps);
         let run = direct::extension::run(&plan, seed, self.additions.for_run(&plan.setup));
         let found = run.violations.iter().filter(|it| !plan.expect.violated.contains(&it.property));
-        let violations = found.map(|it| Violation {
+        let violations = found.map(|it| SimViolation {
             at: it.at.since(SimTime::ZERO),
             property: it.property.to_string(),
             text: it.text.clone(),
         });
         let idle = run.idle_steps.iter().map(|step| scenario::step_text(&plan.steps[*step]));
-        Report {
+        SimReport {
             seed,
             violations: violations.collect(),
             idle_faults: idle.collect(),
@@ -244,11 +244,11 @@ impl Scenario {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 #[non_exhaustive]
-pub struct Report {
+pub struct SimReport {
     /// The seed that repeats this run.
     pub seed: u64,
     /// The broken guarantees and invariants, in the order of time.
-    pub violations: Vec<Violation>,
+    pub violations: Vec<SimViolation>,
     /// The faults that had no effect in this run, and so tested nothing.
     pub idle_faults: Vec<String>,
     /// The longest time for which no write was acknowledged. In a farm, it is the longest time for
@@ -258,7 +258,7 @@ pub struct Report {
     pub acknowledged: u64,
 }
 
-impl Report {
+impl SimReport {
     /// Returns whether nothing was violated, and every fault had an effect.
     pub const fn passed(&self) -> bool {
         self.violations.is_empty() && self.idle_faults.is_empty()
@@ -268,10 +268,10 @@ impl Report {
 /// A broken guarantee or invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Violation {
+pub struct SimViolation {
     /// The simulated time since the start of the run.
     pub at: Duration,
-    /// The name of the guarantee, such as `one-primary`. It is `expected` for an [`Invariant`].
+    /// The name of the guarantee, such as `one-primary`. It is `expected` for an [`SimInvariant`].
     pub property: String,
     /// What was observed.
     pub text: String,

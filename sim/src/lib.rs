@@ -3,10 +3,11 @@
 //!
 //! # Using the simulator in your tests
 //!
-//! A [`Scenario`] applies each [`Fault`] to a [`Server`] of a [`Cluster`], and returns a [`Report`]
-//! with every [`Violation`]. A [`Workload`] chooses each [`Request`] of the client. An [`Invariant`]
-//! checks each [`Event`], and can look up the [`WriteId`] in each block with a [`ClusterView`]. The
-//! folder `sim/examples` has three complete programs. Only these names are a stable interface.
+//! A [`SimScenario`] applies each [`Fault`] to a [`Server`] of a [`SimCluster`], and returns a
+//! [`SimReport`] with every [`SimViolation`]. A [`SimWorkload`] chooses each [`Request`] of the
+//! client. A [`SimInvariant`] checks each [`SimEvent`], and can look up the [`WriteId`] in each
+//! block with a [`ClusterView`]. The folder `sim/examples` has three complete programs. Only these
+//! names are a stable interface.
 //!
 //! # Inside the simulator
 //!
@@ -146,6 +147,6 @@ pub mod volume;
 pub mod whatif;
 
 pub use api::{
-    Cluster, ClusterView, Event, Fault, Invariant, Report, Request, Scenario, Server, Violation,
-    Workload, WriteId,
+    ClusterView, Fault, Request, Server, SimCluster, SimEvent, SimInvariant, SimReport,
+    SimScenario, SimViolation, SimWorkload, WriteId,
 };

@@ -1,8 +1,6 @@
 //! Takes one node from its layout to a newer committed layout, without stopping an application that
 //! runs on it.
 
-use std::collections::BTreeSet;
-
 use super::{
     AwaitedResult, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction, SurveyedModule,
 };
@@ -13,7 +11,7 @@ use crate::{
     },
     effect::ModuleCommand,
     generation::CopyState,
-    ids::{ModuleId, NodeId},
+    ids::NodeId,
     machine::Out,
     mutant::{self, Mutant},
     status::{Phase, State},
@@ -107,13 +105,26 @@ impl Reconfiguration {
         })
     }
 
-    /// Returns the modules that have the same signature under every layout that a node may use.
-    fn unaffected(&self, survey: &NodeSurvey) -> BTreeSet<ModuleId> {
+    /// Tells the other members that this node obeys the restraint, which the survey has shown. Also
+    /// releases the modules that have the same signature under every layout that a node may use.
+    fn confirm_storing(
+        &mut self,
+        now: Instant,
+        survey: &NodeSurvey,
+        out: &mut Out<ReconfigurationAction>,
+    ) {
+        // While this node cannot use the layout, the others must not give up their protection.
+        if survey.obstacle.is_none() || self.record.has_parted || self.must_switch() {
+            self.reach(now, LayoutStage::Stored, out);
+        }
         let is_same = |it: &&SurveyedModule| {
             it.before.signature == it.after.signature
                 && (self.record.is_settled || self.record.unaffected.contains(&it.status.module))
         };
-        survey.modules.iter().filter(is_same).map(|it| it.status.module).collect()
+        if !self.must_switch() {
+            let same = survey.modules.iter().filter(is_same);
+            self.restraint.unaffected = same.map(|it| it.status.module).collect();
+        }
     }
 
     /// Takes the next step of the change that is in progress.
@@ -129,14 +140,7 @@ impl Reconfiguration {
         if self.running.id() == self.record.newest().id() {
             return self.outwait_replaced_peers(now, survey, out);
         }
-        // The survey has shown that the node obeys the restraint, on which the others now rely.
-        // While this node cannot use the layout, they must not give up their protection for it.
-        if survey.obstacle.is_none() || self.record.has_parted || self.must_switch() {
-            self.reach(now, LayoutStage::Stored, out);
-        }
-        if !self.must_switch() {
-            self.restraint.unaffected = self.unaffected(survey);
-        }
+        self.confirm_storing(now, survey, out);
         let (newest, mut stopped) = (self.record.newest().clone(), Vec::new());
         let affected: Vec<AffectedModule<'_>> = self.affected(survey, &newest).collect();
         let is_applied = self.must_switch();

@@ -25,20 +25,20 @@ pub enum Request {
 /// Chooses the requests of a mirror's client.
 ///
 /// ```
-/// use havre_sim::{Cluster, Request, Scenario, Workload};
+/// use havre_sim::{SimCluster, Request, SimScenario, SimWorkload};
 ///
 /// #[derive(Clone)]
 /// struct Counter;
 ///
-/// impl Workload for Counter {
+/// impl SimWorkload for Counter {
 ///     fn next(&mut self, _random: u64) -> Request {
 ///         Request::Write(vec![0])
 ///     }
 /// }
 ///
-/// assert!(Scenario::new(Cluster::mirror()).workload(Counter).run(1).acknowledged > 0);
+/// assert!(SimScenario::new(SimCluster::mirror()).workload(Counter).run(1).acknowledged > 0);
 /// ```
-pub trait Workload {
+pub trait SimWorkload {
     /// Returns the next request. `random` depends on the seed. Use no other source of randomness,
     /// or a run cannot be repeated. A request without a block, or with a block that does not
     /// exist, makes the run panic.
@@ -48,7 +48,7 @@ pub trait Workload {
 /// Something that has really happened in the cluster. Nodes are numbered from 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Event {
+pub enum SimEvent {
     /// The application is starting on this node, or continues there after a restart of the daemon.
     ApplicationStarted(u8),
     /// The application on this node has stopped, or can no longer write.
@@ -87,38 +87,35 @@ impl ClusterView<'_> {
 ///
 /// ```
 /// use std::time::Duration;
-/// use havre_sim::{Cluster, ClusterView, Event, Fault, Invariant, Scenario};
+/// use havre_sim::{SimCluster, ClusterView, SimEvent, Fault, SimInvariant, SimScenario};
 ///
 /// #[derive(Clone)]
 /// struct LicensedForOneNode;
 ///
-/// impl Invariant for LicensedForOneNode {
-///     fn check(&mut self, event: &Event, _: &ClusterView<'_>) -> Result<(), String> {
+/// impl SimInvariant for LicensedForOneNode {
+///     fn check(&mut self, event: &SimEvent, _: &ClusterView<'_>) -> Option<String> {
 ///         match event {
-///             Event::ApplicationStarted(1) => Err("node 1 has no licence".to_owned()),
-///             _ => Ok(()),
+///             SimEvent::ApplicationStarted(1) => Some("node 1 has no licence".to_owned()),
+///             _ => None,
 ///         }
 ///     }
 /// }
 ///
-/// let scenario = Scenario::new(Cluster::mirror()).invariant(LicensedForOneNode);
+/// let scenario = SimScenario::new(SimCluster::mirror()).invariant(LicensedForOneNode);
 /// let report = scenario.after(Duration::from_secs(1), Fault::Switchover).run(1);
 /// assert_eq!(report.violations[0].text, "node 1 has no licence");
 /// ```
-pub trait Invariant {
-    /// Checks one event.
-    ///
-    /// # Errors
-    /// The rule is broken. The text says what was observed.
-    fn check(&mut self, event: &Event, cluster: &ClusterView<'_>) -> Result<(), String>;
+pub trait SimInvariant {
+    /// Checks one event. Returns what was observed if the rule is broken, and `None` otherwise.
+    fn check(&mut self, event: &SimEvent, cluster: &ClusterView<'_>) -> Option<String>;
 }
 
 type Factory<T> = Box<dyn Fn() -> Box<T>>;
 
 #[derive(Default)]
 pub(super) struct Additions {
-    pub(super) workload: Option<Factory<dyn Workload>>,
-    pub(super) invariants: Vec<Factory<dyn Invariant>>,
+    pub(super) workload: Option<Factory<dyn SimWorkload>>,
+    pub(super) invariants: Vec<Factory<dyn SimInvariant>>,
 }
 
 impl Additions {
@@ -133,22 +130,22 @@ impl Additions {
 }
 
 struct AddedToRun {
-    workload: Option<Box<dyn Workload>>,
-    invariants: Vec<Box<dyn Invariant>>,
+    workload: Option<Box<dyn SimWorkload>>,
+    invariants: Vec<Box<dyn SimInvariant>>,
     nodes: Vec<HostId>,
     blocks: u64,
 }
 
 impl AddedToRun {
-    fn event(&self, fact: &Fact) -> Option<Event> {
+    fn event(&self, fact: &Fact) -> Option<SimEvent> {
         let node = self.nodes.iter().position(|node| Some(*node) == fact.host())? as u8;
         Some(match fact {
-            Fact::AppRuns(_) => Event::ApplicationStarted(node),
-            Fact::AppStopped(..) => Event::ApplicationStopped(node),
-            Fact::PoweredOff(..) => Event::PowerLost(node),
+            Fact::AppRuns(_) => SimEvent::ApplicationStarted(node),
+            Fact::AppStopped(..) => SimEvent::ApplicationStopped(node),
+            Fact::PoweredOff(..) => SimEvent::PowerLost(node),
             Fact::Acked(_, writes) => {
                 let writes = writes.iter().map(|(block, tag)| (*block, WriteId(*tag))).collect();
-                Event::Acknowledged { node, writes }
+                SimEvent::Acknowledged { node, writes }
             }
             _ => return None,
         })
@@ -170,6 +167,6 @@ impl RunExtension for AddedToRun {
     fn observe(&mut self, now: SimTime, fact: &Fact, cluster: &dyn ObservedCluster) -> Vec<String> {
         let Some(event) = self.event(fact) else { return Vec::new() };
         let view = ClusterView { now, cluster };
-        self.invariants.iter_mut().filter_map(|it| it.check(&event, &view).err()).collect()
+        self.invariants.iter_mut().filter_map(|it| it.check(&event, &view)).collect()
     }
 }

@@ -29,7 +29,7 @@ words! {
         "Falls das andauert, zeigt `havre cluster members` auf jedem Server den Grund. Ersetzen \
          Sie einen Server nur, wenn er defekt ist."
         "Si continúa, ejecute `havre cluster members` en cada servidor para ver el motivo. \
-         Sustituya solo los servidores averiados.";
+         Sustituya únicamente los servidores averiados.";
     be_patient()
         "Wait a moment. If this persists, check the log."
         "Patientez un instant. Si cela persiste, consultez le journal."

@@ -151,7 +151,7 @@ impl CopyLabels {
                  or snapshot had been restored"
             }
             CopyIdentity::Moved => {
-                "was put back from a backup or snapshot, or copied from somewhere while it was in use"
+                "was put back from a backup or snapshot, or copied while it was in use"
             }
             CopyIdentity::Missing if self.notes.was_mount_point(dir) && !is_mounted(dir) => {
                 return DirectoryFinding::Unavailable(format!(
