@@ -160,10 +160,11 @@ fn actions_ask_for_confirmation_explain_refusals_and_are_logged() {
     page.inspect("1-overview-stopped");
     page.click("text=Start on all servers");
     page.wait_for_verdict("protected");
-    assert_eq!(site.pair.primary(), Some(0), "the secondary did not take over at the stop");
-    let log = || site.pair.cluster.havre(0, &["log", "-m", "demo"]).expect("it answers");
+    // The secondary may have taken over before its own command to stop arrived.
+    let primary = site.pair.primary().expect("a protected pair has a primary");
+    let log = || site.pair.cluster.havre(primary, &["log", "-m", "demo"]).expect("it answers");
     let copies = log().matches("started (full)").count();
-    act("copy-again?node=node2");
+    act(["copy-again?node=node2", "copy-again?node=node1"][primary]);
     assert!(comes_true(|| log().matches("started (full)").count() > copies), "{}", log());
 }
 
