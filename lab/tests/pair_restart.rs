@@ -115,6 +115,16 @@ fn an_application_sees_only_a_pause_when_its_daemon_is_killed_and_restarted() {
 
 #[test]
 fn a_primary_does_not_resume_on_a_directory_that_was_restored_while_its_daemon_was_dead() {
+    fails_over_after("find . -mindepth 1 -delete && cp -a ../backup/. .");
+}
+
+#[test]
+fn a_primary_does_not_resume_on_files_that_were_edited_while_its_daemon_was_dead() {
+    fails_over_after("sleep 0.3 && truncate --size 0 *");
+}
+
+/// Runs a shell command in the primary's backing directory while its daemon is dead.
+fn fails_over_after(command: &str) {
     let mut fixture = PairUnderLoad::start();
     let disk = fixture.pair.disk(0);
     let shell = |line: &str| {
@@ -125,7 +135,7 @@ fn a_primary_does_not_resume_on_a_directory_that_was_restored_while_its_daemon_w
     assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond");
     let fault = Instant::now();
     fixture.pair.cluster.kill_daemon(0).expect("the daemon runs");
-    shell("find . -mindepth 1 -delete && cp -a ../backup/. .");
+    shell(command);
     fixture.pair.cluster.start(0).expect("it starts again");
     assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond at the end");
     assert_eq!(fixture.pair.wait_until_whole(LIMIT).expect("both serve"), 1);

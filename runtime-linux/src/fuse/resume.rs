@@ -1,18 +1,55 @@
 //! Takes over a FUSE session from a daemon that has died.
 
-use std::{os::fd::OwnedFd, path::Path};
+use std::{
+    collections::HashMap,
+    ffi::OsStr,
+    os::{fd::OwnedFd, unix::ffi::OsStrExt as _},
+    path::{Path, PathBuf},
+    time::{Duration, UNIX_EPOCH},
+};
 
-use rustix::io::Errno;
+use rustix::{fs::AtFlags, io::Errno};
 
 use super::{
     FuseSession, MountOptions, SessionDescriptors,
-    abi::{RequestHeader, op},
+    abi::{ROOT, RequestHeader, op},
     arena::InodeTable,
     device::{self, FuseDevice, Received},
     tree::InodeTree,
 };
 
 impl FuseSession {
+    /// Returns the path of an entry that the kernel may have cached, and that has changed in the
+    /// backing directory after `since_ns`. A session with such an entry must not be resumed. The
+    /// kernel would write its stale content back, even into a new file with the same inode number.
+    ///
+    /// # Errors
+    /// Fails if the node table cannot be read.
+    pub fn stale_entry(
+        parts: SessionDescriptors<OwnedFd>,
+        since_ns: u64,
+    ) -> Result<Option<PathBuf>, Errno> {
+        let mut children: HashMap<u64, Vec<_>> = HashMap::new();
+        for row in InodeTable::load(parts.table)?.2 {
+            children.entry(row.parent).or_default().push((row.child, row.name));
+        }
+        // A time in the future shows only that the clock was set back.
+        let (since, now) = (Duration::from_nanos(since_ns), || UNIX_EPOCH.elapsed().ok());
+        let mut due = vec![(ROOT, PathBuf::from("."))];
+        while let Some((node, path)) = due.pop() {
+            // The change time of its directory reveals an entry that is gone.
+            let about = rustix::fs::statat(&parts.directory, &path, AtFlags::SYMLINK_NOFOLLOW);
+            let Ok(about) = about else { continue };
+            let changed = Duration::new(about.st_ctime.max(0) as u64, about.st_ctime_nsec as u32);
+            if changed > since && Some(changed) <= now() {
+                return Ok(Some(path));
+            }
+            let entries = children.remove(&node).into_iter().flatten();
+            due.extend(entries.map(|(child, name)| (child, path.join(OsStr::from_bytes(&name)))));
+        }
+        Ok(None)
+    }
+
     /// Takes over the session of the mount over `directory`, after the daemon that served it has
     /// died. Asks the kernel to resend all pending requests.
     ///

@@ -28,7 +28,7 @@ use std::{
     },
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use rustix::{
@@ -62,6 +62,8 @@ struct HeldMount {
     /// socket only on request.
     backlog: OwnedFd,
     orphans: BTreeMap<u64, OwnedFd>,
+    /// When the daemon closed its end of `backlog`, in nanoseconds since 1970.
+    abandoned_ns: Option<u64>,
 }
 
 impl HeldMount {
@@ -106,6 +108,9 @@ pub fn run(socket: &Path) -> io::Result<()> {
         let wanted = if can_accept { PollFlags::IN } else { PollFlags::empty() };
         let mut fds: Vec<PollFd<'_>> = vec![PollFd::new(&listener, wanted)];
         fds.extend(connections.iter().map(|fd| PollFd::new(fd, PollFlags::IN)));
+        // Without flags, `poll` reports only that the daemon has closed its end.
+        let served = descriptor_store.mounts.values().filter(|it| it.abandoned_ns.is_none());
+        fds.extend(served.map(|mount| PollFd::new(&mount.backlog, PollFlags::empty())));
         match rustix::event::poll(&mut fds, None) {
             Ok(_) => {}
             Err(Errno::INTR) => continue,
@@ -113,6 +118,10 @@ pub fn run(socket: &Path) -> io::Result<()> {
         }
         let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
         drop(fds);
+        let served = descriptor_store.mounts.values_mut().filter(|it| it.abandoned_ns.is_none());
+        for (mount, _) in served.zip(&ready[connections.len() + 1..]).filter(|(_, it)| **it) {
+            mount.abandoned_ns = Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64);
+        }
         for index in (0..connections.len()).rev().filter(|index| ready[index + 1]) {
             match descriptor_store.serve(&connections[index]) {
                 Ok(ConnectionStep::Stop) => {
@@ -215,7 +224,7 @@ impl DescriptorStore {
             orphans = old.orphans;
         }
         let parts = SessionDescriptors { device, directory, table };
-        self.mounts.insert(packet.name, HeldMount { parts, backlog, orphans });
+        self.mounts.insert(packet.name, HeldMount { parts, backlog, orphans, abandoned_ns: None });
         Ok(())
     }
 
@@ -224,7 +233,8 @@ impl DescriptorStore {
         mount.read_backlog();
         let SessionDescriptors { device, directory, table } = &mount.parts;
         let descriptors = [device.as_fd(), directory.as_fd(), table.as_fd()];
-        send(connection, DescriptorStoreMessageKind::Mount, 0, name, &descriptors)?;
+        let abandoned_ns = mount.abandoned_ns.unwrap_or(0);
+        send(connection, DescriptorStoreMessageKind::Mount, abandoned_ns, name, &descriptors)?;
         for (node, descriptor) in &mount.orphans {
             send(
                 connection,

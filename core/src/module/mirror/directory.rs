@@ -42,10 +42,6 @@ impl Mirror {
         };
         let changed = found == DirectoryCheck::Usable || found != self.directory;
         self.directory = found;
-        if self.holds_foreign_data() {
-            // The foreign data explain a failed takeover, and the coming resync replaces them.
-            self.takeover_failure.data_path = None;
-        }
         changed
     }
 

@@ -412,6 +412,14 @@ impl Mirror {
                 self.transition(now, MirrorMode::Waiting(reason.clone()), reason.into(), out);
                 self.obey_pending(now, out);
             }
+            // The application could not be resumed. Its stop script might hang, because the
+            // application is still waiting for its files.
+            MirrorMode::Promoting { from: State::Alone }
+                if self.promotion.can_retract() && matches!(reason, WaitReason::Volume(_)) =>
+            {
+                self.retract(now, out);
+                self.fence_to(now, StopGoal::Wait(reason), out);
+            }
             MirrorMode::Promoting { .. } => {
                 if self.promotion.can_retract() {
                     self.takeover_failure.data_path = Some(reason.to_string());

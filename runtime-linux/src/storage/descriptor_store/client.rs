@@ -40,6 +40,9 @@ pub struct HeldSession {
     pub parts: SessionDescriptors<OwnedFd>,
     /// Unlinked files that applications may still have open.
     pub orphans: Vec<(u64, OwnedFd)>,
+    /// When the last daemon stopped serving the mount, in nanoseconds since 1970. A store of
+    /// release 0.2.0 does not report it.
+    pub abandoned_ns: Option<u64>,
 }
 
 /// A connection to the descriptor store.
@@ -116,12 +119,13 @@ impl DescriptorStoreClient {
     /// Fails if the store has exited.
     pub fn fetch(&self, directory: &Path) -> io::Result<Option<HeldSession>> {
         self.ask(DescriptorStoreMessageKind::Fetch, directory.as_os_str().as_bytes(), &[])?;
-        let mut parts = None;
+        let (mut parts, mut abandoned_ns) = (None, None);
         let mut orphans = Vec::new();
         loop {
             let mut packet = self.next()?;
             match packet.kind {
                 DescriptorStoreMessageKind::Mount => {
+                    abandoned_ns = Some(packet.number).filter(|at| *at > 0);
                     let mut taken = packet.descriptors.drain(..);
                     if let (Some(device), Some(directory), Some(table)) =
                         (taken.next(), taken.next(), taken.next())
@@ -132,7 +136,7 @@ impl DescriptorStoreClient {
                 DescriptorStoreMessageKind::Orphan => {
                     orphans.extend(packet.descriptors.pop().map(|fd| (packet.number, fd)));
                 }
-                _ => return Ok(parts.map(|parts| HeldSession { parts, orphans })),
+                _ => return Ok(parts.map(|parts| HeldSession { parts, orphans, abandoned_ns })),
             }
         }
     }

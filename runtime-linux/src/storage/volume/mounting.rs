@@ -118,6 +118,25 @@ pub(super) fn beneath_held(settings: &VolumeSettings, directory: &Path) -> Optio
     Some(connect(settings)?.fetch(directory).ok()??.parts.directory)
 }
 
+/// Fails if the descriptor store keeps a mount over `directory` whose files another process has
+/// changed since the last daemon served it.
+pub(super) fn check_resumable(
+    settings: &VolumeSettings,
+    directory: &Path,
+) -> Result<(), VolumeError> {
+    let held = connect(settings).and_then(|store| store.fetch(directory).ok()?);
+    let Some(HeldSession { parts, abandoned_ns: Some(since_ns), .. }) = held else { return Ok(()) };
+    let stale =
+        FuseSession::stale_entry(parts, since_ns).map_err(|it| VolumeError::at(directory, it))?;
+    stale.map_or(Ok(()), |path| {
+        Err(VolumeError::Label(format!(
+            "{} was changed while the daemon was not running, so the application must be started \
+             again",
+            PathBuf::from_iter(directory.join(path).components()).display()
+        )))
+    })
+}
+
 /// Aborts a mount on behalf of an unresponsive daemon, so that requests from applications fail.
 /// Returns whether the daemon had a mount over `directory`. If so, the caller must also call
 /// [`let_go`], but may do that later.

@@ -164,6 +164,11 @@ impl VolumeThread {
             Ok(Some(text)) if generation.origin != Origin::Forced => Err(VolumeError::Label(text)),
             other => other,
         };
+        let mut held_mounts = self.settings.rfs.directories.iter().filter(|it| !bare.contains(it));
+        let foreign = foreign.and_then(|foreign| {
+            held_mounts.try_for_each(|it| mounting::check_resumable(&self.settings, &it.dir))?;
+            Ok(foreign)
+        });
         let foreign = match foreign {
             Ok(foreign) => foreign.is_some(),
             Err(error) => return self.set_role(Err((table, error))),
