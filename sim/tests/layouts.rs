@@ -6,7 +6,8 @@ use havre_sim::layouts::run;
 
 #[test]
 fn membership_changes_with_faults_keep_one_primary_and_every_write() {
-    let changes = (1..=20).map(|seed| match run(seed) {
+    // In seed 6818, the last vote for a change arrives just before the switch to an earlier one.
+    let changes = (1..=20).chain([6_818]).map(|seed| match run(seed) {
         Ok(tally) => tally.changes,
         Err(finding) => panic!("havre-sim members --first {seed} --seeds 1: {}", finding.text),
     });

@@ -194,6 +194,7 @@ impl Reconfiguration {
         objection: Option<String>,
         out: &mut Out<ReconfigurationAction>,
     ) {
+        let must_switch = self.must_switch();
         let Some(proposal) = self.proposal.as_mut().filter(|it| it.layout.id() == id) else {
             return;
         };
@@ -202,7 +203,9 @@ impl Reconfiguration {
         }
         let is_overtaken = proposal.base != self.record.newest().id()
             && !mutant::active(Mutant::LayoutRivalAccepted);
-        if let Some(why) = objection.or_else(|| is_overtaken.then(|| BUSY.to_owned())) {
+        // A pending switch would use the new layout at once, without parting any mirror for it.
+        let is_busy = is_overtaken || must_switch;
+        if let Some(why) = objection.or_else(|| is_busy.then(|| BUSY.to_owned())) {
             self.proposal = None;
             out.push(ReconfigurationAction::Decided(id, Err(self.objection_of(from, why))));
         } else if proposal.missing.is_empty() && proposal.leavers.is_empty() {
