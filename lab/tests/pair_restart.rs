@@ -7,7 +7,7 @@
 use std::{
     fs,
     net::SocketAddr,
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     time::{Duration, Instant, SystemTime},
 };
@@ -36,6 +36,7 @@ struct PairUnderLoad {
     pair: LaboratoryPair,
     workload: Workload,
     address: SocketAddr,
+    replicated: PathBuf,
     _directory: tempfile::TempDir,
 }
 
@@ -46,6 +47,7 @@ impl PairUnderLoad {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut spec = spec(directory.path(), program).expect("a new directory");
         spec.timeout = TIMEOUT;
+        let replicated = spec.replicated.clone().expect("the demo replicates a directory");
         let mut pair =
             LaboratoryPair::build(directory.path(), program, spec).expect("root may build it");
         pair.start_all().expect("the pair starts");
@@ -53,7 +55,7 @@ impl PairUnderLoad {
         let place = pair.cluster.lab().client_namespace().expect("a copy of a descriptor");
         let workload = Workload::start(place, address);
         assert!(workload.wait_for(100, LIMIT), "the application does not respond before the fault");
-        Self { pair, workload, address, _directory: directory }
+        Self { pair, workload, address, replicated, _directory: directory }
     }
 
     /// Returns the PID of the application on a node, and the time at which the start script
@@ -121,6 +123,36 @@ fn a_primary_does_not_resume_on_a_directory_that_was_restored_while_its_daemon_w
 #[test]
 fn a_primary_does_not_resume_on_files_that_were_edited_while_its_daemon_was_dead() {
     fails_over_after("sleep 0.3 && truncate --size 0 *");
+}
+
+#[test]
+fn a_resumed_application_sees_the_out_of_band_edits_that_its_killed_daemon_had_not_detected() {
+    let mut fixture = PairUnderLoad::start();
+    let (disk, before) = (fixture.pair.disk(0), fixture.application(0));
+    let replicated = fixture.replicated.clone();
+    let shell = |pair: &LaboratoryPair, line: &str| {
+        let line = format!("cd {} && {line}", replicated.display());
+        let child = pair.cluster.spawn(0, Command::new("sh").args(["-c", &line]));
+        child.and_then(|mut child| child.wait()).expect("a shell").success()
+    };
+    let fill_cache = "mkdir d && seq 9999 | tee d/edited >d/removed && sync d/* && ! test -e d/new";
+    assert!(shell(&fixture.pair, fill_cache));
+    // A frozen daemon cannot detect the edits before it dies.
+    fixture.pair.cluster.freeze_daemon(0, true).expect("the daemon runs");
+    fs::write(disk.join("d/edited"), "old").expect("a file");
+    fs::write(disk.join("d/new"), "new").expect("a file");
+    fs::remove_file(disk.join("d/removed")).expect("a file");
+    fixture.pair.cluster.kill_daemon(0).expect("the daemon runs");
+    fixture.pair.cluster.start(0).expect("it starts again");
+    assert_eq!(fixture.pair.wait_until_whole(LIMIT).expect("both serve"), 0);
+    assert_eq!(fixture.application(0), before, "the application was restarted");
+    let is_fresh = "test $(stat -c %s d/edited) = 3 && test -e d/new && ! test -e d/removed";
+    assert!(comes_true(|| shell(&fixture.pair, is_fresh)), "the cache is stale");
+    assert!(shell(&fixture.pair, "printf + >>d/edited && sync d/edited"));
+    for node in [0, 1] {
+        assert_eq!(fs::read(fixture.pair.disk(node).join("d/edited")).expect("a file"), b"old+");
+    }
+    fixture.nothing_is_lost(Instant::now());
 }
 
 /// Runs a shell command in the primary's backing directory while its daemon is dead.

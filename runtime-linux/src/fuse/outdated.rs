@@ -17,20 +17,39 @@ use super::{
 
 impl FuseSession {
     /// Refreshes these paths, which another process may have written, created, removed or renamed.
+    /// For a directory, also drops the entries that it has lost.
     pub fn outdate(&mut self, paths: &[&[u8]]) {
+        if paths.is_empty() {
+            return;
+        }
+        let (files, mut nodes) = (&mut self.files, OutdatedNodes::default());
+        let names: BTreeSet<&[u8]> =
+            paths.iter().filter_map(|path| path.rsplit(|byte| *byte == b'/').next()).collect();
         // Learn the new names first, so that a renamed file always has a name.
-        let learned = paths.iter().try_for_each(|path| self.files.learn_again(path));
-        let names = paths.iter().filter_map(|path| path.rsplit(|byte| *byte == b'/').next());
-        if let Err(error) = learned.and_then(|()| self.files.drop_lost_names(&names.collect())) {
+        let learned = paths.iter().try_for_each(|path| files.learn_again(path, &mut nodes));
+        let is_due = |parent, name: &[u8]| names.contains(name) || nodes.named.contains(&parent);
+        if let Err(error) = learned.and_then(|()| files.drop_lost_names(is_due)) {
             tracing::error!(%error, "the node table's memory cannot be written");
+        }
+        for node in nodes.on_the_way.into_iter().chain([ROOT]) {
+            files.notices.send(Notice::Outdated { node });
         }
     }
 }
 
+#[derive(Default)]
+struct OutdatedNodes {
+    /// The nodes that the paths lead to.
+    named: BTreeSet<u64>,
+    /// The nodes of all components of the paths.
+    on_the_way: BTreeSet<u64>,
+}
+
 impl ServedFiles {
-    fn learn_again(&mut self, path: &[u8]) -> Result<(), Errno> {
+    fn learn_again(&mut self, path: &[u8], nodes: &mut OutdatedNodes) -> Result<(), Errno> {
         let (mut parent, mut met) = (ROOT, Vec::new());
         let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).peekable();
+        nodes.named.extend(names.peek().is_none().then_some(ROOT));
         while let Some(name) = names.next() {
             let Ok(about) = self.tree.stat_child(parent, name) else { break };
             let node = self.tree.learn(parent, name, &about)?;
@@ -41,21 +60,23 @@ impl ServedFiles {
                 // working directory of a process.
                 let stays = self.tree.kind(node) == Ok(DIRECTORY);
                 self.notices.send(Notice::OutdatedName { parent, name: name.into(), stays });
+                nodes.named.insert(node);
             }
             parent = node;
         }
-        for node in met.iter().chain([&ROOT]) {
-            self.notices.send(Notice::Outdated { node: *node });
-        }
+        nodes.on_the_way.extend(&met);
         met.into_iter().rev().try_for_each(|node| self.tree.forget(node, 1))
     }
 
-    /// Checks each known entry whose name is in `names`. Removes the entry if it no longer leads to
-    /// its node.
-    fn drop_lost_names(&mut self, names: &BTreeSet<&[u8]>) -> Result<(), Errno> {
-        for (node, parent, name) in self.tree.named(names) {
-            let there = self.tree.stat_child(parent, &name).map(|about| about.stx_ino);
-            if there.is_ok_and(|inode| self.tree.number_of(inode) == node) {
+    /// Checks each known entry whose parent and name are due. Removes the entry if it no longer
+    /// leads to its node.
+    fn drop_lost_names(&mut self, is_due: impl Fn(u64, &[u8]) -> bool) -> Result<(), Errno> {
+        for (node, parent, name) in self.tree.named(is_due) {
+            let is_lost = match self.tree.stat_child(parent, &name) {
+                Ok(about) => self.tree.number_of(about.stx_ino) != node,
+                Err(error) => matches!(error, Errno::NOENT | Errno::NOTDIR | Errno::STALE),
+            };
+            if !is_lost {
                 continue;
             }
             if self.tree.is_last_name(node, parent, &name) && self.tree.kind(node) == Ok(REGULAR) {

@@ -20,7 +20,7 @@ mod times;
 mod traits;
 
 use std::{
-    collections::{BTreeSet, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     os::fd::{AsFd as _, BorrowedFd, OwnedFd},
     sync::Arc,
 };
@@ -390,11 +390,11 @@ impl InodeTree {
         self.let_go(parent)
     }
 
-    /// Finds the known entries whose name is in `names`. Returns the node, parent and name of each.
-    pub(super) fn named(&self, names: &BTreeSet<&[u8]>) -> Vec<(u64, u64, Box<[u8]>)> {
+    /// Returns the node, parent and name of each known entry whose parent and name are `wanted`.
+    pub(super) fn named(&self, wanted: impl Fn(u64, &[u8]) -> bool) -> Vec<(u64, u64, Box<[u8]>)> {
         let all =
             self.nodes.iter().flat_map(|(at, node)| node.names.iter().map(move |it| (at, it)));
-        let found = all.filter(|(_, known)| names.contains(&*known.name));
+        let found = all.filter(|(_, known)| wanted(known.parent, &known.name));
         found.map(|(number, known)| (*number, known.parent, known.name.clone())).collect()
     }
 

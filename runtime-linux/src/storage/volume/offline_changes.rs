@@ -14,15 +14,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::replication::{intent::DirtyRegionId, item::DirtyItem, record::FileTime};
-use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
+use havre_core::replication::{
+    intent::DirtyRegionId,
+    item::DirtyItem,
+    record::{FileTime, Location},
+};
+use havre_replication::{
+    files::{directories::ReplicatedDirectories, dirty_set::DirtySet},
+    fs::{InodeKind, OpenFor},
+};
 use havre_runtime::volume::helper::HelperThread;
 use rustix::{
-    fs::Stat,
+    fs::{AtFlags, Stat},
     time::{ClockId, clock_gettime},
 };
 
-use super::settings::VolumeSettings;
+use super::{fs::descriptor, settings::VolumeSettings};
 use crate::process::waker::Waker;
 
 mod looking;
@@ -90,6 +97,10 @@ impl KnownCopyState {
         Self { until, roots: Vec::new() }
     }
 
+    pub(super) const fn until(&self) -> FileTime {
+        self.until
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = self.until.seconds.to_le_bytes().to_vec();
         bytes.extend(self.until.nanoseconds.to_le_bytes());
@@ -126,7 +137,7 @@ pub(super) fn time(clock: ClockId) -> FileTime {
 fn root_inodes(places: &ReplicatedDirectories) -> Vec<u64> {
     places
         .roots()
-        .map(|dir| rustix::fs::fstat(super::fs::descriptor(dir)).map_or(0, |stat| stat.st_ino))
+        .map(|dir| rustix::fs::fstat(descriptor(dir)).map_or(0, |stat| stat.st_ino))
         .collect()
 }
 
@@ -208,6 +219,35 @@ pub(super) fn changed_since(
         return Some(places.tops().map(|directory| DirtyItem::Tree { directory }).collect());
     }
     Some(search.found.into_iter().collect())
+}
+
+/// Returns every entry that any process changed after `since`, including the directories whose
+/// entries changed. Stops early if `go_on` returns `false`.
+pub(super) fn entries_changed_since(
+    places: &ReplicatedDirectories,
+    since: FileTime,
+    go_on: impl Fn() -> bool,
+) -> Vec<Location> {
+    let known = KnownCopyState { until: since, roots: Vec::new() };
+    let (mut changed, mut due) = (Vec::new(), Vec::from_iter(places.tops()));
+    while let Some(directory) = due.pop().filter(|_| go_on()) {
+        let Ok(dir) = places.open(&directory, OpenFor::Entries) else { continue };
+        let has_changed = |name: &[u8]| {
+            let stat = rustix::fs::statat(descriptor(&*dir), name, AtFlags::SYMLINK_NOFOLLOW);
+            stat.is_ok_and(|stat| known.is_before(&stat))
+        };
+        for (name, kind) in dir.entries().unwrap_or_default() {
+            let (place, is_directory) = (directory.join(&name), kind == InodeKind::Directory);
+            if !places.excludes_as(&place, || is_directory) {
+                match is_directory {
+                    true => due.push(place),
+                    false => changed.extend(has_changed(&name).then_some(place)),
+                }
+            }
+        }
+        changed.extend(has_changed(b".").then_some(directory));
+    }
+    changed
 }
 
 /// Returns a time that is earlier than the `ctime` of any future change.

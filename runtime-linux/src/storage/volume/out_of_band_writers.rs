@@ -37,7 +37,7 @@ use havre_core::{
 };
 use havre_replication::files::directories::ReplicatedDirectories;
 
-pub(super) use self::handle::ForeignWriters;
+pub(super) use self::handle::{ForeignWriters, WatchedRole};
 use self::{
     anchor::DirectoryAnchor, kernel_scan::KernelScan, observing::OutsideLinks,
     suspects::StoredSuspects,
@@ -45,7 +45,7 @@ use self::{
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
-    offline_changes::{before_now, changed_since},
+    offline_changes::{before_now, changed_since, entries_changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
     watch::{DirectoryWatch, InvisibleUse, MappingCoverage, NameWatch, Vigilance},
@@ -72,11 +72,11 @@ pub(super) enum ForeignWriterReport {
     /// These items may have been changed by an out-of-band writer.
     Written {
         items: Vec<DirtyItem>,
-        /// The entries that were changed, as far as they are known.
-        places: Vec<Location>,
         /// A message that names the writer and the remedy.
         reason: String,
     },
+    /// The kernel's cache of these entries may be stale. Only a source has such a cache.
+    Outdated { places: Vec<Location> },
     /// The path of the replicated directory with this index no longer leads to Havre's mount.
     Displaced { number: usize },
     /// The current out-of-band writers. Replaces the previous `Present` report.
@@ -207,7 +207,7 @@ impl ForeignWriterSearch {
         }
     }
 
-    fn run(mut self, anchors: &SharedAnchors) {
+    fn run(mut self, anchors: &SharedAnchors, role: WatchedRole) {
         let list = std::fs::File::open("/proc/self/mountinfo").ok();
         let anchor =
             |(number, path): (usize, &PathBuf)| DirectoryAnchor::new(number, path, self.serves);
@@ -235,6 +235,9 @@ impl ForeignWriterSearch {
         self.kernel.wait(kernel_scan::DURATION_MAX);
         if self.has_foreign_writers() || open > 0 {
             self.report_unwatched_changes();
+        }
+        if let WatchedRole::ResumedSource { undetected_since } = role {
+            self.report_outdated(undetected_since);
         }
         let mut scan_at = Instant::now() + SCAN_PERIOD;
         // The first iteration detects mounts that appeared while the paths were being covered.
@@ -362,9 +365,18 @@ impl ForeignWriterSearch {
         let items = changed_since(&self.places, self.unwatched_since, go_on).unwrap_or_default();
         if !items.is_empty() {
             let reason = self.unwatched();
-            let places = items.iter().map(|item| item.place().clone()).collect();
-            self.send_report(ForeignWriterReport::Written { items, places, reason });
+            self.send_report(ForeignWriterReport::Written { items, reason });
             (self.last_present, self.links.is_outdated) = (None, true);
+            self.report_outdated(self.unwatched_since);
+        }
+    }
+
+    /// Reports the entries that anyone has changed after `since`, for use when the out-of-band
+    /// writes among those changes are unknown.
+    fn report_outdated(&self, since: FileTime) {
+        if self.serves {
+            let places = entries_changed_since(&self.places, since, || !self.halt.is_halted());
+            self.send_report(ForeignWriterReport::Outdated { places });
         }
     }
 
@@ -447,7 +459,8 @@ impl ForeignWriterSearch {
         let places = writes.files.iter().map(|(number, path)| location(*number, path)).collect();
         self.busy =
             Some(RecentWrites { reason: reason.clone(), by, until: Instant::now() + QUIET });
-        self.send_report(ForeignWriterReport::Written { items, places, reason });
+        self.send_report(ForeignWriterReport::Outdated { places });
+        self.send_report(ForeignWriterReport::Written { items, reason });
     }
 
     /// Reports the current out-of-band writers, if they differ from the last report.

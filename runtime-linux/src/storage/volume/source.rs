@@ -136,6 +136,7 @@ impl SourceDataPath {
         generation: Generation,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, VolumeError)> {
+        let role = out_of_band_writers::watched_role(settings, &table);
         match Self::mount(settings) {
             Ok((sessions, places)) => {
                 let rfs = &settings.rfs;
@@ -157,7 +158,7 @@ impl SourceDataPath {
                     files,
                     offline_scan,
                     admissions: Vec::new(),
-                    out_of_band_writers: ForeignWriters::begin(settings, &places, waker, true),
+                    out_of_band_writers: ForeignWriters::begin(settings, &places, waker, role),
                     verification: SourceVerification::new(verification::setup(
                         settings, &places, waker,
                     )),

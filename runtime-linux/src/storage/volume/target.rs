@@ -51,7 +51,7 @@ use self::{dirty_regions::DirtyRegionSearch, quarantine::TargetQuarantine};
 use super::{
     fs::{descriptor, root_handle},
     offline_changes::BackgroundSearch,
-    out_of_band_writers::ForeignWriters,
+    out_of_band_writers::{ForeignWriters, WatchedRole},
     readonly,
     settings::VolumeSettings,
     uring::FlushRing,
@@ -135,7 +135,12 @@ impl TargetDataPath {
         Ok(Self {
             state,
             offline_scan,
-            out_of_band_writers: ForeignWriters::begin(settings, applier.places(), waker, false),
+            out_of_band_writers: ForeignWriters::begin(
+                settings,
+                applier.places(),
+                waker,
+                WatchedRole::Target,
+            ),
             verification: TargetVerification::new(verification::setup(
                 settings,
                 applier.places(),

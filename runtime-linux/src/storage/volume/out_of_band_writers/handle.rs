@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use havre_core::replication::record::FileTime;
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
 use super::{ForeignWriterReport, ForeignWriterSearch, SharedAnchors};
@@ -33,6 +34,18 @@ const END_MAX: Duration = Duration::from_millis(200);
 /// The pause between two verifications, while out-of-band writes can go undetected.
 const VERIFY_PERIOD: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
 
+/// The role of the data path whose directories are watched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::storage::volume) enum WatchedRole {
+    Source,
+    /// A source that has inherited mounts, and with them the kernel's cache. The earlier daemon may
+    /// have missed the out-of-band writes after `undetected_since`.
+    ResumedSource {
+        undetected_since: FileTime,
+    },
+    Target,
+}
+
 /// The data path's handle to the thread that detects out-of-band writers.
 #[derive(Debug)]
 pub(in crate::storage::volume) struct ForeignWriters {
@@ -52,8 +65,9 @@ impl ForeignWriters {
         settings: &VolumeSettings,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
-        serves: bool,
+        role: WatchedRole,
     ) -> Self {
+        let serves = role != WatchedRole::Target;
         let (sender, reports) = channel();
         let failures = sender.clone();
         let mut search = ForeignWriterSearch::new(serves, settings, places, waker, sender);
@@ -70,7 +84,7 @@ impl ForeignWriters {
                 search.own = OwnProcesses::with_descriptor_store(
                     descriptor_store.and_then(|descriptor_store| descriptor_store.pid()),
                 );
-                search.run(&shared);
+                search.run(&shared, role);
             }) {
                 let text = format!(
                     "cannot start the thread that detects out-of-band writers ({error}): raise the \
@@ -97,8 +111,10 @@ impl ForeignWriters {
 
     pub(in crate::storage::volume) fn report(&mut self) -> Option<ForeignWriterReport> {
         let report = self.reports.try_recv().ok()?;
-        self.busy = !matches!(report, ForeignWriterReport::Present { busy: false, .. });
-        self.first_until = None;
+        if !matches!(report, ForeignWriterReport::Outdated { .. }) {
+            self.busy = !matches!(report, ForeignWriterReport::Present { busy: false, .. });
+            self.first_until = None;
+        }
         Some(report)
     }
 

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::storage::volume::{
     fs::descriptor,
+    offline_changes::KnownCopyState,
     watch::{
         DirectoryWatch, LinkWatch, LinkWatchError, MappingCoverage, NameWatch, Vigilance,
         WatchedChange,
@@ -202,6 +203,9 @@ impl ForeignWriterSearch {
             self.begin_watch();
         }
         self.links.is_outdated |= linked.is_err();
+        if named.is_err() || linked.is_err() {
+            self.report_outdated(KnownCopyState::of_killed(self.unwatched_since).until());
+        }
         // Anything may have changed if events were lost, or if another module caches a shared file.
         if named.and(linked).is_err() || self.is_blind() || self.links.shared.is_some() {
             let everything = (0..self.directories.len()).map(|number| (number, PathBuf::new()));

@@ -2,15 +2,32 @@
 //! bypass replication.
 
 use havre_core::replication::source::SourceInput;
-use havre_replication::driver::SourceDriver as _;
+use havre_replication::{driver::SourceDriver as _, files::dirty_set::DirtySet};
 
 use super::SourceDataPath;
-use crate::storage::volume::out_of_band_writers::{self, ForeignWriterReport};
+use crate::storage::volume::{
+    mounting,
+    offline_changes::KnownCopyState,
+    out_of_band_writers::{self, ForeignWriterReport, WatchedRole},
+    settings::VolumeSettings,
+};
 
 /// Adds to `reason` that it concerns the primary, because a refused secondary displays this text
 /// too.
 fn on_the_primary(reason: &str) -> String {
     format!("on the primary, {reason}")
+}
+
+/// Call this before the mounts are resumed, and before the scan for offline changes.
+pub(super) fn watched_role(settings: &VolumeSettings, table: &DirtySet) -> WatchedRole {
+    if !settings.rfs.directories.iter().any(|it| mounting::is_held(settings, &it.dir)) {
+        return WatchedRole::Source;
+    }
+    let recent = KnownCopyState::of_killed(KnownCopyState::present()).until();
+    let known = table.known().and_then(KnownCopyState::decode);
+    WatchedRole::ResumedSource {
+        undetected_since: known.map_or(recent, |it| it.until().min(recent)),
+    }
 }
 
 impl SourceDataPath {
@@ -29,11 +46,13 @@ impl SourceDataPath {
         while let Some(report) = self.out_of_band_writers.report() {
             active = true;
             match report {
-                ForeignWriterReport::Written { items, places, reason } => {
+                ForeignWriterReport::Outdated { places } => {
                     for (session, root) in self.sessions.iter_mut().zip(0..=u8::MAX) {
                         let here = places.iter().filter(|place| place.root == root);
                         session.outdate(&here.map(|place| &place.path[..]).collect::<Vec<_>>());
                     }
+                }
+                ForeignWriterReport::Written { items, reason } => {
                     self.files.changed_by_others();
                     let dirty_regions =
                         items.into_iter().map(|item| self.files.dirty.id(item)).collect();

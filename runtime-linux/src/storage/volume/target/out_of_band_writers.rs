@@ -49,7 +49,7 @@ impl TargetDataPath {
         while let Some(report) = self.out_of_band_writers.report() {
             active = true;
             match report {
-                ForeignWriterReport::Written { items, reason, .. } => {
+                ForeignWriterReport::Written { items, reason } => {
                     let dirty_regions: Vec<_> =
                         items.into_iter().map(|item| self.files.dirty.id(item)).collect();
                     if let Err(error) = self.files.dirty.persist(&dirty_regions) {
@@ -60,6 +60,7 @@ impl TargetDataPath {
                     }
                     self.input(TargetInput::Spoiled { error: reason });
                 }
+                ForeignWriterReport::Outdated { .. } => {}
                 ForeignWriterReport::Displaced { number } => {
                     let directory = self.settings.rfs.directories[number].dir.clone();
                     self.directory_lost(&directory);
