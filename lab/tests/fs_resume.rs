@@ -239,6 +239,54 @@ fn lose_names(directory: &Path) -> std::io::Result<Vec<fs::File>> {
 }
 
 #[test]
+fn a_listing_that_ends_on_a_new_daemon_does_not_empty_the_next_listing() {
+    need::root();
+    let top = temporary();
+    let (mounted, _) = pair(top.path()).expect("fresh directories");
+    let served = ServedDirectory::start_held(&mounted, "back", &top.path().join("holder"));
+    let directory = mounted.join("d");
+    fs::create_dir(&directory).and_then(|()| fs::write(directory.join("a"), "")).expect("a file");
+    let mut listing = fs::read_dir(&directory).expect("a directory");
+    assert!(listing.next().is_some());
+    served.crash();
+    assert!(listing.next().is_none());
+    // A change makes the kernel drop its cached listing.
+    fs::write(directory.join("b"), "").expect("a file");
+    assert_eq!(fs::read_dir(&directory).expect("a directory").count(), 2);
+}
+
+#[test]
+fn a_resent_request_for_an_extended_attribute_has_its_usual_result() {
+    use rustix::{
+        fs::{XattrFlags, removexattr, setxattr},
+        io::Errno,
+    };
+    need::root();
+    need::programs(&["strace"]);
+    let top = temporary();
+    let (mounted, _) = pair(top.path()).expect("fresh directories");
+    let served = ServedDirectory::start_held(&mounted, "back", &top.path().join("holder"));
+    let file = mounted.join("f");
+    fs::write(&file, "").expect("a file");
+    let crashes = (1..).take_while(|nth| {
+        let mut results = Vec::new();
+        let crashed = served.crash_before("writev", *nth, || {
+            let set = |flags| setxattr(&file, "user.a", b"1", flags);
+            results.extend([
+                set(XattrFlags::REPLACE),
+                set(XattrFlags::CREATE),
+                set(XattrFlags::CREATE),
+            ]);
+            results.extend([removexattr(&file, "user.a"), removexattr(&file, "user.a")]);
+        });
+        let (missing, exists) = (Err(Errno::NODATA), Err(Errno::EXIST));
+        assert_eq!(results, [missing, Ok(()), exists, Ok(()), missing], "reply {nth}");
+        crashed
+    });
+    assert!(crashes.count() >= 5);
+}
+
+#[test]
 fn the_daemon_may_be_killed_before_each_write_to_its_table_and_each_reply() {
     need::root();
     need::programs(&["strace"]);

@@ -55,6 +55,7 @@ mod serve;
 mod syncfs;
 mod times;
 mod tree;
+mod xattrs;
 
 use std::{
     collections::VecDeque,
@@ -525,9 +526,7 @@ impl ServedFiles {
             if let (false, Some(node)) = (delivered, new_entry) {
                 self.forget(node, 1);
             }
-            if operation.action.moves_names()
-                && let Err(error) = self.tree.end_exchange(unique)
-            {
+            if let Err(error) = self.tree.end_exchange(unique) {
                 tracing::error!(%error, "the node table's memory cannot be written");
             }
         }

@@ -12,9 +12,7 @@ use havre_core::replication::record::{
     AccessRights, AttributeTarget, FileId, FileTime, ReplicatedChange,
 };
 use rustix::{
-    fs::{
-        AtFlags, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, Statx, Uid, XattrFlags,
-    },
+    fs::{AtFlags, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, Statx, Uid},
     io::Errno,
 };
 
@@ -111,13 +109,13 @@ impl ServedFiles {
                 .copy_range(operation, from, to, kill)
                 .map(|len| ActionOutcome::Count(len, wide)),
             FileAction::SetXattr { node, name, value, flags, kill } => {
-                self.set_xattr(node, &name, &value, flags, resent)?;
+                self.set_xattr(operation, node, &name, &value, flags)?;
                 if kill {
                     self.kill_set_id(operation, node)?;
                 }
                 Ok(ActionOutcome::Done)
             }
-            FileAction::RemoveXattr { node, name } => self.remove_xattr(node, &name, resent),
+            FileAction::RemoveXattr { node, name } => self.remove_xattr(operation, node, &name),
             FileAction::Sync { node, data_only } => self.sync(node, data_only),
         }
     }
@@ -147,18 +145,6 @@ impl ServedFiles {
             operation.changes.push(ReplicatedChange::SetTimes { target, accessed: None, modified });
         }
         Ok(outcome)
-    }
-
-    fn remove_xattr(
-        &mut self,
-        node: u64,
-        name: &[u8],
-        resent: bool,
-    ) -> Result<ActionOutcome, Errno> {
-        let removed = self.on_path(node, |path| rustix::fs::removexattr(path, name));
-        accept(removed, Errno::NODATA, resent)?;
-        self.tree.xattrs_changed(node);
-        Ok(ActionOutcome::Done)
     }
 
     /// Syncs one node, or the whole file system if `node` is `None`.
@@ -514,20 +500,6 @@ impl ServedFiles {
             self.kill_set_id(operation, to.node)?;
         }
         Ok(copied)
-    }
-
-    fn set_xattr(
-        &mut self,
-        node: u64,
-        name: &[u8],
-        value: &[u8],
-        flags: u32,
-        resent: bool,
-    ) -> Result<(), Errno> {
-        let flags = if resent { XattrFlags::empty() } else { XattrFlags::from_bits_retain(flags) };
-        self.on_path(node, |path| rustix::fs::setxattr(path, name, value, flags))?;
-        self.tree.xattrs_changed(node);
-        Ok(())
     }
 
     /// Calls `act` with a path that leads to the node, whatever its file type.

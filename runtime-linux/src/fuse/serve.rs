@@ -193,6 +193,23 @@ impl ServedFiles {
         plus: bool,
     ) -> Result<(), Errno> {
         let (_, offset, size) = (reader.u64()?, reader.u64()?, reader.u32()? as usize);
+        self.put_directory_entries(node, offset, size, plus)?;
+        // On ext4, if a descriptor's first read was at the end of the directory, its next read from
+        // the start finds nothing, not even `.`. The read after that works. This happens when the
+        // descriptor was opened in the middle of a listing. Source: Linux, `ext4_dx_readdir`.
+        if offset == 0 && self.out.is_empty() {
+            self.put_directory_entries(node, offset, size, plus)?;
+        }
+        Ok(())
+    }
+
+    fn put_directory_entries(
+        &mut self,
+        node: u64,
+        offset: u64,
+        size: usize,
+        plus: bool,
+    ) -> Result<(), Errno> {
         let handle = self.tree.handle(node)?;
         rustix::fs::seek(&*handle, SeekFrom::Start(offset))?;
         // Read roughly as many entries as fit into the reply. Any extra entries would have to be

@@ -1,5 +1,6 @@
 //! Records the `RENAME_EXCHANGE` requests that are in progress, so that a resent request does not
-//! exchange the names back.
+//! exchange the names back. Requests that create or remove an extended attribute use these records
+//! too.
 
 use rustix::io::Errno;
 
