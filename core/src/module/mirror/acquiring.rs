@@ -156,7 +156,10 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         if let MirrorMode::Resuming { .. } = self.mode {
-            return self.fence(now, out);
+            return match refusal {
+                QuorumRefusal::PeerServing => self.resume_later(now, out),
+                _ => self.fence(now, out),
+            };
         }
         let MirrorMode::Acquiring { from, .. } = self.mode else { return };
         // Cancel a pending `prim` if the other node may be serving. Otherwise the command would

@@ -13,14 +13,14 @@ use crate::{
     ids::Epoch,
     machine::Out,
     module::{decide::RequestedRole, procedure, runner::ModuleKind, sequence::Awaited},
-    quorum,
+    quorum::{self, policy::PolicyKind},
     status::{State, StateReason, StorageTarget},
     storage::StorageHealth,
     time::Instant,
 };
 
-/// A restarted daemon waits this many heartbeat intervals for the peer's first heartbeat. After
-/// that time, the peer counts as dead.
+/// Without a witness, a restarted daemon waits this many heartbeat intervals for the peer's first
+/// heartbeat. After that time, the peer counts as dead.
 const DISCOVERY_PULSES: u32 = 4;
 
 impl Mirror {
@@ -56,7 +56,12 @@ impl Mirror {
         // watchdog must not act while the module is resuming.
         let until = until.before(self.settings.timeout / 16);
         self.transition(now, MirrorMode::Resuming { generation: None, until }, reason, out);
-        self.evaluate_at = Some((now + self.settings.pulse * DISCOVERY_PULSES).min(until));
+        // A witness can decide without the peer, and must have time to do so before the deadline.
+        let discovery = match self.settings.policy {
+            PolicyKind::Lease => self.settings.pulse.min(until.since(now) / 2),
+            _ => self.settings.pulse * DISCOVERY_PULSES,
+        };
+        self.evaluate_at = Some((now + discovery).min(until));
     }
 
     /// Enters STOP after everything from the daemon's previous run has been removed. Then starts
@@ -116,16 +121,30 @@ impl Mirror {
     /// when the peer's first heartbeat arrives or the wait for that heartbeat ends.
     pub(super) fn resume(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Resuming { generation: None, until } = self.mode else { return };
-        self.evaluate_at = Some(until);
         if self.summary().is_some_and(|b| b.serving) {
-            return self.fence(now, out);
+            return self.resume_later(now, out);
         }
+        self.evaluate_at = Some(until);
         let generation = self.new_generation(Origin::Standalone);
         let mode = MirrorMode::Resuming { generation: Some(generation), until };
         self.transition(now, mode, StateReason::AsksForQuorum, out);
         out.push(MirrorAction::Quorum(quorum::QuorumInput::Unbound));
         let forced = !self.settings.procedure_options.replicated;
         self.after_proof(AwaitedProof::Promotion { generation, forced });
+    }
+
+    /// Handles a peer that counts as serving. A peer whose daemon has just started does so for a
+    /// moment, while it cleans up. This node is fenced only if the peer has become primary.
+    pub(super) fn resume_later(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let MirrorMode::Resuming { generation, until } = self.mode else { return };
+        if self.summary().is_some_and(|b| matches!(b.state, State::Alone | State::Prim)) {
+            return self.fence(now, out);
+        }
+        if generation.is_some() {
+            let mode = MirrorMode::Resuming { generation: None, until };
+            self.transition(now, mode, StateReason::RestartedBesideApplication, out);
+        }
+        self.evaluate_at = Some((now + self.settings.pulse).min(until));
     }
 
     /// Resumes as primary after the lease has been acquired again.
