@@ -131,6 +131,17 @@ fn members(console: &Console) -> ClusterMembers {
     };
     let placements = cluster.history.placements.iter();
     let problem = state.adoption_problem.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let all = cluster.node_ids().chain(cluster.witness.as_ref().map(|_| NodeId::WITNESS));
+    let mut newcomers = all.filter(|it| {
+        cluster.arrival_of(*it).is_some_and(|at| at > 0 && at == cluster.history.id.revision)
+    });
+    let missing = newcomers.find(|it| progress.stages.get(it) == Some(&LayoutStage::Unknown)).map(|it| {
+        format!(
+            "waiting for the new member {}. If `havre setup` on that machine still shows a setup \
+             code, the machine has not joined: replace that member, with the same machine",
+            cluster.name_of(it)
+        )
+    });
     ClusterMembers {
         revision: cluster.history.id.revision,
         networks: cluster.lans.iter().map(|lan| lan.name.clone()).collect(),
@@ -141,7 +152,7 @@ fn members(console: &Console) -> ClusterMembers {
         witness: (cluster.witness.as_ref())
             .map(|witness| listed(NodeId::WITNESS, [(String::new(), witness.addr.clone())].into())),
         placements: placements.map(|(module, nodes)| (module.clone(), names(nodes))).collect(),
-        waiting_for: progress.waiting_for.or(problem),
+        waiting_for: progress.waiting_for.or(problem).or(missing),
     }
 }
 
