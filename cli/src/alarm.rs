@@ -151,6 +151,7 @@ pub(crate) enum ReceiverCommand {
         url_file: Option<PathBuf>,
         /// The interval between two requests of a node.
         #[arg(long, value_name = "SECONDS", default_value_t = heartbeat::SECONDS_DEFAULT)]
+        #[arg(value_parser = crate::arguments::seconds::<u32>)]
         every: u32,
         /// A CA certificate (PEM) to trust in addition to the system's CAs.
         #[arg(long, value_name = "FILE")]

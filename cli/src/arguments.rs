@@ -147,6 +147,9 @@ pub(crate) enum CommandArguments {
     /// Compare the two copies while the application runs, and repair differences.
     #[command(after_help = verify::EXAMPLES)]
     Verify(verify::VerifyArgs),
+    /// Prove that both nodes of a mirror can run the application, and write a report.
+    #[command(after_help = crate::drill::EXAMPLES)]
+    Drill(crate::drill::DrillArgs),
     /// Show the state of this node's modules.
     #[command(visible_alias = "status", after_help = state::EXAMPLES)]
     State(state::StateArgs),
@@ -297,4 +300,15 @@ impl CommandLine {
     fn parsed(words: &[OsString]) -> Result<Self, clap::Error> {
         Self::from_arg_matches(&help::command().try_get_matches_from(words)?)
     }
+}
+
+/// Parses a number of seconds, or a duration such as `2min`. A fraction of a second is rounded up.
+pub(crate) fn seconds<T: TryFrom<u128>>(text: &str) -> anyhow::Result<T> {
+    use havre_core::config::time::{TimeUnit, parse_free};
+    let span =
+        || Some(parse_free(text, Some(TimeUnit::Seconds)).ok()?.as_micros().div_ceil(1_000_000));
+    let seconds = text.parse().ok().or_else(span).and_then(|it| T::try_from(it).ok());
+    seconds.ok_or_else(|| {
+        anyhow::anyhow!("write a number of seconds, or a duration such as 90s or 2min")
+    })
 }

@@ -33,9 +33,11 @@ pub(super) struct EvacuateArgs {
     check: bool,
     /// How long to wait for a farm's connections to end. Any remaining connections are then cut.
     #[arg(long, value_name = "SECONDS", default_value_t = DRAIN_SECONDS_DEFAULT)]
+    #[arg(value_parser = crate::arguments::seconds::<u64>)]
     drain: u64,
     /// Fail if one module needs longer than this to stop here or to start on the other node.
     #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS_DEFAULT)]
+    #[arg(value_parser = crate::arguments::seconds::<u64>)]
     timeout: u64,
 }
 

@@ -49,6 +49,7 @@ pub(super) struct DrainArgs {
     /// Wait at most this many seconds for all connections to end. The exit code is 2 if some
     /// remain.
     #[arg(long, value_name = "SECONDS")]
+    #[arg(value_parser = crate::arguments::seconds::<u64>)]
     wait: Option<u64>,
 }
 

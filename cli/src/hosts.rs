@@ -27,6 +27,7 @@ impl CommandArguments {
             | Self::Stop(_)
             | Self::Shutdown(_)
             | Self::Evacuate(_)
+            | Self::Drill(_)
             | Self::Swap(_)
             | Self::Restart(_)
             | Self::Stopstart(_)
@@ -120,6 +121,7 @@ pub(super) fn on_several(
         CommandArguments::Second(_) => refused(
             "second is for one node: name it with -H, and run `prim` or `start` on the other node",
         ),
+        CommandArguments::Drill(_) => refused("a drill already covers both nodes: name only one"),
         CommandArguments::Evacuate(_) => {
             refused("evacuate is for one node: name it with -H, or use `shutdown` for several")
         }

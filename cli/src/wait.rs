@@ -29,6 +29,7 @@ pub(super) struct WaitArgs {
     states: Vec<State>,
     /// Stop waiting after this many seconds.
     #[arg(long, value_name = "SECONDS")]
+    #[arg(value_parser = crate::arguments::seconds::<u64>)]
     timeout: Option<u64>,
 }
 
@@ -41,6 +42,7 @@ pub(super) struct WaitEndArgs {
     all: bool,
     /// Stop waiting after this many seconds.
     #[arg(long, value_name = "SECONDS")]
+    #[arg(value_parser = crate::arguments::seconds::<u64>)]
     timeout: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
-//! Parses the time values of attributes. A time is an integer, either in the attribute's own unit
-//! or with a unit suffix.
+//! Parses durations. Configuration files, scenario files and options all use this syntax.
 //!
-//! The suffixes are `d h m s ms us`. A non-zero value that is smaller than the attribute's unit is
-//! rejected. Zero must be written without a suffix or with the suffix of the attribute's unit.
+//! A duration is a number, which may have decimals, with one of the suffixes `d h min m s ms us`.
+//! In an attribute, the suffix may be left out, and then the attribute's unit applies. There, a
+//! non-zero value below that unit is rejected, and zero must not have the suffix of another unit.
 
 use std::{fmt, time::Duration};
 
@@ -61,7 +61,7 @@ impl TimeUnit {
 /// The reason why a text is not a valid time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeError {
-    /// The text is not an integer with an optional suffix.
+    /// The text is not a number with an optional suffix.
     Syntax,
     /// The value is smaller than the attribute's unit, so it would be rounded to 0.
     RoundsToZero,
@@ -71,28 +71,42 @@ pub enum TimeError {
     TooLarge,
 }
 
-/// Parses `text` as a time. A number without a suffix is in `unit`.
-pub fn parse(text: &str, unit: TimeUnit) -> Result<Duration, TimeError> {
+/// Parses a duration, and returns it in microseconds with the unit in which it was written. Without
+/// a suffix, the unit is `default`.
+fn read(text: &str, default: Option<TimeUnit>) -> Result<(u64, TimeUnit), TimeError> {
     let text = text.trim();
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, suffix) = text.split_at(digits);
-    if number.is_empty() {
-        return Err(TimeError::Syntax);
-    }
-    let suffix = suffix.trim_start();
-    let given = match suffix {
-        "" => unit,
-        _ => *TimeUnit::ALL.iter().find(|u| u.suffix() == suffix).ok_or(TimeError::Syntax)?,
+    let suffix = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let number = &text[..text.len() - suffix.len()];
+    let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+    let unit = match suffix.trim_start() {
+        // Without a suffix, `30.000` could mean thirty thousand.
+        "" => default.filter(|_| whole == number),
+        "min" => Some(TimeUnit::Minutes),
+        suffix => TimeUnit::ALL.into_iter().find(|unit| unit.suffix() == suffix),
     };
-    let number: u64 = number.parse().map_err(|_| TimeError::TooLarge)?;
-    if number == 0 && given != unit {
-        return Err(TimeError::ZeroInOtherUnit);
+    let is_number = whole.len() + decimals.len() > 0 && !decimals.contains('.');
+    let unit = unit.filter(|_| is_number).ok_or(TimeError::Syntax)?;
+    let digit = |byte: u8| u64::from(byte - b'0') * unit.micros();
+    let whole =
+        whole.bytes().try_fold(0_u64, |sum, it| sum.checked_mul(10)?.checked_add(digit(it)));
+    let tenths = decimals.bytes().rev().fold(0, |sum, it| sum / 10 + digit(it));
+    let micros = whole.and_then(|whole| whole.checked_add((tenths + 5) / 10));
+    Ok((micros.ok_or(TimeError::TooLarge)?, unit))
+}
+
+/// Parses the value of an attribute. A number without a suffix is in `unit`.
+pub fn parse(text: &str, unit: TimeUnit) -> Result<Duration, TimeError> {
+    match read(text, Some(unit))? {
+        (0, _) if text.contains(|c| ('1'..='9').contains(&c)) => Err(TimeError::RoundsToZero),
+        (0, given) if given != unit => Err(TimeError::ZeroInOtherUnit),
+        (micros @ 1.., _) if micros < unit.micros() => Err(TimeError::RoundsToZero),
+        (micros, _) => Ok(Duration::from_micros(micros)),
     }
-    let micros = number.checked_mul(given.micros()).ok_or(TimeError::TooLarge)?;
-    if micros != 0 && micros < unit.micros() {
-        return Err(TimeError::RoundsToZero);
-    }
-    Ok(Duration::from_micros(micros))
+}
+
+/// Parses a duration outside a configuration file. It needs a suffix, unless there is a `default`.
+pub fn parse_free(text: &str, default: Option<TimeUnit>) -> Result<Duration, TimeError> {
+    read(text, default).map(|(micros, _)| Duration::from_micros(micros))
 }
 
 /// Displays a duration in the largest unit that represents it exactly.
@@ -128,6 +142,9 @@ mod tests {
             ("2h", 7_200_000_000),
             ("3m", 180_000_000),
             ("4s", 4_000_000),
+            ("2min", 120_000_000),
+            ("1.5s", 1_500_000),
+            ("0.125h", 450_000_000),
             ("5ms", 5_000),
             (" 6 ms ", 6_000),
         ] {
@@ -153,8 +170,8 @@ mod tests {
     }
 
     #[test]
-    fn anything_but_an_integer_with_a_known_suffix_is_refused() {
-        for text in ["", "s", "-1", "1.5s", "1 week", "1S", "0x10", "१"] {
+    fn anything_but_a_number_with_a_known_suffix_is_refused() {
+        for text in ["", "s", "-1", "1.5", "1.2.3s", ".s", "1 week", "1S", "0x10", "१"] {
             assert_eq!(parse(text, TimeUnit::Seconds), Err(TimeError::Syntax), "{text}");
         }
         assert_eq!(parse("99999999999999999999", TimeUnit::Seconds), Err(TimeError::TooLarge));

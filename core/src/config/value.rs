@@ -103,7 +103,7 @@ fn fault_of_time(name: &str, value: &str, unit: &str, error: TimeError) -> Value
     let remedy = match error {
         TimeError::Syntax => {
             format!(
-                "expected: a whole number of {unit}, or a whole number followed by d, h, m, \
+                "expected: a whole number of {unit}, or a number followed by d, h, min, m, \
                 s, ms or us"
             )
         }

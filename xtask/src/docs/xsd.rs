@@ -102,7 +102,9 @@ fn simple_type(kind: &ValueKind, depth: usize, text: &mut String) {
         ValueKind::Text => ("xs:string", Vec::new()),
         ValueKind::OnOff => ("xs:token", ["on", "off"].iter().map(word).collect()),
         ValueKind::Choice(words) => ("xs:token", words.iter().map(word).collect()),
-        ValueKind::Time(..) => ("xs:token", pattern("[0-9]+ ?(d|h|m|s|ms|us)?")),
+        ValueKind::Time(..) => {
+            ("xs:token", pattern(r"[0-9]+|([0-9]+(\.[0-9]*)?|\.[0-9]+) ?(d|h|min|m|s|ms|us)"))
+        }
         ValueKind::Count(least, most) => ("xs:integer", range(*least, *most)),
         ValueKind::Port => ("xs:integer", range(1, 65_535)),
         ValueKind::Name => ("xs:token", pattern("[\\p{L}\\p{N}_.\\-]+")),
