@@ -90,7 +90,10 @@ pub fn run(
 ) -> Result<ScenarioOutcome> {
     let steps = plan.steps.iter();
     let steps = steps.filter_map(|step| Some(not_possible(step, actions::obstacle(&step.action)?)));
-    let skipped: Vec<String> = farm::too_large(&plan.setup).into_iter().chain(steps).collect();
+    let is_simulated = plan.setup.modules > 1 || plan.setup.files.is_some();
+    let simulated = is_simulated.then(|| "only the simulator has `count` and `files`".to_owned());
+    let skipped =
+        Vec::from_iter(farm::too_large(&plan.setup).into_iter().chain(simulated).chain(steps));
     if let Some(why) = skipped.first() {
         return Ok(ScenarioOutcome {
             verdict: ScenarioResult::Inconclusive(why.clone()),

@@ -3,6 +3,7 @@
 
 pub mod directories;
 pub mod files;
+pub mod journals;
 pub mod layouts;
 pub mod seeds;
 pub mod shards;

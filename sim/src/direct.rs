@@ -41,6 +41,7 @@ mod datapath;
 mod event;
 pub(crate) mod extension;
 mod farm;
+mod further;
 pub mod guided;
 pub(crate) mod hosted;
 mod machine;
@@ -322,6 +323,7 @@ impl<'p> DirectEngine<'p> {
             MachineInput::Watched { checker } => self.watched(host, checker),
             MachineInput::CommandBy(command) => self.command_by(host, command),
             MachineInput::Command(command) => self.command(host, command),
+            MachineInput::FurtherCommand(of, command) => self.command_further(host, of, command),
             MachineInput::Reinstall => self.reinstall(host),
             MachineInput::Hosted(inbound) => self.inbound(host, inbound),
         }
@@ -388,6 +390,7 @@ impl<'p> DirectEngine<'p> {
             hash: self.hash,
             ended: self.now,
             timeline: std::mem::take(&mut self.timeline),
+            obstacle: None,
         }
     }
 }

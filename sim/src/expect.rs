@@ -6,7 +6,11 @@ use std::{fmt, str::FromStr};
 
 use havre_core::status::{Phase, State, WaitReason};
 
-use crate::{net::HostId, plan::Selector, syntax::SyntaxError};
+use crate::{
+    net::HostId,
+    plan::{FurtherModule, Selector},
+    syntax::SyntaxError,
+};
 
 /// A property that is checked throughout a run. [`promise`](Self::promise) describes each property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -223,6 +227,8 @@ impl FromStr for Occurrence {
 pub enum Condition {
     /// The node shows this state and, if a phase is given, this phase.
     State(Selector, State, Option<Phase>),
+    /// The same for a further module.
+    FurtherState(FurtherModule, Selector, State, Option<Phase>),
     /// The application runs on exactly one node, which holds the virtual IP and acknowledges
     /// writes.
     PrimaryServes,
@@ -326,8 +332,11 @@ impl WaitWord {
 
 impl Selector {
     /// Returns the selector's name in scenarios.
-    pub const fn name(self) -> &'static str {
-        match self {
+    pub fn name(self) -> std::borrow::Cow<'static, str> {
+        std::borrow::Cow::Borrowed(match self {
+            Self::Group(bits) => {
+                return Vec::from_iter(Self::members(bits).map(HostId::name)).join("+").into();
+            }
             Self::Host(host) => host.name(),
             Self::Primary => "primary",
             Self::Secondary => "secondary",
@@ -335,7 +344,7 @@ impl Selector {
             Self::Others => "others",
             Self::Nodes => "nodes",
             Self::All => "all",
-        }
+        })
     }
 }
 
@@ -354,6 +363,13 @@ impl FromStr for Selector {
             "others" => Self::Others,
             "nodes" => Self::Nodes,
             "all" => Self::All,
+            group if group.contains('+') => {
+                let add = |bits: u64, name: &str| match name.parse()? {
+                    Self::Host(host) => Ok(bits | 1 << host.0),
+                    _ => Err(SyntaxError::from("a group lists hosts, not roles")),
+                };
+                Self::Group(group.split('+').try_fold(0, add)?)
+            }
             other => {
                 if let Some(node) = farm_node(other) {
                     return Ok(Self::Host(node));
@@ -378,6 +394,9 @@ impl fmt::Display for Condition {
         match self {
             Self::State(who, state, None) => write!(f, "{} {state}", who.name()),
             Self::State(who, state, Some(phase)) => write!(f, "{} {state} {phase}", who.name()),
+            Self::FurtherState(module, who, state, phase) => {
+                write!(f, "{module} {}", Self::State(*who, *state, *phase))
+            }
             Self::PrimaryServes => f.write_str("primary serves"),
             Self::NobodyServes => f.write_str("nobody serves"),
             Self::BothServe => f.write_str("both serve"),
@@ -414,6 +433,12 @@ impl FromStr for Condition {
             _ => {}
         }
         let (who, rest) = words.split_first().ok_or("an empty condition")?;
+        if let Ok(module) = who.parse() {
+            return match rest.join(" ").parse()? {
+                Self::State(who, state, phase) => Ok(Self::FurtherState(module, who, state, phase)),
+                _ => Err("a further module has only states, such as `m2 a PRIM Ready`".into()),
+            };
+        }
         let who: Selector = who.parse()?;
         match rest {
             ["runs"] => Ok(Self::Runs(who)),

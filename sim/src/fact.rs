@@ -12,7 +12,7 @@ use havre_core::{
 use crate::{
     disk::{Block, PowerCutResult},
     net::HostId,
-    plan::Trigger,
+    plan::{FurtherModule, Trigger},
 };
 
 #[derive(Debug, Clone, PartialEq)]
@@ -38,6 +38,8 @@ pub enum Fact {
     AppRuns(HostId),
     /// The application has stopped or can no longer write.
     AppStopped(HostId, &'static str),
+    /// The application of a further module was started (`true`) or has stopped (`false`).
+    FurtherApplication(HostId, FurtherModule, bool),
     /// The virtual IP address was set, which also announces it.
     AddressSet(HostId),
     /// The virtual IP was announced again.
@@ -120,6 +122,7 @@ impl Fact {
             | Self::ScriptBegan(h, ..)
             | Self::ScriptEnded(h, ..)
             | Self::AppRuns(h)
+            | Self::FurtherApplication(h, ..)
             | Self::AppStopped(h, _)
             | Self::AddressSet(h)
             | Self::Announced(h)
@@ -188,6 +191,7 @@ impl Fact {
             Self::Read(..) => "read",
             Self::Filtered(_) => "filter",
             Self::Taken(..) | Self::TurnedAway(..) | Self::Reset(..) | Self::Lost(..) => "client",
+            Self::FurtherApplication(..) => "module",
             Self::Calm => "calm",
         }
     }
@@ -255,6 +259,8 @@ impl fmt::Display for Fact {
             Self::TurnedAway(client, _) => write!(f, "client {client:08x} finds no application"),
             Self::Reset(client, on, _) => write!(f, "client {client:08x} on {on} is reset"),
             Self::Lost(client, _) => write!(f, "client {client:08x} is lost"),
+            Self::FurtherApplication(_, module, true) => write!(f, "{module} starts"),
+            Self::FurtherApplication(_, module, false) => write!(f, "{module} has stopped"),
             Self::Calm => f.write_str("all faults are over"),
         }
     }

@@ -6,14 +6,16 @@
 //!
 //! - `lanes` computes the state of each machine over time, and `chart` draws these states.
 //! - `story` selects the relevant facts and describes them in words.
-//! - `page` assembles the whole page.
+//! - `page` assembles the whole page, and `timeline` that of a run without a violation.
 
 mod chart;
 mod lanes;
 mod page;
 mod story;
+mod timeline;
 
 pub use page::standalone;
+pub use timeline::ShownTimeline;
 
 use crate::{
     expect::Property,
@@ -74,6 +76,16 @@ impl FailedRun<'_> {
     /// Returns the steps that began up to the time of the violation.
     fn steps(&self) -> impl DoubleEndedIterator<Item = (SimTime, &PlanStep)> {
         self.around()[0].iter().filter_map(|(at, fact)| Some((*at, self.step(fact)?)))
+    }
+
+    /// Returns when the last step before the violation acted on the cluster. The seconds after that
+    /// moment decide the outcome, even if the run then waits a long time for an expectation.
+    fn deciding_moment(&self) -> Option<SimTime> {
+        let forming = crate::scenario::first_steps(self.scenario.plan.setup.start).len();
+        let is_fault = |step: &PlanStep| {
+            acts(step) && !matches!(step.action, PlanAction::Calm | PlanAction::Load(_))
+        };
+        self.steps().skip(forming).filter(|(_, step)| is_fault(step)).last().map(|(at, _)| at)
     }
 
     fn step(&self, fact: &Fact) -> Option<&PlanStep> {

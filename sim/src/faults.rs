@@ -312,6 +312,7 @@ fn setup(draw: &mut DrawSequence) -> ClusterSetup {
             duplicate_ppm: if rough { draw.between(0, 50_000) as u32 } else { 0 },
             reorder_ppm: if rough { draw.between(0, 50_000) as u32 } else { 0 },
             reorder_us: 50_000,
+            ..LinkConditions::default()
         },
         disk: DiskTiming {
             flush_us: draw.pick(&[(200, 3_000), (200, 3_000), (2_000, 15_000)]),
@@ -388,6 +389,7 @@ fn fault(
                 duplicate_ppm: draw.pick(&[0, 50_000, 300_000]),
                 reorder_ppm: draw.pick(&[0, 100_000]),
                 reorder_us: draw.pick(&[20_000, 500_000]),
+                ..LinkConditions::default()
             };
             let (from, to) = (any_member(draw), Selector::Others);
             let span = Some(span);

@@ -16,5 +16,6 @@ mod pair;
 pub mod script;
 pub mod search;
 pub mod tree;
+pub mod workload;
 
 pub use pair::{FileFault, FileRunOptions, FileRunTally, run};

@@ -19,9 +19,21 @@ use crate::{
 pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
     let run = match engine {
         Engine::Direct => direct::run,
+        Engine::Turmoil if plan.setup.modules > 1 => {
+            let obstacle = Some("only the direct engine runs several modules");
+            return RunReport { obstacle, seed, ..RunReport::empty() };
+        }
         Engine::Turmoil => turmoil::run,
     };
-    let outcome = catch_unwind(AssertUnwindSafe(|| run(plan, seed, options)));
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        let Some(files) = &plan.setup.files else { return run(plan, seed, options) };
+        let mut report = run(plan, seed, RunOptions { record: true, ..options });
+        if plan.expect.judged().contains(&Property::CopiesEqual) {
+            report.violations.extend(files.check(&report.timeline, seed));
+        }
+        report.timeline.retain(|_| options.record);
+        report
+    }));
     outcome.unwrap_or_else(|panic| {
         let text = panic
             .downcast_ref::<String>()
@@ -68,6 +80,9 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
     let mut violated: Vec<Property> = Vec::new();
     let mut idle: Option<Vec<usize>> = None;
     for report in reports {
+        if let Some(obstacle) = report.obstacle {
+            return ScenarioResult::Inconclusive(obstacle.to_owned());
+        }
         let wrong = report.violations.iter().find(|v| !plan.expect.violated.contains(&v.property));
         if let Some(violation) = wrong {
             return ScenarioResult::Violated { seed: report.seed, violation: violation.clone() };

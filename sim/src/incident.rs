@@ -14,6 +14,7 @@ use std::{
 use havre_core::{
     driver::{JournalMoment, Replay, ReplayEvent, replay},
     effect::{Answer, Command, Effect, NodeInput, Outcome, Record},
+    event::{Event, EventKind},
     ids::{ModuleId, NodeId, OpId},
     node::Node,
     status::{Phase, State},
@@ -22,11 +23,10 @@ use havre_core::{
 use serde_json::json;
 
 pub use self::time::{JournalWindow, WrittenTime, stamp};
-use crate::{fact::Fact, net::HostId};
-
-/// A placeholder for the host that every fact must name. A journal covers only one node, so the
-/// output shows the module's name instead of the host.
-const NODE: HostId = HostId::A;
+use crate::{
+    fact::Fact,
+    net::{HostId, NODES_MAX},
+};
 
 /// The output options of a replay.
 #[derive(Debug, Clone, Default)]
@@ -38,47 +38,92 @@ pub struct ReplayFormat {
     pub all: bool,
 }
 
+/// One line of a replay.
+#[derive(Debug)]
+pub struct JournalLine {
+    pub unix_us: u64,
+    /// The same time, but never earlier than that of the journal's previous line.
+    pub order_us: u64,
+    pub module: Option<String>,
+    /// Whether the line is in the window. The other lines only hold facts for a chart.
+    pub is_shown: bool,
+    word: &'static str,
+    text: String,
+    pub fact: Option<Fact>,
+}
+
+impl JournalLine {
+    /// Formats the line. `node` is given if several journals are merged.
+    pub fn format(&self, form: &ReplayFormat, node: Option<&str>) -> String {
+        let Self { unix_us, module, word, text, .. } = self;
+        if form.jsonl {
+            let mut value = json!({ "t_us": unix_us, "n": module, "ev": word, "text": text });
+            node.into_iter().for_each(|node| value["node"] = node.into());
+            return value.to_string();
+        }
+        let node = node.map(|node| format!("{node:<8} ")).unwrap_or_default();
+        format!("{}  {node}{:<8} {text}", stamp(*unix_us), module.as_deref().unwrap_or("-"))
+    }
+}
+
+#[derive(Debug)]
+pub struct ReplayedJournal {
+    pub replay: Replay,
+    /// The name of the node that wrote the journal.
+    pub node: String,
+    /// The names of that node and its peers, in the order of their numbers.
+    pub names: Vec<String>,
+    pub lines: Vec<JournalLine>,
+}
+
 /// Replays a journal and writes what happened to `out`.
 ///
 /// # Errors
 /// Fails if writing to `out` fails.
 pub fn show(files: &[Vec<u8>], form: &ReplayFormat, out: &mut dyn Write) -> io::Result<Replay> {
-    let mut printer = ReplayPrinter { form, out, records: BTreeMap::new(), peers: BTreeMap::new() };
-    let (mut window, mut inside) = (form.window.clone(), false);
-    let mut written = Ok(());
+    let journal = collect(files, form);
+    let mut shown = journal.lines.iter().filter(|line| line.is_shown);
+    shown.try_for_each(|line| writeln!(out, "{}", line.format(form, None)))?;
+    Ok(journal.replay)
+}
+
+/// Replays a journal, and returns what happened.
+pub fn collect(files: &[Vec<u8>], form: &ReplayFormat) -> ReplayedJournal {
+    let mut printer = ReplayPrinter { all: form.all, ..ReplayPrinter::default() };
+    let mut window = form.window.clone();
     let replay = replay::<Node>(files, |at, node, shown| {
-        if written.is_err() {
-            return;
-        }
         window.begins(at.unix_us);
-        let was_inside = std::mem::replace(&mut inside, window.has(at.unix_us));
-        written = match &shown {
-            // Print the current states first, because the following lines depend on them.
-            ReplayEvent::Opened { continues } => {
-                if !continues {
-                    printer.records.clear();
-                }
-                if inside && !(*continues && was_inside) {
-                    printer.states((at, node))
-                } else {
-                    Ok(())
-                }
-            }
-            _ if inside && !was_inside => printer.states((at, node)),
-            _ => Ok(()),
+        let was_inside = std::mem::replace(&mut printer.inside, window.has(at.unix_us));
+        let starts_afresh = matches!(shown, ReplayEvent::Opened { continues: false });
+        if starts_afresh {
+            printer.records.clear();
+            printer.daemon_has_ended();
         }
-        .and_then(|()| printer.tell((at, node), inside, &shown));
+        // Print the current states first, because the following lines depend on them.
+        if starts_afresh || printer.inside && !was_inside || printer.names.is_empty() {
+            printer.states((at, node));
+        }
+        printer.tell((at, node), &shown);
+        printer.last_us = at.unix_us;
     });
-    written.map(|()| replay)
+    let ReplayPrinter { node, names, lines, .. } = printer;
+    ReplayedJournal { replay, node, names, lines }
 }
 
 /// A time in the journal, and the node's state at that time. The state is `None` if another version
 /// of Havre wrote this part of the journal.
 type ReplayPoint<'a> = (JournalMoment, Option<&'a Node>);
 
-struct ReplayPrinter<'a> {
-    form: &'a ReplayFormat,
-    out: &'a mut dyn Write,
+#[derive(Default)]
+struct ReplayPrinter {
+    all: bool,
+    /// Whether the current time is in the window.
+    inside: bool,
+    last_us: u64,
+    host: HostId,
+    node: String,
+    names: Vec<String>,
+    lines: Vec<JournalLine>,
     /// The records whose writes have not completed yet.
     records: BTreeMap<OpId, Record>,
     /// The last known states of the peers' modules. They are needed only for parts of the journal
@@ -86,127 +131,135 @@ struct ReplayPrinter<'a> {
     peers: BTreeMap<(NodeId, ModuleId), (State, Phase)>,
 }
 
-impl ReplayPrinter<'_> {
-    /// Writes the state of each module at this time.
-    fn states(&mut self, here: ReplayPoint<'_>) -> io::Result<()> {
-        let Some(status) = here.1.map(|node| node.status(here.0.now)) else { return Ok(()) };
+impl ReplayPrinter {
+    /// Records the names of the nodes, and the state of each module at this time.
+    fn states(&mut self, here: ReplayPoint<'_>) {
+        let Some(status) = here.1.map(|node| node.status(here.0.now)) else { return };
+        let peers = status.modules.iter().flat_map(|it| &it.peers).map(|it| (it.node, &it.name));
+        for (NodeId(number), name) in peers.chain([(status.node, &status.name)]) {
+            let number = usize::from(number).min(usize::from(NODES_MAX) - 1);
+            self.names.resize(self.names.len().max(number + 1), String::new());
+            self.names[number].clone_from(name);
+        }
+        self.host = HostId::node(u8::try_from(status.node.0).unwrap_or(u8::MAX).min(NODES_MAX - 1));
+        self.node.clone_from(&status.name);
         for module in status.modules {
             let text = format!("is {} {} on {}", module.state, module.phase, status.name);
-            self.line(here, Some(module.module), "state", &text)?;
+            let to = (module.state, module.phase);
+            let kind = EventKind::StateChanged { from: to, to, reason: module.reason };
+            let fact = Fact::Event(self.host, Event { module: Some(module.module), kind });
+            self.line(here, Some(module.module), "state", text, Some(fact));
         }
-        Ok(())
     }
 
-    fn tell(
-        &mut self,
-        here: ReplayPoint<'_>,
-        inside: bool,
-        shown: &ReplayEvent<'_, NodeInput, Effect>,
-    ) -> io::Result<()> {
+    /// Lets the chart show that no daemon ran between the previous entry and this one.
+    fn daemon_has_ended(&mut self) {
+        if let Some(last) = self.lines.last() {
+            self.lines.push(JournalLine {
+                unix_us: self.last_us,
+                order_us: last.order_us.max(self.last_us),
+                module: None,
+                is_shown: false,
+                word: "crash",
+                text: String::new(),
+                fact: Some(Fact::Crashed(self.host)),
+            });
+        }
+    }
+
+    fn tell(&mut self, here: ReplayPoint<'_>, shown: &ReplayEvent<'_, NodeInput, Effect>) {
         match shown {
             ReplayEvent::Opened { .. } => {}
             ReplayEvent::Told(input) => {
                 let fact = input.and_then(|input| self.fact_of(input));
-                if inside {
-                    self.either(here, "input", fact, input)?;
-                }
+                self.either(here, "input", fact, input);
             }
-            ReplayEvent::Heard(input) => {
-                if inside {
-                    self.heard(here, input)?;
-                }
-            }
+            ReplayEvent::Heard(input) => self.heard(here, input),
             ReplayEvent::Commanded(commands) => {
                 for command in *commands {
                     if let Effect::Persist { op, record } = command {
                         self.records.insert(*op, record.clone());
                     }
-                    if inside {
-                        self.either(here, "order", fact_of_effect(command), &command)?;
-                    }
+                    self.either(here, "order", fact_of_effect(self.host, command), &command);
                 }
             }
             ReplayEvent::Broke(text) => {
-                if inside {
-                    self.line(here, None, "crash", &format!("the daemon exits: {text}"))?;
-                }
+                self.line(here, None, "crash", format!("the daemon exits: {text}"), None)
             }
         }
-        Ok(())
     }
 
     /// Prints an input that another version of Havre recorded. The node's reaction to such an input
     /// cannot be replayed, so the states that the peers report are printed too.
-    fn heard(&mut self, here: ReplayPoint<'_>, input: &NodeInput) -> io::Result<()> {
+    fn heard(&mut self, here: ReplayPoint<'_>, input: &NodeInput) {
         if let NodeInput::Received { from, message: Message::Heartbeat(heartbeat), .. } = input {
-            for summary in &heartbeat.modules {
+            for summary in heartbeat.modules.iter() {
                 let state = (summary.state, summary.phase);
-                if self.peers.insert((*from, summary.module), state) != Some(state) {
+                if self.inside && self.peers.insert((*from, summary.module), state) != Some(state) {
                     let text = format!("is {} {} on {from}", summary.state, summary.phase);
-                    self.line(here, Some(summary.module), "state", &text)?;
+                    self.line(here, Some(summary.module), "state", text, None);
                 }
             }
-            return Ok(());
+            return;
         }
         let fact = self.fact_of(input);
-        self.either(here, "input", fact, &Some(input))
+        self.either(here, "input", fact, &Some(input));
     }
 
-    /// Writes a fact. If there is no fact, writes the raw input or effect, but only with the option
-    /// `all`.
+    /// Records a fact. If there is no fact, records the raw input or effect, but only with the
+    /// option `all`.
     fn either(
         &mut self,
         here: ReplayPoint<'_>,
-        word: &str,
+        word: &'static str,
         fact: Option<(Option<ModuleId>, Fact)>,
         raw: &dyn std::fmt::Debug,
-    ) -> io::Result<()> {
+    ) {
         match fact {
-            Some((module, fact)) if self.form.all || !fact.is_frequent() => {
-                self.line(here, module, fact.word(), &fact.to_string())
+            Some((module, fact)) if self.all || !fact.is_frequent() => {
+                self.line(here, module, fact.word(), fact.to_string(), Some(fact));
             }
-            None if self.form.all => self.line(here, None, word, &format!("{word} {raw:?}")),
-            _ => Ok(()),
+            None if self.all && self.inside => {
+                self.line(here, None, word, format!("{word} {raw:?}"), None)
+            }
+            _ => {}
         }
     }
 
     fn line(
         &mut self,
-        here: ReplayPoint<'_>,
+        (at, node): ReplayPoint<'_>,
         module: Option<ModuleId>,
-        word: &str,
-        text: &str,
-    ) -> io::Result<()> {
-        let (at, node) = here;
-        let name = module.map(|id| {
+        word: &'static str,
+        text: String,
+        fact: Option<Fact>,
+    ) {
+        let module = module.map(|id| {
             let known = node.and_then(|node| node.name_of(id));
             known.map_or_else(|| id.to_string(), str::to_owned)
         });
-        if self.form.jsonl {
-            let value = json!({ "t_us": at.unix_us, "n": name, "ev": word, "text": text });
-            return writeln!(self.out, "{value}");
-        }
-        let name = name.as_deref().unwrap_or("-");
-        writeln!(self.out, "{}  {name:<8} {text}", stamp(at.unix_us))
+        let (unix_us, is_shown) = (at.unix_us, self.inside);
+        let order_us = self.lines.last().map_or(unix_us, |last| last.order_us.max(unix_us));
+        self.lines.push(JournalLine { unix_us, order_us, module, is_shown, word, text, fact });
     }
 
     /// Converts an input to the corresponding simulator fact, if there is one.
     fn fact_of(&mut self, input: &NodeInput) -> Option<(Option<ModuleId>, Fact)> {
         Some(match input {
-            NodeInput::Booted { .. } => (None, Fact::Started(NODE)),
+            NodeInput::Booted { .. } => (None, Fact::Started(self.host)),
             NodeInput::Asked {
                 command: Command::Module { module, command: module_command },
                 ..
-            } => (Some(*module), Fact::Commanded(NODE, *module_command)),
+            } => (Some(*module), Fact::Commanded(self.host, *module_command)),
             NodeInput::Volume { module, event } => {
-                (Some(*module), Fact::VolumeTold(NODE, event.clone()))
+                (Some(*module), Fact::VolumeTold(self.host, event.clone()))
             }
             NodeInput::Completed { op, outcome } => match (self.records.remove(op)?, outcome) {
                 (Record::Module { module, record }, Outcome::Done) => {
-                    (Some(module), Fact::Recorded(NODE, record))
+                    (Some(module), Fact::Recorded(self.host, record))
                 }
                 (Record::Checks { module, .. }, Outcome::Done) => {
-                    (Some(module), Fact::ChecksRecorded(NODE))
+                    (Some(module), Fact::ChecksRecorded(self.host))
                 }
                 _ => return None,
             },
@@ -216,14 +269,14 @@ impl ReplayPrinter<'_> {
 }
 
 /// Converts an effect to the corresponding simulator fact, if there is one.
-fn fact_of_effect(command: &Effect) -> Option<(Option<ModuleId>, Fact)> {
+fn fact_of_effect(host: HostId, command: &Effect) -> Option<(Option<ModuleId>, Fact)> {
     Some(match command {
-        Effect::Notify(event) => (event.module, Fact::Event(NODE, event.clone())),
+        Effect::Notify(event) => (event.module, Fact::Event(host, event.clone())),
         Effect::Volume { module, request, .. } => {
-            (Some(*module), Fact::VolumeCommanded(NODE, request.clone()))
+            (Some(*module), Fact::VolumeCommanded(host, request.clone()))
         }
         Effect::Answer { answer: Answer::Refused(why), .. } => {
-            (None, Fact::Refused(NODE, why.clone().to_string()))
+            (None, Fact::Refused(host, why.clone().to_string()))
         }
         _ => return None,
     })

@@ -9,7 +9,6 @@
 #![cfg_attr(not(test), deny(clippy::print_stdout))]
 
 use std::{
-    io::Write,
     ops::Range,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -20,23 +19,26 @@ use clap::{Parser, Subcommand};
 use havre_runtime::{out, outln};
 use havre_sim::{
     command::{
-        INCONCLUSIVE, INTERNAL, NOT_DETERMINISTIC, USAGE, VIOLATED,
+        INTERNAL, NOT_DETERMINISTIC, USAGE, VIOLATED,
         directories::DirectoriesCommand,
         files::{ScenarioBatch, scenario_files},
+        journals,
         seeds::{FuzzLimits, fuzz_seeds, origin, shrink_seed},
         shards::{self, FuzzShard},
         usage, with_results,
     },
     digest::{self, Renamed, Renaming},
     expect::Property,
+    failure::{ShownTimeline, standalone},
     faults::{self, ClusterKind, HealingSequence, PlanRecipe},
     fuzz,
-    incident::{self, JournalWindow, ReplayFormat, WrittenTime, stamp},
+    incident::{JournalWindow, ReplayFormat, WrittenTime},
     plan::RunPlan,
     report,
     results::{ResultArguments, RunResultArguments},
     run::{Engine, RunOptions},
     scenario::{self, Scenario},
+    time::SimTime,
 };
 
 const RUN_EXAMPLES: &str = "\
@@ -48,6 +50,7 @@ const REPLAY_EXAMPLES: &str = "\
 Examples:
   havre-sim replay --seed 7
   havre-sim replay --journal node1.zip --around \"2026-12-18 14:32\"
+  havre-sim replay --journal node1.zip --journal node2.zip --html incident.html
   havre-sim replay --journal /var/lib/havre --from 14:30 --until 14:35 --all
 
 Replay a journal with the version of havre-sim that matches the daemon which wrote it. The last line
@@ -165,9 +168,13 @@ enum SimulatorCommand {
         #[arg(long)]
         all: bool,
         /// Replays a daemon's input journal instead of a seed. The path is a state directory, or
-        /// the output of `havre snapshot` (packed or unpacked).
+        /// the output of `havre snapshot` (packed or unpacked). Repeat the option to merge the
+        /// journals of several nodes.
         #[arg(long, value_name = "PATH", conflicts_with_all = ["seed", "scenario"])]
-        journal: Option<PathBuf>,
+        journal: Vec<PathBuf>,
+        /// Also writes the timeline to this file, as one HTML page.
+        #[arg(long, value_name = "FILE")]
+        html: Option<PathBuf>,
         /// Shows the journal from this time on, in UTC: `2026-12-18 14:32:05` or `14:32`.
         #[arg(long, value_name = "TIME", requires = "journal")]
         from: Option<WrittenTime>,
@@ -287,20 +294,31 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
             with_results(&reports, "merge", |results| shards::merge(&summaries, results))
         }
         SimulatorCommand::Replay {
-            journal: Some(path), jsonl, all, from, until, around, ..
+            seed: None,
+            journal,
+            html,
+            jsonl,
+            all,
+            from,
+            until,
+            around,
+            ..
         } => {
             let window = JournalWindow::new(from, until, around);
-            replay_journal(&path, &ReplayFormat { window, jsonl, all })
+            journals::replay(&journal, &ReplayFormat { window, jsonl, all }, html.as_deref())
         }
-        SimulatorCommand::Replay { seed, scenario, engine, liveness, jsonl, all, .. } => {
-            let seed = seed.unwrap_or_default();
-            replay(
-                engine,
-                seed,
-                PlanSource { file: scenario.as_deref(), recipe: recipe(liveness) },
-                jsonl,
-                all,
-            )
+        SimulatorCommand::Replay {
+            seed: Some(seed),
+            scenario,
+            engine,
+            liveness,
+            jsonl,
+            all,
+            html,
+            ..
+        } => {
+            let source = PlanSource { file: scenario.as_deref(), recipe: recipe(liveness) };
+            replay(engine, seed, source, jsonl, all, html.as_deref())
         }
         SimulatorCommand::Shrink { seed, engine, liveness, runs } => {
             shrink_seed(engine, &recipe(liveness).plan(seed), seed, runs)
@@ -338,6 +356,7 @@ fn replay(
     PlanSource { file, recipe }: PlanSource<'_>,
     jsonl: bool,
     all: bool,
+    page: Option<&Path>,
 ) -> u8 {
     let plan = match file.map(read_scenario).transpose() {
         Ok(scenario) => scenario.map_or_else(|| recipe.plan(seed), |scenario| scenario.plan),
@@ -361,50 +380,23 @@ fn replay(
         outln!("{} events, hash {:016x}", report.events, report.hash);
         outln!("{command}");
     }
+    if let Some(file) = page {
+        let broken = report.violations.iter().map(|it| format!(" Violated: {}.", it.text));
+        let note = format!("{command}.{}", String::from_iter(broken));
+        let (facts, from) = (&report.timeline, SimTime::ZERO);
+        let shown = ShownTimeline { title: plan.name.clone(), note, facts, from, names: &[] };
+        if let Err(error) =
+            std::fs::write(file, standalone(&plan.name, &shown.render()).into_string())
+        {
+            return usage(&format!("--html {}: {error}", file.display()));
+        }
+    }
     if fuzz::perform(engine, &plan, seed, options) != report {
         eprintln!("a second run with the same seed gave a different result");
         return NOT_DETERMINISTIC;
     }
     let wrong = |p: &Property| !plan.expect.violated.contains(p);
     if report.violated().iter().any(wrong) { VIOLATED } else { 0 }
-}
-
-/// Replays a daemon's journal. The summary goes to standard error, so that it does not mix with
-/// JSON Lines output.
-fn replay_journal(path: &Path, form: &ReplayFormat) -> u8 {
-    let shown = path.display();
-    let files = match havre_runtime::node::journal::read(path) {
-        Ok(files) => files,
-        Err(error) => return usage(&format!("{shown}: {error}")),
-    };
-    let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-    let replay = match incident::show(&files, form, &mut out).and_then(|r| out.flush().map(|()| r))
-    {
-        Ok(replay) => replay,
-        // The reading program, such as `head`, has closed the pipe.
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return 0,
-        Err(error) => {
-            eprintln!("{error}");
-            return INTERNAL;
-        }
-    };
-    for (after, unread) in &replay.unread {
-        let place =
-            after.map_or("the beginning".into(), |at| format!("after {}", stamp(at.unix_us)));
-        eprintln!("a part of the journal was not replayed ({place}): {unread}");
-    }
-    let Some((first, last)) = replay.span else {
-        return usage(&format!("{shown} contains nothing that can be replayed"));
-    };
-    let (steps, first, last) = (replay.steps, stamp(first.unix_us), stamp(last.unix_us));
-    eprintln!("{steps} steps from {first} to {last}");
-    if let Some(difference) = replay.difference {
-        let at = stamp(difference.at.unix_us);
-        eprintln!("DIFFERENT from what the daemon did, first at {at}: {}", difference.what);
-        return NOT_DETERMINISTIC;
-    }
-    eprintln!("the replay matches what the daemon did");
-    if replay.unread.is_empty() { 0 } else { INCONCLUSIVE }
 }
 
 fn print_digest(engine: Engine, name: &str, plan: &RunPlan, seed: u64, renamed: &Renamed) {

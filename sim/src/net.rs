@@ -92,6 +92,18 @@ pub struct LinkConditions {
     pub reorder_ppm: u32,
     /// The maximum extra delay of such messages, in microseconds.
     pub reorder_us: u64,
+    /// The bandwidth that each replication stream gets, or `None` for no limit.
+    pub bits_per_second: Option<u64>,
+    /// A protocol of which nothing passes, as behind a misconfigured firewall.
+    pub drops: Option<LinkProtocol>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkProtocol {
+    /// The replication stream and the clients' connections.
+    Tcp,
+    /// Heartbeats, leases and pings.
+    Udp,
 }
 
 impl Default for LinkConditions {
@@ -102,6 +114,8 @@ impl Default for LinkConditions {
             duplicate_ppm: 0,
             reorder_ppm: 0,
             reorder_us: 50_000,
+            bits_per_second: None,
+            drops: None,
         }
     }
 }
@@ -177,7 +191,9 @@ impl Network {
         let link = &mut self.links[slot];
         let number = link.hits.sent;
         link.hits.sent += 1;
-        let lost = link.cut || link.loss.hits(number, link.weather.loss_ppm);
+        let lost = link.cut
+            || link.weather.drops == Some(LinkProtocol::Udp)
+            || link.loss.hits(number, link.weather.loss_ppm);
         link.lost = lost;
         if !lost {
             link.passed_at = now;
@@ -225,6 +241,26 @@ impl Network {
     /// Returns whether this direction is not cut.
     pub fn is_open(&self, net: u8, from: HostId, to: HostId) -> bool {
         !self.links[self.slot(net, from, to)].cut
+    }
+
+    /// Returns whether TCP passes in this direction. TCP uses only network 0.
+    pub fn carries_tcp(&self, from: HostId, to: HostId) -> bool {
+        self.is_open(0, from, to) && self.weather(0, from, to).drops != Some(LinkProtocol::Tcp)
+    }
+
+    /// Like [`Self::arrives`], for a TCP segment.
+    pub fn segment_arrives(&mut self, from: HostId, to: HostId) -> bool {
+        self.arrives(0, from, to) && self.carries_tcp(from, to)
+    }
+
+    /// Returns whether a request of a protocol and its reply can pass at all.
+    pub fn connects(&self, protocol: LinkProtocol, one: HostId, other: HostId) -> bool {
+        [(one, other), (other, one)].into_iter().all(|(from, to)| {
+            let weather = self.weather(0, from, to);
+            self.is_open(0, from, to)
+                && weather.drops != Some(protocol)
+                && weather.loss_ppm < 1_000_000
+        })
     }
 
     /// Cuts or heals one direction.

@@ -6,243 +6,30 @@ use std::time::Duration;
 
 use havre_core::{
     checks_record::MaintenanceSwitch,
-    config::module::{BarrierAcknowledgement, ChecksConfig, ModuleConfig, StartFailure},
     effect::ModuleCommand,
     resource::{ResourceName, ResourceState},
 };
 
 use crate::{
-    disk::{DiskFaults, DiskTiming},
+    disk::DiskFaults,
     expect::{Condition, Occurrence, Property},
     net::{HostId, LinkConditions},
     time::SimTime,
 };
 
-/// The quorum policy, which decides which node may run the application when all heartbeats are
-/// lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Policy {
-    /// There is no arbiter, so a node may run whenever its peer sends no heartbeats.
-    None,
-    /// A node may run if it can ping the router (host `r`).
-    Ping,
-    /// The node that holds the witness's lease may run.
-    Lease,
-}
+mod setup;
 
-/// The module's preferred primary (`defaultprim`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PreferredHost {
-    /// The node that is running the application stays primary.
-    Alone,
-    Node(HostId),
-    /// The node that was primary last.
-    Last,
-}
-
-/// The initial state of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Start {
-    /// The daemons are running, but the module has never been started.
-    Blank,
-    /// The plan runs `prim` on node `a`. As soon as that node serves, the plan runs `start` on node
-    /// `b`.
-    Pair,
-    /// The plan runs `start` on every node of a farm, and waits until all nodes are UP.
-    Farm,
-}
-
-/// The configuration of the simulated module and machines.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ClusterSetup {
-    pub policy: Policy,
-    /// The condition under which an application's barrier (such as `fsync`) returns.
-    pub contract: BarrierAcknowledgement,
-    /// If no heartbeat arrives for this long, the peer counts as lost.
-    pub timeout: Duration,
-    /// The interval between heartbeats.
-    pub pulse: Duration,
-    /// Whether `<rfs>` and `<user>` use Havre's default timeouts instead of shortened timeouts.
-    pub product_limits: bool,
-    /// Whether the secondary takes over automatically.
-    pub failover: bool,
-    /// The preferred primary (`defaultprim`).
-    pub preferred: PreferredHost,
-    /// The number of networks between the nodes, 1 or 2.
-    pub nets: u8,
-    pub start: Start,
-    /// The delay and error rates of every link, unless a step changes them.
-    pub weather: LinkConditions,
-    /// The durations of disk operations.
-    pub disk: DiskTiming,
-    /// The clock drift of each host, in parts per million. A negative value means a slow clock.
-    pub drift_ppm: [i32; crate::net::HOSTS],
-    /// The minimum and maximum duration of a script, in microseconds.
-    pub script_us: (u64, u64),
-    pub load: ClientLoad,
-    /// The checkers and failover rules that monitor the application.
-    pub checks: ChecksConfig,
-    pub restart_limit: RestartLimitSetup,
-    /// Present if the module is a farm. The settings for replicated data then have no effect.
-    pub farm: Option<FarmSetup>,
-    /// Present if the module is that of a real site. Its settings override the other fields.
-    pub site: Option<Box<SiteSetup>>,
-}
-
-/// The module of a real site.
-#[derive(Debug, Clone, PartialEq)]
-pub struct SiteSetup {
-    pub config: ModuleConfig,
-    /// The minimum and maximum duration of the application's start, in microseconds.
-    pub start_us: (u64, u64),
-    /// The same for the application's stop.
-    pub stop_us: (u64, u64),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RestartLimitSetup {
-    /// The attribute `maxloop`.
-    pub maxloop: u32,
-    /// The attribute `loop_interval`.
-    pub interval: Duration,
-    /// The attribute `maxloop_retry`.
-    pub retry: Option<Duration>,
-    /// The attribute `onstartfailure`.
-    pub on_start_failure: StartFailure,
-    /// The attribute `automatic_reboot`.
-    pub reboot: bool,
-}
-
-impl Default for RestartLimitSetup {
-    fn default() -> Self {
-        Self {
-            maxloop: 3,
-            interval: Duration::from_hours(24),
-            retry: None,
-            on_start_failure: StartFailure::Ignore,
-            reboot: false,
-        }
-    }
-}
-
-/// The additional settings of a farm.
-#[derive(Debug, Clone, PartialEq)]
-pub struct FarmSetup {
-    pub nodes: u8,
-    /// The leader counts as lost after it has missed this many heartbeat periods. A follower counts
-    /// as lost after [`ClusterSetup::timeout`] instead.
-    pub leader_pulses: u32,
-    /// The mean interval between new clients.
-    pub clients_every: Duration,
-    /// The powers (load weights) of the first nodes. The remaining nodes have the power 1.
-    pub powers: Vec<u32>,
-}
-
-impl Default for FarmSetup {
-    fn default() -> Self {
-        Self {
-            nodes: 3,
-            leader_pulses: 20,
-            clients_every: Duration::from_millis(20),
-            powers: Vec::new(),
-        }
-    }
-}
-
-impl ClusterSetup {
-    /// Returns the nodes that run the module.
-    pub fn nodes(&self) -> Vec<HostId> {
-        self.farm.as_ref().map_or_else(
-            || HostId::DATA.to_vec(),
-            |farm| (0..farm.nodes).map(HostId::node).collect(),
-        )
-    }
-
-    /// Returns the hosts that run a daemon, in the order in which the daemons start.
-    pub fn daemons(&self) -> Vec<HostId> {
-        let witness = self.farm.is_none().then_some(HostId::W);
-        witness.into_iter().chain(self.nodes()).collect()
-    }
-
-    pub fn everybody(&self) -> Vec<HostId> {
-        let others = [HostId::W, HostId::R, HostId::C];
-        let mut all: Vec<_> = self.nodes().into_iter().chain(others).collect();
-        all.sort_unstable();
-        all
-    }
-
-    /// Returns the clock drift of a host, in parts per million.
-    pub fn drift_of(&self, host: HostId) -> i32 {
-        self.drift_ppm.get(host.index()).copied().unwrap_or(0)
-    }
-
-    /// Returns the heartbeat timeout for the leader of a farm. If no heartbeat arrives for this
-    /// long, the leader counts as lost.
-    pub fn leader_timeout(&self) -> Duration {
-        self.farm.as_ref().map_or(self.timeout, |farm| self.pulse * farm.leader_pulses)
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClientLoad {
-    /// The mean interval between transactions. Zero disables the load.
-    pub every: Duration,
-    /// The size of the replicated data, in blocks of 4 KiB.
-    pub blocks: u64,
-    /// The number of blocks in a region. Data are marked as dirty and resynchronised one region at
-    /// a time.
-    pub region_blocks: u64,
-    /// The maximum number of writes in one transaction. Each transaction ends with a barrier.
-    pub writes_max: u64,
-    /// Transactions that only read, per million.
-    pub reads_ppm: u32,
-    /// If not 0, all writes go to a moving window of this many blocks. If 0, writes go to any
-    /// block.
-    pub hot_blocks: u64,
-}
-
-impl Default for ClientLoad {
-    fn default() -> Self {
-        Self {
-            every: Duration::from_millis(100),
-            blocks: 64,
-            region_blocks: 4,
-            writes_max: 3,
-            reads_ppm: 200_000,
-            hot_blocks: 0,
-        }
-    }
-}
-
-impl Default for ClusterSetup {
-    fn default() -> Self {
-        Self {
-            policy: Policy::Lease,
-            contract: BarrierAcknowledgement::Durable,
-            timeout: Duration::from_secs(1),
-            pulse: Duration::from_millis(250),
-            product_limits: false,
-            failover: true,
-            preferred: PreferredHost::Alone,
-            nets: 1,
-            start: Start::Pair,
-            weather: LinkConditions::default(),
-            disk: DiskTiming::default(),
-            drift_ppm: [0; crate::net::HOSTS],
-            script_us: (20_000, 120_000),
-            load: ClientLoad::default(),
-            checks: ChecksConfig::default(),
-            restart_limit: RestartLimitSetup::default(),
-            farm: None,
-            site: None,
-        }
-    }
-}
+pub use setup::{
+    ClientLoad, ClusterSetup, FarmSetup, FurtherModule, Policy, PreferredHost, RestartLimitSetup,
+    SiteSetup, Start,
+};
 
 /// Selects the hosts that a step applies to. Roles are resolved when the step fires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector {
     Host(HostId),
+    /// Several hosts. Each host's number selects a bit.
+    Group(u64),
     /// The data node that runs the application.
     Primary,
     /// The peer of the primary.
@@ -256,6 +43,20 @@ pub enum Selector {
     Nodes,
     /// Every host, the client included.
     All,
+}
+
+impl Selector {
+    /// Returns the hosts of a [`Self::Group`].
+    pub fn members(bits: u64) -> impl Iterator<Item = HostId> {
+        (0..64).filter(move |number| bits >> number & 1 == 1).map(HostId)
+    }
+}
+
+/// A discontinuity of a host's monotonic clock. The time of day plays no part in any decision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClockChange {
+    Jumps(Duration),
+    StopsFor(Duration),
 }
 
 /// When a step fires.
@@ -444,6 +245,8 @@ pub enum PlanAction {
         /// The drift in parts per million. A negative value makes the clock slow.
         ppm: i32,
     },
+    /// The clock of a host jumps forward, or stands still.
+    Clock { who: Selector, change: ClockChange },
     /// The delay and error rates of links change.
     Weather {
         from: Selector,
@@ -484,6 +287,8 @@ pub enum PlanAction {
     Ask { who: Selector, what: CheckCommand },
     /// An administrator sends a command.
     Command { who: Selector, command: ModuleCommand },
+    /// An administrator sends a command to a further module.
+    FurtherCommand { who: Selector, module: FurtherModule, command: ModuleCommand },
     /// A program on the host writes a block, even if the host does not hold the virtual IP.
     Write(Selector),
     /// The client starts (`true`) or stops (`false`) sending transactions.

@@ -69,6 +69,8 @@ pub struct RunReport {
     pub ended: SimTime,
     /// The facts of the run. Empty unless [`RunOptions::record`] was set.
     pub timeline: Vec<(SimTime, Fact)>,
+    /// Why the engine has not run the plan.
+    pub obstacle: Option<&'static str>,
 }
 
 impl RunReport {
@@ -85,6 +87,7 @@ impl RunReport {
             hash: 0,
             ended: SimTime::ZERO,
             timeline: Vec::new(),
+            obstacle: None,
         }
     }
 

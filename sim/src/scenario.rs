@@ -22,11 +22,14 @@ use crate::{
     direct,
     expect::Property,
     net::{HOSTS, HostId, NODES_MAX},
-    plan::{ClusterSetup, Expectations, FarmSetup, Policy, PreferredHost, RunPlan, Start},
+    plan::{
+        ClusterSetup, Expectations, FarmSetup, FurtherModule, Policy, PreferredHost, RunPlan, Start,
+    },
     syntax::SyntaxError,
 };
 
 mod checks;
+mod expansion;
 mod frame;
 mod step;
 mod text;
@@ -35,7 +38,7 @@ pub use frame::{ends_of, farm_steps, first_steps, pair_steps};
 pub(crate) use frame::{finish_steps, first_steps_for};
 pub use step::parse_span;
 pub(crate) use text::action_text;
-pub use text::{export, step_text};
+pub use text::{command_word, export, step_text};
 
 /// The version of the scenario file format.
 const FORMAT: u64 = 1;
@@ -86,6 +89,8 @@ struct RawFile {
     start: Option<Spanned<String>>,
     timeline: Vec<Spanned<toml::Table>>,
     #[serde(default)]
+    groups: expansion::RawGroups,
+    #[serde(default)]
     module: RawModule,
     #[serde(default)]
     #[serde(rename = "guard")]
@@ -119,6 +124,7 @@ type SpannedPair = Option<Spanned<[String; 2]>>;
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 struct RawModule {
+    count: SpannedNumber,
     policy: SpannedText,
     contract: SpannedText,
     timeout: SpannedText,
@@ -164,6 +170,7 @@ struct RawDisk {
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 struct RawLoad {
+    files: SpannedText,
     every: SpannedText,
     blocks: SpannedNumber,
     region: SpannedNumber,
@@ -318,17 +325,29 @@ impl RawFile {
         }
         let setup = self.setup()?;
         let (mut steps, checkers) = (frame::first_steps_for(&setup), direct::checkers(&setup));
-        let formed = steps.len();
+        let (formed, groups) = (steps.len(), expansion::HostGroups::read(&self.groups)?);
+        let mut places = Vec::new();
         for raw in &self.timeline {
-            let step = step::read(raw.get_ref(), line_of(raw.span().start))
-                .and_then(|step| checks::has_subject(&step.action, &checkers).map(|()| step));
-            steps.push(step.map_err(|error| (raw.span(), error.to_string()))?);
+            let located = |error: SyntaxError| (raw.span(), error.to_string());
+            let room = expansion::STEPS_MAX - places.len();
+            for keys in expansion::steps_of(raw.get_ref(), room).map_err(located)? {
+                let step = step::read(keys, line_of(raw.span().start), &|it| groups.resolve(it));
+                let step =
+                    step.and_then(|it| checks::has_subject(&it.action, &checkers).map(|()| it));
+                let step = step.map_err(located)?;
+                checks::has_modules(&step.action, &setup).map_err(located)?;
+                steps.push(step);
+                places.push(raw.span());
+            }
         }
         if let Some(index) = frame::first_step_too_late(&steps) {
-            let place = self.timeline.get(index.saturating_sub(formed)).map_or(0..0, Spanned::span);
+            let place = places.get(index.saturating_sub(formed)).cloned().unwrap_or(0..0);
             return Err((place, "the timeline is longer than the limit of 48 hours".into()));
         }
-        let expect = self.expectations()?;
+        let expect = self.expectations(&groups)?;
+        for (condition, raw) in expect.healed.iter().zip(&self.expect.healed) {
+            checks::has_module_of(condition, &setup).map_err(|it| (raw.span(), it.to_string()))?;
+        }
         frame::finish_steps(&mut steps, &expect);
         let plan = RunPlan {
             name: self.name,
@@ -354,6 +373,10 @@ impl RawFile {
         if let Some(farm) = &self.farm {
             setup.farm = Some(farm.setup()?);
             setup.start = Start::Farm;
+            let count = self.module.count.as_ref().map(Spanned::span);
+            if let Some(span) = count.or(self.load.files.as_ref().map(Spanned::span)) {
+                return Err((span, "this key is only for mirrors".into()));
+            }
         }
         if let Some(start) = &self.start {
             setup.start = match start.get_ref().as_str() {
@@ -394,8 +417,9 @@ impl RawFile {
         Ok(setup)
     }
 
-    fn expectations(&self) -> Result<Expectations, SpannedError> {
+    fn expectations(&self, groups: &expansion::HostGroups) -> Result<Expectations, SpannedError> {
         let raw = &self.expect;
+        let resolved = |it: &Spanned<String>| Spanned::new(it.span(), groups.resolve(it.get_ref()));
         let violated: Vec<Property> = raw.violated.iter().map(parsed).collect::<Result<_, _>>()?;
         let always = match &raw.always {
             Some(always) => always.iter().map(parsed).collect::<Result<_, _>>()?,
@@ -404,7 +428,12 @@ impl RawFile {
         Ok(Expectations {
             always,
             violated,
-            healed: raw.healed.iter().map(parsed).collect::<Result<_, _>>()?,
+            healed: raw
+                .healed
+                .iter()
+                .map(resolved)
+                .map(|it| parsed(&it))
+                .collect::<Result<_, _>>()?,
             healed_within: match &raw.healed_within {
                 Some(text) => span_of(text)?,
                 None => Duration::from_secs(30),
@@ -448,6 +477,8 @@ impl RawModule {
                 return Err((pulse.span(), "the pulse must be between 1ms and the timeout".into()));
             }
         }
+        let count = number_in(1..=FurtherModule::NUMBER_MAX.into(), &self.count)?;
+        setup.modules = count.map_or(1, |count| count as u8);
         setup.product_limits = self.product_limits.unwrap_or(false);
         setup.failover = self.failover.unwrap_or(true);
         if let Some(preferred) = &self.default_primary {
@@ -490,6 +521,7 @@ impl RawFarm {
 
 impl RawLoad {
     fn fill(&self, setup: &mut ClusterSetup) -> Result<(), SpannedError> {
+        setup.files = self.files.as_ref().map(parsed).transpose()?;
         let load = &mut setup.load;
         if let Some(every) = &self.every {
             load.every = span_of(every)?;

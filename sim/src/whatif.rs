@@ -96,6 +96,9 @@ pub struct ForecastRow {
     pub outage: Option<OutageRange>,
     pub loss: DataLoss,
     pub person: PersonNeeded,
+    /// Whether this pair is unsafe although each of its faults alone is safe. The plain outages
+    /// that follow from a fault on each of two nodes do not count.
+    pub surprising: bool,
 }
 
 impl ForecastRow {
@@ -129,24 +132,24 @@ impl Forecast {
             let others = faults[at + 1..].iter().filter(|second| first.combines_with(second));
             pairs.extend(others.map(|second| vec![first, second]));
         }
+        let mut pairs = rows(module, &pairs, 1)?;
+        let is_safe_alone =
+            |code: &String| single_faults.iter().any(|row| row.faults[0] == *code && row.is_safe());
+        for row in &mut pairs {
+            let is_plain = row.strikes.len() > 1 && row.loss == DataLoss::Nothing;
+            row.surprising = !row.is_safe() && !is_plain && row.faults.iter().all(is_safe_alone);
+        }
         Ok(Self {
             module: module.name.clone(),
             assumptions: module.assumptions(),
-            pairs: rows(module, &pairs, 1)?,
+            pairs,
             advice: advice::of(module, &single_faults),
             single_faults,
         })
     }
 
-    /// Returns the pairs that are unsafe although each of their faults alone is safe. Omits the
-    /// plain outages that follow from a fault on each of two nodes.
     pub fn dangerous_pairs(&self) -> impl Iterator<Item = &ForecastRow> {
-        let is_safe_alone = |code: &String| {
-            self.single_faults.iter().any(|row| row.faults[0] == *code && row.is_safe())
-        };
-        let is_plain = |row: &ForecastRow| row.strikes.len() > 1 && row.loss == DataLoss::Nothing;
-        let is_new = move |row: &ForecastRow| row.faults.iter().all(is_safe_alone);
-        self.pairs.iter().filter(move |row| !row.is_safe() && !is_plain(row) && is_new(row))
+        self.pairs.iter().filter(|row| row.surprising)
     }
 }
 
@@ -204,12 +207,16 @@ fn row(
     let nodes = BTreeSet::from_iter(faults.iter().filter_map(|fault| fault.node()));
     Some(ForecastRow {
         faults: faults.iter().map(|fault| fault.code.clone()).collect(),
-        description: Vec::from_iter(faults.iter().map(|it| &*it.description)).join(", and "),
+        description: Vec::from_iter(faults.iter().map(|it| &*it.description))
+            .join(", and ")
+            .replace(", and The ", ", and the ")
+            .replace(", and All ", ", and all "),
         strikes: nodes.into_iter().map(|host| module.name_of(host)).collect(),
         runs_on: worst.serving.iter().map(|host| module.name_of(*host)).collect(),
         outage: outages.and_then(range),
         loss: loss(worst),
         person: results.iter().map(person).max()?,
+        surprising: false,
     })
 }
 

@@ -12,6 +12,10 @@ use havre_sim::{
         search::{FileSearch, FileSearchTally, drawn},
     },
 };
+use havre_sim::{
+    fuzz::{ScenarioResult, run_scenario},
+    run::Engine,
+};
 
 fn scripts() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/files");
@@ -46,6 +50,26 @@ fn each_planted_bug_is_found_by_a_script_or_a_seed() {
         mutant::select(None);
         assert!(is_found, "{} is not found", planted.name());
     }
+}
+
+#[test]
+fn the_file_workload_of_a_scenario_finds_planted_bugs_and_names_a_script_for_each() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/replication/file-workload.toml");
+    let scenario = havre_sim::scenario::load(path.as_ref()).expect("it is a scenario");
+    let mut found = 0;
+    for planted in Mutant::ALL.iter().filter(|mutant| mutant.name().starts_with("File")).take(4) {
+        mutant::select(Some(*planted));
+        if let ScenarioResult::Violated { seed, violation } =
+            run_scenario(Engine::Direct, &scenario, 1, 5)
+        {
+            let (_, script) = violation.text.split_once("operations are: ").expect("a script");
+            let options = FileRunOptions { seed, ..Default::default() };
+            assert!(run(&script.parse().expect("it is a script"), options).is_err(), "{script}");
+            found += 1;
+        }
+        mutant::select(None);
+    }
+    assert!(found > 0);
 }
 
 #[test]

@@ -68,6 +68,11 @@ fn every_scenario_of_replication_passes() {
 }
 
 #[test]
+fn every_scenario_that_needs_the_direct_engine_passes() {
+    check(Engine::Direct, "direct", 3);
+}
+
+#[test]
 fn every_scenario_of_quorum_shows_what_its_policy_promises() {
     check(Engine::Direct, "quorum", 3);
 }

@@ -59,6 +59,8 @@ fn without_a_witness_the_split_brain_is_named_and_a_witness_is_advised() {
     assert_eq!(row(&forecast.single_faults, &["partition"]).loss, DataLoss::SplitBrain);
     let both = row(&forecast.pairs, &["power-cut-primary", "power-cut-secondary"]);
     assert_eq!((both.outage, both.person), (None, PersonNeeded::ToRepair));
+    let crash = row(&forecast.single_faults, &["daemon-crash-primary"]);
+    assert!(crash.is_safe(), "an application without data outlives the daemon: {crash:?}");
     let codes = Vec::from_iter(forecast.advice.iter().map(|advice| advice.code));
     assert_eq!(codes, ["witness", "start-failure", "kill", "hang"]);
     assert!(forecast.advice[0].become_safe.contains(&"partition".to_owned()));

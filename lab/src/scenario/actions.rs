@@ -60,16 +60,17 @@ pub(super) fn obstacle(action: &PlanAction) -> Option<&'static str> {
             "the power cut cannot be timed to hit a disk write"
         }
         PlanAction::Slow { .. } => "real CPUs cannot be slowed down",
-        PlanAction::Drift { .. } => "all machines share one clock",
+        PlanAction::Drift { .. } | PlanAction::Clock { .. } => "all machines share one clock",
         PlanAction::Disk { .. } => "the host's disks cannot be made to fail",
-        PlanAction::Configuration { .. } | PlanAction::Reinstall(_) | PlanAction::Clone { .. } => {
-            "only the simulator has this step"
-        }
+        PlanAction::Configuration { .. }
+        | PlanAction::Reinstall(_)
+        | PlanAction::Clone { .. }
+        | PlanAction::FurtherCommand { .. } => "only the simulator has this step",
         PlanAction::Script { kind: ScriptKind::Prestart | ScriptKind::StartSec, .. } => {
             "only the start and stop scripts can be made to fail"
         }
         PlanAction::Weather { weather, .. } if !only_loses(weather) => {
-            "only the simulator can delay, duplicate and reorder messages"
+            "real links can only lose frames"
         }
         PlanAction::Cut { .. } | PlanAction::Isolate(_) | PlanAction::Weather { .. }
             if !LinkFaults::is_possible() =>

@@ -23,6 +23,10 @@ impl ScenarioRun<'_> {
     pub(super) fn hosts(&self, selector: Selector, not: &[HostId]) -> Vec<HostId> {
         let all: Vec<HostId> = match selector {
             Selector::Host(host) => return vec![host],
+            Selector::Group(bits) => {
+                let everybody = self.plan.setup.everybody();
+                Selector::members(bits).filter(|host| everybody.contains(host)).collect()
+            }
             Selector::Primary => self.primary().into_iter().collect(),
             Selector::Secondary => self.primary().map(HostId::other).into_iter().collect(),
             Selector::SyncTarget => HostId::DATA
@@ -90,6 +94,7 @@ impl ScenarioRun<'_> {
         };
         match condition {
             Condition::State(who, state, phase) => every(who, &|h| self.shows(h, state, phase)),
+            Condition::FurtherState(..) => unreachable!("a plan with several modules is not run"),
             Condition::PrimaryServes => {
                 let serving = HostId::DATA.into_iter().filter(|host| self.serves(*host)).count();
                 serving == 1 && self.acks_flow()

@@ -12,7 +12,7 @@ use havre_core::{
         },
     },
     effect::{NodeInput, SavedState},
-    ids::{Incarnation, NodeId},
+    ids::{Incarnation, ModuleId, NodeId},
     machine::Out,
     module::ModuleSetup,
     node::{Node, NodeConfig},
@@ -33,12 +33,12 @@ use crate::{
         node::{checks_name, record_name},
         os::ApplicationState,
         store::RecordQueue,
-        witness::WITNESS_FILE,
+        witness::witness_file,
     },
     fact::Fact,
     net::HostId,
     pending::NumberedOperations,
-    plan::{ClusterSetup, FarmSetup, Policy, PreferredHost, RunPlan},
+    plan::{ClusterSetup, FarmSetup, FurtherModule, Policy, PreferredHost, RunPlan},
     volume::{SimVolume, VolumeConfig},
 };
 
@@ -75,11 +75,11 @@ impl DirectEngine<'_> {
         }
         let machine = &mut self.machines[host.index()];
         if is_witness(host) {
-            let saved = machine
-                .disk
-                .peek_file(WITNESS_FILE)
-                .and_then(|bytes| serde_json::from_slice(bytes).ok());
-            let saved: BTreeMap<_, _> = saved.map(|record| (MODULE, record)).into_iter().collect();
+            let saved = |module| {
+                let bytes = machine.disk.peek_file(&witness_file(module))?;
+                Some((module, serde_json::from_slice(bytes).ok()?))
+            };
+            let saved: BTreeMap<_, _> = modules(&self.plan.setup).filter_map(saved).collect();
             machine.daemon = Daemon::Witness(Box::new(WitnessDaemon {
                 witness: Witness::new(local, saved),
                 out: Out::new(),
@@ -110,7 +110,7 @@ impl DirectEngine<'_> {
             connecting: None,
             attempts: 0,
         }));
-        let saved = saved_state(machine);
+        let saved = saved_state(&self.plan.setup, machine);
         let incarnation = Incarnation(secret | 1);
         self.node_input(host, NodeInput::Booted { incarnation, saved });
     }
@@ -265,19 +265,27 @@ pub(super) fn daemon_config(
     (config, volume)
 }
 
+fn modules(setup: &ClusterSetup) -> impl Iterator<Item = ModuleId> {
+    [MODULE].into_iter().chain(setup.further_modules().map(FurtherModule::id))
+}
+
 /// Reads the state that a starting daemon finds on its machine. This is the saved records and, if
 /// the application is still running, its watchdog deadline.
-pub(super) fn saved_state(machine: &SimulatedMachine) -> SavedState {
+pub(super) fn saved_state(setup: &ClusterSetup, machine: &SimulatedMachine) -> SavedState {
     let mut saved = SavedState::default();
-    if let Some(bytes) = machine.disk.peek_file(&record_name(MODULE))
-        && let Ok(record) = serde_json::from_slice(bytes)
-    {
-        saved.modules.insert(MODULE, record);
-    }
-    if let Some(bytes) = machine.disk.peek_file(&checks_name(MODULE))
-        && let Ok(record) = serde_json::from_slice(bytes)
-    {
-        saved.checks.insert(MODULE, record);
+    for module in modules(setup) {
+        if let Some(bytes) = machine.disk.peek_file(&record_name(module))
+            && let Ok(record) = serde_json::from_slice(bytes)
+        {
+            saved.modules.insert(module, record);
+        }
+        if let Some(bytes) = machine.disk.peek_file(&checks_name(module))
+            && let Ok(record) = serde_json::from_slice(bytes)
+        {
+            saved.checks.insert(module, record);
+        }
+        let deadline = machine.os.further.get(&module).and_then(|it| it.deadline());
+        saved.running.extend(deadline.map(|until| (module, until)));
     }
     // Report the deadline even if only the virtual IP is left. A real daemon cannot tell whether
     // the application still runs, because it sees only the mounts and the watchdog deadline.
@@ -334,7 +342,8 @@ fn node_config(setup: &ClusterSetup, host: HostId) -> NodeConfig {
     let cluster = cluster_config(setup);
     let module =
         ModuleSetup { name: MODULE_NAME.into(), signature: 0x1ed6e7, config: module_config(setup) };
-    NodeConfig { cluster, node: node_of(host), modules: BTreeMap::from([(MODULE, module)]) }
+    let modules = [(MODULE, module)].into_iter().chain(super::further::setups(setup)).collect();
+    NodeConfig { cluster, node: node_of(host), modules }
 }
 
 pub(super) fn module_config(setup: &ClusterSetup) -> ModuleConfig {

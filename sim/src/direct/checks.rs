@@ -23,7 +23,7 @@ use crate::{
         machine::Daemon,
     },
     fact::Fact,
-    net::HostId,
+    net::{HostId, LinkProtocol},
     plan::{CheckCommand, CheckStep, ClusterSetup},
 };
 
@@ -69,22 +69,44 @@ impl DirectEngine<'_> {
         self.checkers.get(usize::from(id.0))
     }
 
+    /// Returns whether a checker probes something outside the cluster, which the node cannot reach
+    /// now. The router stands for all such hosts.
+    fn is_cut_off(&self, host: HostId, checker: &CheckerSettings) -> bool {
+        let protocol = match checker.probe {
+            Probe::Ping { .. } => LinkProtocol::Udp,
+            Probe::Tcp { .. } if checker.class == CheckerClass::Pre => LinkProtocol::Tcp,
+            _ => return false,
+        };
+        !self.net.connects(protocol, host, HostId::R)
+    }
+
     /// Returns what the checker `id` finds now.
     fn finding(&mut self, host: HostId, id: CheckerId) -> Finding {
         let Some(checker) = self.checker(id) else { return Finding::Unable("unknown".into()) };
         let (name, probe) = (checker.resource.to_string(), checker.probe.clone());
+        let is_cut_off = self.is_cut_off(host, checker);
+        let (is_ready, starts) = match &probe {
+            Probe::Module { name, .. } => self.observe_further(host, name),
+            _ => None,
+        }
+        .unwrap_or((true, 1));
+        if is_cut_off {
+            // Count the lost request or reply as a hit of the fault.
+            self.net.send(self.now, 0, host, HostId::R);
+            self.net.send(self.now, 0, HostId::R, host);
+        }
         let subjects = &mut self.machines[host.index()].os.subjects;
         if subjects.silent.contains(&name) {
             subjects.hits += 1;
             return Finding::Unable("the service manager does not answer".into());
         }
-        let fails = subjects.failing.contains(&name);
+        let fails = is_cut_off || subjects.failing.contains(&name);
         subjects.hits += u64::from(fails);
         match probe {
             Probe::Processes { .. } => Finding::Count(u32::from(!fails)),
             Probe::Module { .. } => {
-                let starts = 1 + subjects.starts.get(&name).copied().unwrap_or(0);
-                Finding::Module { ready: !fails, starts }
+                let starts = starts + subjects.starts.get(&name).copied().unwrap_or(0);
+                Finding::Module { ready: is_ready && !fails, starts }
             }
             _ if fails => Finding::Down("simulated".into()),
             _ => Finding::Up,
@@ -95,11 +117,12 @@ impl DirectEngine<'_> {
     pub(super) fn probe(&mut self, host: HostId, op: OpId, id: CheckerId, limit_us: Option<u64>) {
         let Some(checker) = self.checker(id) else { return };
         let (name, silent) = (checker.resource.to_string(), is_remote(&checker.probe));
+        let is_cut_off = self.is_cut_off(host, checker);
         let machine = &mut self.machines[host.index()];
         machine.os.subjects.pending_probes.insert(op, id);
         let answer = machine.draw(PROBE_US.0, PROBE_US.1);
         // A dead host never replies, so the probe lasts until its timeout.
-        let dead = silent && machine.os.subjects.failing.contains(&name);
+        let dead = is_cut_off || silent && machine.os.subjects.failing.contains(&name);
         let micros = if dead { limit_us.unwrap_or(answer) } else { answer };
         self.later(host, micros, MachineInput::Probed { op });
     }

@@ -83,7 +83,7 @@ impl DirectEngine<'_> {
             // A client that asks for nothing sees no outage.
             return self.service.last.iter_mut().for_each(|last| *last = now);
         }
-        if self.plan.setup.site.as_ref().is_some_and(|site| site.config.rfs.is_none()) {
+        if !self.plan.setup.has_data() {
             if HostId::DATA.into_iter().any(|host| self.serves_clients(host)) {
                 self.service.served(now);
             }
@@ -125,7 +125,7 @@ impl DirectEngine<'_> {
 
     fn is_reachable(&self, host: HostId, without_client: bool) -> bool {
         let machine = &self.machines[host.index()];
-        let client = self.net.is_open(0, HostId::C, host) && self.net.is_open(0, host, HostId::C);
+        let client = self.net.carries_tcp(HostId::C, host) && self.net.carries_tcp(host, HostId::C);
         let writes = match machine.os.app {
             ApplicationState::Runs => without_client || (machine.os.address && client),
             // A starting application serves no clients yet, but it may already commit writes as

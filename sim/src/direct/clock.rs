@@ -3,7 +3,10 @@
 
 use havre_core::time::Instant;
 
-use crate::time::SimTime;
+use crate::{
+    plan::ClockChange,
+    time::{SimTime, micros},
+};
 
 /// The clock of one host since its boot.
 #[derive(Debug, Clone, Copy)]
@@ -11,12 +14,14 @@ pub(super) struct Clock {
     anchor: SimTime,
     anchor_local_ns: u64,
     ppm: i32,
+    /// The clock stands still for this long after `anchor`.
+    stopped_us: u64,
 }
 
 impl Clock {
     /// Creates a clock that shows `offset_ns` at `now` and runs fast by `ppm` parts per million.
     pub(super) const fn new(now: SimTime, offset_ns: u64, ppm: i32) -> Self {
-        Self { anchor: now, anchor_local_ns: offset_ns, ppm }
+        Self { anchor: now, anchor_local_ns: offset_ns, ppm, stopped_us: 0 }
     }
 
     fn rate(&self) -> u128 {
@@ -25,7 +30,8 @@ impl Clock {
 
     /// Returns the time that the clock shows at the true time `now`.
     pub(super) fn local(&self, now: SimTime) -> Instant {
-        let elapsed = u128::from(now.as_micros() - self.anchor.as_micros()) * self.rate();
+        let elapsed = (now.as_micros() - self.anchor.as_micros()).saturating_sub(self.stopped_us);
+        let elapsed = u128::from(elapsed) * self.rate();
         Instant::from_nanos(self.anchor_local_ns + (elapsed / 1_000) as u64)
     }
 
@@ -34,13 +40,26 @@ impl Clock {
         let wanted = local.as_nanos().saturating_sub(self.anchor_local_ns);
         // Cap the time at 106 days, which is longer than any run.
         let wanted = u128::from(wanted.min(u64::MAX / 2_000)) * 1_000;
-        self.anchor.plus_micros(wanted.div_ceil(self.rate()) as u64)
+        let stopped_us = if wanted == 0 { 0 } else { self.stopped_us };
+        self.anchor.plus_micros(stopped_us + wanted.div_ceil(self.rate()) as u64)
     }
 
     /// Changes the rate from `now` on.
     pub(super) fn set_rate(&mut self, now: SimTime, ppm: i32) {
         let shown = self.local(now).as_nanos();
-        *self = Self::new(now, shown, ppm);
+        let stopped_us = self.stopped_us.saturating_sub(micros(now - self.anchor));
+        *self = Self { stopped_us, ..Self::new(now, shown, ppm) };
+    }
+
+    pub(super) fn change(&mut self, now: SimTime, change: ClockChange) {
+        self.set_rate(now, self.ppm);
+        match change {
+            ClockChange::Jumps(span) => {
+                self.anchor_local_ns =
+                    (self.anchor_local_ns + micros(span) * 1_000).min(u64::MAX / 4);
+            }
+            ClockChange::StopsFor(span) => self.stopped_us = micros(span),
+        }
     }
 }
 

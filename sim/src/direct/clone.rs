@@ -25,7 +25,7 @@ impl DirectEngine<'_> {
         }
         let machine = &mut self.machines[host.index()];
         let (config, _) = boot::daemon_config(self.plan, host, machine.is_outsider);
-        let mut saved = boot::saved_state(machine);
+        let mut saved = boot::saved_state(&self.plan.setup, machine);
         saved.running.clear();
         let (run, secret) = (machine.run, machine.draw(0, u64::from(u32::MAX)));
         let start = CloneStart { config, saved, run, secret, has_taken_name, span };

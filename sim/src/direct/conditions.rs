@@ -21,6 +21,10 @@ impl DirectEngine<'_> {
     pub(super) fn hosts(&self, selector: Selector, not: &[HostId]) -> Vec<HostId> {
         let all: Vec<HostId> = match selector {
             Selector::Host(host) => return vec![host],
+            Selector::Group(bits) => {
+                let everybody = self.plan.setup.everybody();
+                Selector::members(bits).filter(|host| everybody.contains(host)).collect()
+            }
             Selector::Primary => self.primary().into_iter().collect(),
             Selector::Secondary => self.primary().map(HostId::other).into_iter().collect(),
             Selector::SyncTarget => HostId::DATA
@@ -106,6 +110,9 @@ impl DirectEngine<'_> {
         };
         match condition {
             Condition::State(who, state, phase) => every(who, &|h| self.shows(h, state, phase)),
+            Condition::FurtherState(module, who, state, phase) => {
+                every(who, &|host| self.further_shows((host, module), state, phase))
+            }
             Condition::PrimaryServes => {
                 let serving: Vec<HostId> =
                     HostId::DATA.into_iter().filter(|host| self.serves(*host)).collect();

@@ -7,24 +7,22 @@ use crate::{
     chance::{Chance, DrawPurpose},
     direct::{
         DirectEngine,
+        clock::Clock,
         event::{MachineInput, SimulatedEvent},
         machine::Daemon,
     },
     disk::DiskFaults,
     fact::Fact,
     net::{HostId, NETS_MAX},
-    oracle::ViolationSubject,
     plan::{DiskStep, PlanAction, RunPlan, Selector, Trigger, When},
     time::{SimTime, micros},
 };
 
 mod administrator;
+mod expectations;
 mod hits;
 
 use hits::{DirectedLink, StepHits};
-
-/// The interval between two evaluations of a condition.
-const CHECK_EVERY_US: u64 = 10_000;
 
 /// The progress of a run through its plan.
 #[derive(Debug, Clone)]
@@ -48,6 +46,8 @@ pub(super) struct PlanProgress {
     pub(super) wrote: Vec<Option<bool>>,
     /// For each host, the number of times that the application was started.
     pub(super) app_starts: Vec<u32>,
+    /// The same for each further module, over both nodes.
+    pub(super) further_starts: std::collections::BTreeMap<havre_core::ids::ModuleId, u64>,
     /// Whether the cluster has had time to recover from all faults. The last step of a plan sets
     /// this field, which enables the checks of the final state.
     pub(super) settled: bool,
@@ -73,6 +73,7 @@ impl PlanProgress {
             settled: false,
             calmed: false,
             stuck: 0,
+            further_starts: Default::default(),
         }
     }
 }
@@ -174,6 +175,12 @@ impl DirectEngine<'_> {
             }
             PlanAction::HealAll => self.net.heal_all(),
             PlanAction::Isolate(who) => return self.isolate(*who),
+            // The streams of the turmoil engine do not know the sizes of real blocks.
+            PlanAction::Weather { weather, .. }
+                if weather.bits_per_second.is_some() && self.hosting.is_some() =>
+            {
+                return StepHits::Fixed(0);
+            }
             PlanAction::Weather { from, to, both, weather, net, span } => {
                 let links = self.links(*from, *to, *both, *net);
                 for (net, from, to) in &links {
@@ -207,12 +214,12 @@ impl DirectEngine<'_> {
                 });
                 StepHits::Slowed(self.control.slowed)
             }
-            PlanAction::Drift { who, ppm } => self.each(*who, |direct, host| {
-                direct.machines[host.index()].clock.set_rate(direct.now, *ppm);
-                // The new clock rate moves every deadline, so reschedule the timers.
-                direct.works(host, MachineInput::Wake);
-                direct.works(host, MachineInput::WakeVolume);
-            }),
+            PlanAction::Drift { who, ppm } => {
+                self.set_clocks(*who, |it, now| it.set_rate(now, *ppm))
+            }
+            PlanAction::Clock { who, change } => {
+                self.set_clocks(*who, |it, now| it.change(now, *change))
+            }
             PlanAction::Disk { who, fault, span } => self.disk_step(index, *who, fault, *span),
             PlanAction::Script { who, kind, fault, times } => {
                 let hosts = self.machines_of(*who);
@@ -223,6 +230,11 @@ impl DirectEngine<'_> {
             }
             PlanAction::Command { who, command } => {
                 self.each(*who, |direct, host| direct.works(host, MachineInput::Command(*command)))
+            }
+            PlanAction::FurtherCommand { who, module, command } => {
+                self.each(*who, |direct, host| {
+                    direct.works(host, MachineInput::FurtherCommand(*module, *command));
+                })
             }
             PlanAction::Reinstall(who) => {
                 self.each(*who, |direct, host| direct.works(host, MachineInput::Reinstall))
@@ -287,6 +299,15 @@ impl DirectEngine<'_> {
             }),
             _ => StepHits::Fixed(0),
         }
+    }
+
+    fn set_clocks(&mut self, who: Selector, set: impl Fn(&mut Clock, SimTime)) -> StepHits {
+        self.each(who, |direct, host| {
+            set(&mut direct.machines[host.index()].clock, direct.now);
+            // The change moves every deadline, so reschedule the timers.
+            direct.works(host, MachineInput::Wake);
+            direct.works(host, MachineInput::WakeVolume);
+        })
     }
 
     /// Applies `act` to each selected machine, and counts one hit per machine.
@@ -503,63 +524,6 @@ impl DirectEngine<'_> {
         if let PlanAction::PowerCut { back_after: Some(span), .. } = self.plan.steps[step].action {
             self.at(self.now + span, SimulatedEvent::PowerReturns(host));
         }
-    }
-
-    /// Evaluates the conditions of an `expect` or `hold` step.
-    pub(super) fn check_step(&mut self, index: usize) {
-        let plan = self.plan;
-        let waited = self.now - self.control.since[index];
-        match &plan.steps[index].action {
-            PlanAction::Expect { conditions, within, property } => {
-                let wrong = conditions.iter().find(|condition| !self.holds(**condition));
-                let Some(wrong) = wrong else { return self.prepare_step(index + 1) };
-                if waited < *within {
-                    return self
-                        .at(self.now.plus_micros(CHECK_EVERY_US), SimulatedEvent::Check(index));
-                }
-                let text =
-                    format!("`{wrong}` is not true after {within:?}: {}", self.cluster_status());
-                self.violated_by(Some(ViolationSubject::Step(index)), *property, text);
-                self.prepare_step(index + 1);
-            }
-            PlanAction::Hold { conditions, span } => {
-                if let Some(wrong) = conditions.iter().find(|c| !self.holds(**c)) {
-                    let text = format!("`{wrong}` did not last: {}", self.cluster_status());
-                    self.violated_by(
-                        Some(ViolationSubject::Step(index)),
-                        crate::expect::Property::Expected,
-                        text,
-                    );
-                    return self.prepare_step(index + 1);
-                }
-                if waited >= *span {
-                    return self.prepare_step(index + 1);
-                }
-                self.at(self.now.plus_micros(CHECK_EVERY_US), SimulatedEvent::Check(index));
-            }
-            _ => {}
-        }
-    }
-
-    /// Describes the state of each node, for use in violation messages.
-    pub(super) fn cluster_status(&self) -> String {
-        use crate::oracle::ObservedCluster;
-        let nodes = self.plan.setup.nodes();
-        nodes
-            .into_iter()
-            .map(|host| {
-                self.module(host).map_or_else(
-                    || format!("{host} is off"),
-                    |m| {
-                        let wait = m.wait.as_ref().map_or_else(String::new, |w| format!(" ({w})"));
-                        let taken = m.farm.map(|_| format!(" takes {}", self.taken_by(host).len()));
-                        let taken = taken.unwrap_or_default();
-                        format!("{host} {} {}{wait}{taken}", m.state, m.phase)
-                    },
-                )
-            })
-            .collect::<Vec<_>>()
-            .join(", ")
     }
 
     /// Returns the indices of the steps that had no hits or never fired.

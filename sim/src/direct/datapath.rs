@@ -212,7 +212,7 @@ impl DirectEngine<'_> {
         if machine.run != run || !wanted {
             return;
         }
-        let open = self.net.arrives(0, from, to) && self.net.arrives(0, to, from);
+        let open = self.net.segment_arrives(from, to) && self.net.segment_arrives(to, from);
         if !open || !self.machines[to.index()].powered {
             let tried = self.now.since(since).as_micros() as u64;
             if tried >= BREAK_AFTER_US {
@@ -314,7 +314,7 @@ impl DirectEngine<'_> {
     /// keep-alive times out.
     pub(super) fn close_stream(&mut self, host: HostId, id: StreamId, notifies_peer: bool) {
         let Some(other) = self.streams.close(id, host) else { return };
-        let passes = notifies_peer && self.net.is_open(0, host, other);
+        let passes = notifies_peer && self.net.carries_tcp(host, other);
         let (low, high) = self.net.weather(0, host, other).delay_us;
         let delay = if passes {
             // The peer sees the close only after it has received all earlier data.

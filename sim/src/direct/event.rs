@@ -20,7 +20,11 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(super) enum MachineInput {
     /// A datagram has arrived.
-    Datagram { net: u8, from: NodeId, message: Box<Message> },
+    Datagram {
+        net: u8,
+        from: NodeId,
+        message: Box<Message>,
+    },
     /// The node's timer has expired.
     Wake,
     /// The data path's timer has expired.
@@ -28,41 +32,80 @@ pub(super) enum MachineInput {
     /// A disk operation has completed.
     Disk(DiskTicket),
     /// A script exits.
-    ScriptEnds { op: OpId },
+    ScriptEnds {
+        op: OpId,
+    },
     /// A script has reached its time limit.
-    ScriptLimit { op: OpId },
+    ScriptLimit {
+        op: OpId,
+    },
     /// The processes that scripts left behind are killed.
-    Killed { op: OpId },
+    Killed {
+        op: OpId,
+    },
     /// A request to change the virtual IP addresses takes effect.
-    Address { op: OpId, request: AddressRequest, tries: u32 },
+    Address {
+        op: OpId,
+        request: AddressRequest,
+        tries: u32,
+    },
     /// A request to change the packet filter takes effect.
-    Filter { op: OpId, request: FilterRequest },
+    Filter {
+        op: OpId,
+        request: FilterRequest,
+    },
     /// A ping has received a reply or has timed out.
-    Pinged { op: OpId, reached: bool },
+    Pinged {
+        op: OpId,
+        reached: bool,
+    },
     /// A checker's probe has completed.
-    Probed { op: OpId },
+    Probed {
+        op: OpId,
+    },
     /// The system reports that something has changed which a checker is watching.
-    Watched { checker: CheckerId },
+    Watched {
+        checker: CheckerId,
+    },
     /// An external failure detector sends a command.
     CommandBy(ModuleCommand),
     /// A chunk of a stream has arrived.
-    Chunk { stream: StreamId, frame: Box<VolumeFrame> },
+    Chunk {
+        stream: StreamId,
+        frame: Box<VolumeFrame>,
+    },
     /// The peer's data path connected.
-    Incoming { stream: StreamId },
+    Incoming {
+        stream: StreamId,
+    },
     /// A connection that the data path asked for is established.
-    Connected { stream: StreamId, attempt: u64 },
+    Connected {
+        stream: StreamId,
+        attempt: u64,
+    },
     /// A connection that the data path asked for failed.
-    NotConnected { attempt: u64 },
+    NotConnected {
+        attempt: u64,
+    },
     /// The data path replies to a call of the application.
-    Answered { id: CallId, answer: CallAnswer },
+    Answered {
+        id: CallId,
+        answer: CallAnswer,
+    },
     /// The data path has completed a request.
-    VolumeCompleted { op: OpId, outcome: Outcome },
+    VolumeCompleted {
+        op: OpId,
+        outcome: Outcome,
+    },
     /// The data path reports an event.
     VolumeEvent(VolumeEvent),
     /// A stream was closed or has broken.
-    Closed { stream: StreamId },
+    Closed {
+        stream: StreamId,
+    },
     /// An administrator sends a command.
     Command(ModuleCommand),
+    FurtherCommand(crate::plan::FurtherModule, ModuleCommand),
     /// The module is removed from the node and installed again.
     Reinstall,
     /// Network input for a daemon that runs in the turmoil engine.

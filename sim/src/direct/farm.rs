@@ -168,7 +168,7 @@ impl DirectEngine<'_> {
     /// Returns whether client packets reach the node and its replies reach the clients.
     pub(super) fn is_reached(&self, host: HostId) -> bool {
         let machine = &self.machines[host.index()];
-        let open = self.net.is_open(0, HostId::C, host) && self.net.is_open(0, host, HostId::C);
+        let open = self.net.carries_tcp(HostId::C, host) && self.net.carries_tcp(host, HostId::C);
         machine.is_live() && machine.os.address && open
     }
 
@@ -204,8 +204,8 @@ impl DirectEngine<'_> {
                 continue;
             }
             let machine = &self.machines[connection.host.index()];
-            let path = self.net.is_open(0, HostId::C, connection.host)
-                && self.net.is_open(0, connection.host, HostId::C);
+            let path = self.net.carries_tcp(HostId::C, connection.host)
+                && self.net.carries_tcp(connection.host, HostId::C);
             let lives = self.life(connection.host) == connection.life
                 && machine.powered
                 && machine.os.app == ApplicationState::Runs

@@ -85,7 +85,8 @@ impl GuidedCluster {
     /// Installs a module on a running node. If the node's disk holds records of that module, the
     /// module starts with them.
     pub fn install(&mut self, host: HostId, module: ModuleId, setup: ModuleSetup) {
-        let saved = Box::new(saved_state(&self.0.machines[host.index()]).of(module));
+        let saved =
+            Box::new(saved_state(&self.0.plan.setup, &self.0.machines[host.index()]).of(module));
         let ModuleSetup { name, signature, config } = setup;
         let config = Box::new(config);
         self.ask(host, Command::Install { module, name, signature, config, saved });

@@ -177,7 +177,7 @@ impl DirectEngine<'_> {
             node,
             secret,
             incarnation: Incarnation(secret | 1),
-            saved: boot::saved_state(machine),
+            saved: boot::saved_state(&self.plan.setup, machine),
             witness,
         };
         let now = machine.clock.local(self.now);
@@ -476,7 +476,7 @@ impl DirectEngine<'_> {
     }
 
     fn try_connect(&mut self, host: HostId, stream: u64, to: HostId, since: SimTime) {
-        let open = self.net.arrives(0, host, to) && self.net.arrives(0, to, host);
+        let open = self.net.segment_arrives(host, to) && self.net.segment_arrives(to, host);
         let given_up = self.now.since(since).as_micros() as u64 >= BREAK_AFTER_US;
         if open && self.machines[to.index()].powered || given_up {
             let permit = if given_up { Permit::Broken } else { Permit::Pass };
@@ -498,7 +498,7 @@ impl DirectEngine<'_> {
         };
         let from = incoming.from;
         // The reverse direction must be open too, because the sender needs acknowledgements.
-        let open = self.net.arrives(0, from, host) && self.net.is_open(0, host, from);
+        let open = self.net.segment_arrives(from, host) && self.net.carries_tcp(host, from);
         let Some(daemon) = self.hosted(host) else { return };
         let Some(incoming) = daemon.incoming_streams.get_mut(&stream) else { return };
         if open {

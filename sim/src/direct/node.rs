@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use havre_core::{
-    effect::{
-        Answer, Command, Effect, ModuleCommand, NodeInput, Outcome, Record, Route, ScriptEnd,
-    },
+    effect::{Answer, Command, Effect, ModuleCommand, NodeInput, Outcome, Record, Route},
     ids::{LinkId, ModuleId, NodeId, OpId, RequestId},
     machine::Machine as _,
     module::ModuleSetup,
@@ -119,7 +117,7 @@ impl DirectEngine<'_> {
         if let Some(module) = module_of(&effect)
             && module != MODULE
         {
-            return self.complete_for_other_module(host, &effect);
+            return self.carry_out_further(host, module, &effect);
         }
         match effect {
             Effect::Send { to, route, message, after } => {
@@ -150,19 +148,6 @@ impl DirectEngine<'_> {
                 self.fact(Fact::Event(host, event));
             }
         }
-    }
-
-    /// Completes an effect of an additional module, that is, any module other than [`MODULE`]. Such
-    /// a module has no application and no data, so the effect succeeds without any work.
-    fn complete_for_other_module(&mut self, host: HostId, effect: &Effect) {
-        let (op, outcome) = match effect {
-            Effect::RunScript { op, .. } => (*op, Outcome::Script(ScriptEnd::Absent)),
-            Effect::Volume { op, .. }
-            | Effect::KillScripts { op, .. }
-            | Effect::Address { op, .. } => (*op, Outcome::Done),
-            _ => return,
-        };
-        self.later(host, 1_000, MachineInput::VolumeCompleted { op, outcome });
     }
 
     fn send(
@@ -342,12 +327,10 @@ impl DirectEngine<'_> {
         let machine = &mut self.machines[host.index()];
         machine.may_run_outsider_config |= machine.is_outsider;
         let (config, _) = daemon_config(self.plan, host, machine.is_outsider);
-        let saved = Box::new(saved_state(machine).of(MODULE));
+        let saved = Box::new(saved_state(&self.plan.setup, machine).of(MODULE));
         self.ask_node(host, Command::Remove { module: MODULE });
-        for (module, ModuleSetup { name, signature, config }) in config.modules {
-            let config = Box::new(config);
-            let saved = saved.clone();
-            self.ask_node(host, Command::Install { module, name, signature, config, saved });
-        }
+        let ModuleSetup { name, signature, config } = config.modules[&MODULE].clone();
+        let config = Box::new(config);
+        self.ask_node(host, Command::Install { module: MODULE, name, signature, config, saved });
     }
 }

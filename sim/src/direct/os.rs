@@ -1,10 +1,12 @@
 //! The simulated operating system of a data node. It runs the scripts, the application and the
 //! watchdog, and holds the virtual IP address and the packet filter.
 
+use std::collections::BTreeMap;
+
 use havre_core::{
     effect::{AddressRequest, Outcome, ScriptCall, ScriptEnd, ScriptName},
     filter::{FilterRequest, FilterTable},
-    ids::OpId,
+    ids::{ModuleId, OpId},
     time::Instant,
 };
 
@@ -13,6 +15,7 @@ use crate::{
         DirectEngine,
         checks::CheckedSubjects,
         event::{MachineInput, RunningScript, SimulatedEvent},
+        further::FurtherApplication,
     },
     fact::Fact,
     net::HostId,
@@ -79,6 +82,7 @@ pub(super) struct SimulatedSystem {
     pub(super) found: Option<Outcome>,
     /// The things that checkers monitor on this machine.
     pub(super) subjects: CheckedSubjects,
+    pub(super) further: BTreeMap<ModuleId, FurtherApplication>,
 }
 
 impl SimulatedSystem {
@@ -217,8 +221,8 @@ impl DirectEngine<'_> {
         machine.os.scripts.clear();
         machine.os.subjects.lose_daemon();
         match machine.os.app {
-            // A farm's application does not depend on the daemon.
-            ApplicationState::Runs if self.plan.setup.farm.is_some() => {}
+            // An application without replicated data does not depend on the daemon.
+            ApplicationState::Runs if !self.plan.setup.has_data() => {}
             ApplicationState::Runs => {
                 machine.os.app = ApplicationState::Orphan;
                 self.fact(Fact::AppStopped(host, "it waits for the daemon"));

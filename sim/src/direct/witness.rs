@@ -21,6 +21,10 @@ use crate::{
 /// The name of the file that holds the witness's record.
 pub(super) const WITNESS_FILE: &str = "witness";
 
+pub(super) fn witness_file(module: havre_core::ids::ModuleId) -> String {
+    if module == MODULE { WITNESS_FILE.into() } else { format!("{WITNESS_FILE}-{module}") }
+}
+
 type WitnessActions = Out<WitnessAction<havre_core::ids::ModuleId>>;
 
 impl DirectEngine<'_> {
@@ -62,7 +66,7 @@ impl DirectEngine<'_> {
                     let machine = &mut self.machines[host.index()];
                     let disk = &mut machine.disk;
                     let Daemon::Witness(daemon) = &mut machine.daemon else { return };
-                    daemon.store.push((op, key, record), WITNESS_FILE.into(), bytes);
+                    daemon.store.push((op, key, record), witness_file(key), bytes);
                     let submitted = daemon.store.begin(now, disk);
                     self.await_disk(host, submitted);
                 }

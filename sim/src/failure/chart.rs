@@ -1,4 +1,4 @@
-//! Draws a chart of one time window of a failed run. The chart has lanes (rows of bars) for each
+//! Draws a chart of one time window of a run. The chart has lanes (rows of bars) for each
 //! machine, and markers for the faults and the violation.
 //!
 //! The chart is not an image. Its bars are HTML boxes with positions in per cent, so their labels
@@ -9,11 +9,11 @@ use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 use maud::{Markup, html};
 
 use super::{
-    FailedRun, acts,
+    acts,
     lanes::{BarTone, Lane, Lanes, OPEN, Stretch},
     seconds, story,
 };
-use crate::time::SimTime;
+use crate::{net::HostId, plan::PlanStep, time::SimTime};
 
 /// The maximum number of bars in one chart, divided evenly among its lanes.
 const BARS_MAX: usize = 1_500;
@@ -26,7 +26,12 @@ const LABEL_WIDTH_MIN: f64 = 3.5;
 const TICKS_MAX: u64 = 10;
 
 pub(super) struct Chart<'a> {
-    pub(super) run: &'a FailedRun<'a>,
+    /// The steps that get a marker, each with its number and time.
+    pub(super) steps: &'a [(usize, SimTime, &'a PlanStep)],
+    pub(super) violated: Option<SimTime>,
+    /// The time after which the state is unknown.
+    pub(super) end: SimTime,
+    pub(super) machine: &'a dyn Fn(HostId) -> String,
     pub(super) lanes: &'a Lanes,
     /// The time range that the chart shows. It must not be empty.
     pub(super) window: Range<SimTime>,
@@ -50,11 +55,13 @@ impl Chart<'_> {
                     }
                     @for (host, lanes) in self.lanes {
                         .machine {
-                            b { (story::machine(*host)) }
+                            b { ((self.machine)(*host)) }
                             @for (lane, stretches) in lanes { (self.lane(*lane, stretches, limit)) }
                         }
                     }
-                    .over { b.violation style=(self.left(self.run.violation.at)) { "violated" } }
+                    @if let Some(at) = self.violated.filter(|at| self.window.contains(at)) {
+                        .over { b.violation style=(self.left(at)) { "violated" } }
+                    }
                 }
             }
             @if crowded {
@@ -71,11 +78,12 @@ impl Chart<'_> {
     fn lane(&self, lane: Lane, stretches: &[Stretch], limit: usize) -> Markup {
         let mut shown = self.within(stretches);
         // Always keep the bar that covers the time of the violation.
-        let at = self.run.violation.at;
+        let at = self.violated.unwrap_or(self.end);
         shown.sort_by_key(|bar| Reverse(((bar.from..=bar.until).contains(&at), bar.lasts())));
         shown.truncate(limit);
         shown.sort_by_key(|bar| (bar.from, bar.until));
         let name = match lane {
+            Lane::Service => "service",
             Lane::State => "state",
             Lane::Application => "application",
             Lane::Address => "address",
@@ -87,9 +95,7 @@ impl Chart<'_> {
 
     fn bar(&self, stretch: &Stretch) -> Markup {
         let Stretch { from, until, tone, label } = stretch;
-        // End the bar where the run ends, because the later state is unknown.
-        let last = self.run.timeline.last().map_or(SimTime::ZERO, |(at, _)| *at);
-        let width = self.place(last.max(self.run.violation.at).min(*until)) - self.place(*from);
+        let width = self.place(self.end.min(*until)) - self.place(*from);
         let style = format!("{};width:{width:.2}%", self.left(*from));
         let until = if *until == OPEN { "the end".to_owned() } else { seconds(*until) };
         let title = format!("{label}: {} to {until}", seconds(*from));
@@ -109,7 +115,7 @@ impl Chart<'_> {
     /// If the markers do not all fit, later steps take priority.
     fn marks(&self) -> Vec<Vec<(f64, Markup)>> {
         let mut rows: Vec<Vec<(f64, Markup)>> = vec![Vec::new(); MARKER_ROWS];
-        for (number, at, step) in story::last_steps(self.run).into_iter().rev() {
+        for (number, at, step) in self.steps.iter().copied().rev() {
             if !acts(step) || !self.window.contains(&at) {
                 continue;
             }

@@ -21,6 +21,9 @@ pub(super) const OPEN: SimTime = SimTime::from_micros(u64::MAX);
 /// If more links than this have lost their heartbeats, the label shows only their number.
 const PEERS_NAMED_MAX: usize = 3;
 
+/// A pause of the client counts as an outage if it is this many times longer than the median.
+const OUTAGE_PAUSES: u32 = 6;
+
 /// One row in a machine's part of the chart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
@@ -29,6 +32,8 @@ pub(super) enum Lane {
     Address,
     Share,
     Heartbeats,
+    /// Whether the client is served.
+    Service,
 }
 
 /// The colour of a stretch's bar.
@@ -58,18 +63,44 @@ impl Stretch {
 /// The non-empty lanes of each machine.
 pub(super) type Lanes = BTreeMap<HostId, BTreeMap<Lane, Vec<Stretch>>>;
 
-pub(super) fn of(timeline: &[(SimTime, Fact)]) -> Lanes {
+/// `end` is the time at which the run has ended. `names` holds the names of real nodes, and is empty
+/// for simulated nodes.
+pub(super) fn of(timeline: &[(SimTime, Fact)], end: SimTime, names: &[String]) -> Lanes {
     let mut machines: BTreeMap<HostId, Machine> = BTreeMap::new();
     for (at, fact) in timeline.iter().filter(|(_, fact)| !fact.is_frequent()) {
         if let Some(host) = fact.host() {
-            machines.entry(host).or_default().observe(*at, fact);
+            let new = || Machine { names: names.to_vec(), ..Machine::default() };
+            machines.entry(host).or_insert_with(new).observe(*at, fact);
         }
     }
+    machines.extend(client(timeline, end).map(|client| (HostId::C, client)));
     machines.into_iter().map(|(host, machine)| (host, machine.lanes)).collect()
+}
+
+/// Shows when the client got replies. A pause counts as an outage if it is much longer than usual.
+fn client(timeline: &[(SimTime, Fact)], end: SimTime) -> Option<Machine> {
+    let is_reply = |fact: &Fact| match fact {
+        Fact::Taken(_, nodes) => !nodes.is_empty(),
+        other => matches!(other, Fact::Acked(..) | Fact::Read(..)),
+    };
+    let replies = Vec::from_iter(timeline.iter().filter(|it| is_reply(&it.1)).map(|it| it.0));
+    let mut pauses = Vec::from_iter(replies.windows(2).map(|pair| pair[1] - pair[0]));
+    pauses.sort_unstable();
+    let usual = *pauses.get(pauses.len() / 2)? * OUTAGE_PAUSES;
+    let mut client = Machine::default();
+    for (at, next) in replies.iter().zip(replies.iter().skip(1).chain([&end])) {
+        client.begin(*at, Lane::Service, BarTone::Serves, "served");
+        if next.since(*at) > usual {
+            let label = format!("no reply for {:.1} s", next.since(*at).as_secs_f64());
+            client.begin(*at, Lane::Service, BarTone::Blocked, &label);
+        }
+    }
+    Some(client)
 }
 
 #[derive(Default)]
 struct Machine {
+    names: Vec<String>,
     /// The reason why the daemon is not running, or `None` if it is running.
     down: Option<&'static str>,
     paused: bool,
@@ -87,6 +118,8 @@ impl Machine {
                 self.end(at, Lane::Application);
                 self.end(at, Lane::Address);
             }
+            // A journal does not tell why it has a gap.
+            Fact::Crashed(_) if !self.names.is_empty() => self.loses_daemon(at, "not recorded"),
             Fact::Crashed(_) => self.loses_daemon(at, "daemon dead"),
             Fact::Started(_) => (self.down, self.state) = (None, None),
             Fact::Paused(_) => self.paused = true,
@@ -135,7 +168,10 @@ impl Machine {
     }
 
     fn silence(&self) -> Option<String> {
-        let name = |(peer, link): &(NodeId, String)| format!("{} on {link}", story::node(*peer));
+        let name = |(peer, link): &(NodeId, String)| {
+            let real = self.names.get(usize::from(peer.0));
+            format!("{} on {link}", real.map_or_else(|| story::node(*peer), String::as_str))
+        };
         match self.silent.len() {
             0 => None,
             1..=PEERS_NAMED_MAX => {

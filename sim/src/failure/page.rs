@@ -81,20 +81,26 @@ fn summary(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
 }
 
 fn charts(run: &FailedRun<'_>) -> Markup {
-    let lanes = lanes::of(run.timeline);
-    let at = run.violation.at;
-    // Extend the chart slightly past the violation. Otherwise a bar that begins at the violation
-    // would have no width.
-    let chart = |span: Duration| {
-        let start = SimTime::from_micros(at.as_micros().saturating_sub(micros(span)));
-        Chart { run, lanes: &lanes, window: start..at + (span / 10).max(Duration::from_millis(1)) }
+    let (at, steps) = (run.violation.at, story::last_steps(run));
+    let end = run.timeline.last().map_or(at, |(last, _)| at.max(*last));
+    let (lanes, machine) =
+        (lanes::of(run.timeline, end, &[]), |host| story::machine(host).to_owned());
+    // Extend the chart slightly. Otherwise a bar that begins at the violation would have no width.
+    let until = |last: SimTime, span: Duration| {
+        let start = SimTime::from_micros(last.as_micros().saturating_sub(micros(span)));
+        let window = start..last + (span / 10).max(Duration::from_millis(1));
+        Chart { lanes: &lanes, window, end, steps: &steps, violated: Some(at), machine: &machine }
     };
+    let chart = |span| until(at, span);
     let (whole, close) = (at - SimTime::ZERO, run.scenario.plan.setup.timeout * CLOSE_TIMEOUTS);
     html! {
         (chart(whole).render("Timeline"))
         p.note {
             "The numbers link to the steps below. The chart shows as many as it has room for. "
             "Point at a bar to see its label and times."
+        }
+        @if let Some(fault) = run.deciding_moment().filter(|fault| at - *fault > close) {
+            (until(fault + close, close + close / 10).render("The deciding moment, after the last fault"))
         }
         @if whole > close * 2 {
             (chart(close).render(&format!("The last {:.1} s", close.as_secs_f64())))
@@ -140,7 +146,7 @@ fn messages(run: &FailedRun<'_>) -> Markup {
     html! {
         h2 { "Messages that mattered" }
         p.note {
-            "These are the last events that the machines received, decided or carried out. Bold \
+            "These are the events that the machines received, decided or carried out. Bold \
              lines concern "
             "the write or client named in the violation, and are shown however old they are."
         }

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use havre_core::{
     event::{EventKind, EventLevel},
     ids::NodeId,
-    status::Phase,
+    status::{Phase, State},
 };
 use havre_runtime::events::text::{self, EventNames};
 
@@ -56,7 +56,11 @@ pub(super) fn before<'a>(run: &'a FailedRun<'_>) -> Vec<&'a (SimTime, Fact)> {
     });
     let since = (first_fault.unwrap_or(0)..facts.len()).rev();
     let recent = since.filter(|index| matters(&facts[*index].1)).take(MESSAGES_MAX);
-    let mut chosen: Vec<usize> = named.chain(recent).collect();
+    let moment =
+        run.deciding_moment().map_or(facts.len(), |at| facts.partition_point(|it| it.0 < at));
+    let deciding = (moment..facts.len()).filter(|index| matters(&facts[*index].1));
+    let mut chosen: Vec<usize> =
+        named.chain(recent).chain(deciding.take(MESSAGES_MAX / 2)).collect();
     chosen.sort_unstable();
     chosen.dedup();
     chosen.into_iter().map(|index| &facts[index]).collect()
@@ -113,7 +117,24 @@ pub(super) fn warns(fact: &Fact) -> bool {
     }
 }
 
+/// Returns whether a node begins to run the application without its peer.
+pub(super) const fn is_takeover(fact: &Fact) -> bool {
+    let Fact::Event(_, event) = fact else { return false };
+    matches!(
+        event.kind,
+        EventKind::StateChanged {
+            from: (State::Second | State::Wait, _),
+            to: (State::Alone, _),
+            ..
+        }
+    )
+}
+
 pub(super) fn words(run: &FailedRun<'_>, fact: &Fact) -> String {
+    run.step(fact).map_or_else(|| plain_words(fact), step)
+}
+
+pub(super) fn plain_words(fact: &Fact) -> String {
     let whole = match fact {
         Fact::Event(_, event) => text::text(event, &NAMES),
         Fact::Acked(_, writes) => {
@@ -126,7 +147,7 @@ pub(super) fn words(run: &FailedRun<'_>, fact: &Fact) -> String {
             let copies = if copies.is_empty() { "none".to_owned() } else { copies.join(", ") };
             format!("Lease granted to {holder} ({}); copies in sync: {copies}", record.epoch)
         }
-        other => run.step(other).map_or_else(|| other.to_string(), step),
+        other => other.to_string(),
     };
     shortened(&whole, TEXT_MAX)
 }

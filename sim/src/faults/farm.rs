@@ -111,6 +111,7 @@ fn setup(draw: &mut DrawSequence) -> ClusterSetup {
             duplicate_ppm: if rough { draw.between(0, 50_000) as u32 } else { 0 },
             reorder_ppm: if rough { draw.between(0, 50_000) as u32 } else { 0 },
             reorder_us: 10_000,
+            ..LinkConditions::default()
         },
         drift_ppm,
         script_us: (1_000, draw.pick(&[40, 120, 800]) * 1_000),
@@ -173,6 +174,7 @@ fn fault(
                 duplicate_ppm: draw.pick(&[0, 300_000]),
                 reorder_ppm: draw.pick(&[0, 100_000]),
                 reorder_us: 20_000,
+                ..LinkConditions::default()
             };
             let (to, span) = (Selector::Nodes, Some(span));
             push(now, PlanAction::Weather { from: who, to, both: true, weather, net: None, span });

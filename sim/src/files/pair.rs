@@ -112,6 +112,8 @@ struct FilePair {
     script: VecDeque<FileStep>,
     /// The number of resync steps that remain before the script continues.
     budget: u32,
+    /// The number of resync steps that had been performed when the script last continued.
+    steps_at_script: u32,
     options: FileRunOptions,
     rng: Rng,
     tally: FileRunTally,
@@ -159,6 +161,7 @@ impl FilePair {
             secondary: Secondary::new(second),
             script: VecDeque::new(),
             budget: 0,
+            steps_at_script: 0,
             options,
             rng: Rng::new(options.seed),
             tally: FileRunTally::default(),
@@ -182,6 +185,9 @@ impl FilePair {
     /// Runs the script's steps up to the next `resync`.
     fn play(&mut self) {
         self.budget = u32::MAX;
+        if !self.script.is_empty() {
+            self.steps_at_script = self.tally.steps;
+        }
         while let Some(step) = self.script.pop_front().filter(|_| self.fault.is_none()) {
             match step {
                 FileStep::Resync(steps) => {
@@ -373,7 +379,7 @@ impl StepLink for ScriptedLink<'_> {
         }
         self.answers.extend(pair.primary.take_answer());
         pair.tally.steps += 1;
-        if pair.tally.steps > STEPS_MAX {
+        if pair.tally.steps - pair.steps_at_script > STEPS_MAX {
             pair.fault.get_or_insert(FileFault::NeverInSync("the resync does not end".into()));
         }
         pair.budget = pair.budget.saturating_sub(1);

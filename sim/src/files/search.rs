@@ -247,7 +247,7 @@ pub fn drawn(seed: u64) -> FileScript {
 }
 
 /// Removes every step that is not needed to reproduce the failure.
-fn shrunk(mut finding: FileFinding) -> FileFinding {
+pub(super) fn shrunk(mut finding: FileFinding) -> FileFinding {
     finding.options.judges_every_step = true;
     let mut index = finding.script.0.len();
     while index > 0 {

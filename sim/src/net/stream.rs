@@ -31,6 +31,13 @@ struct StreamDirection<M> {
     number: u64,
     delay: Chance,
     blocked_since: Option<SimTime>,
+    /// When the last chunk will have left the sender, if the bandwidth is limited.
+    busy_until: SimTime,
+}
+
+/// The size that a chunk would have on a real network.
+pub trait WireSize {
+    fn wire_bytes(&self) -> u64;
 }
 
 /// A stream that `ends[0]` opened to `ends[1]`.
@@ -85,6 +92,7 @@ impl<M> Streams<M> {
             number: 0,
             delay: Chance::new(self.seed, DrawPurpose::StreamDelay, self.made * 2 + direction),
             blocked_since: None,
+            busy_until: SimTime::ZERO,
         };
         let stream = SimulatedStream {
             ends: [from, to],
@@ -112,7 +120,10 @@ impl<M> Streams<M> {
         from: HostId,
         chunk: M,
         net: &Network,
-    ) -> Option<(usize, SimTime)> {
+    ) -> Option<(usize, SimTime)>
+    where
+        M: WireSize,
+    {
         let stream = self.streams.get_mut(&id)?;
         let side = stream.ends.iter().position(|end| *end == from)?;
         if !stream.open[side] {
@@ -129,6 +140,11 @@ impl<M> Streams<M> {
         while again < 5 && lane.delay.child(number).hits(again, weather.loss_ppm) {
             delay += RETRY_US;
             again += 1;
+        }
+        if let Some(bits_per_second) = weather.bits_per_second {
+            let micros = chunk.wire_bytes() * 8_000_000 / bits_per_second;
+            lane.busy_until = lane.busy_until.max(now).plus_micros(micros);
+            delay += crate::time::micros(lane.busy_until - now);
         }
         let earliest = lane.chunks.back().map_or(SimTime::ZERO, |(at, _)| *at);
         let at = now.plus_micros(delay).max(earliest);
@@ -153,7 +169,7 @@ impl<M> Streams<M> {
             return ChunkOutcome::Blocked(*at);
         }
         let powered_off = stream.powered_off[1 - side];
-        if powered_off || !net.arrives(0, from, to) || !net.is_open(0, to, from) {
+        if powered_off || !net.segment_arrives(from, to) || !net.carries_tcp(to, from) {
             // The reverse direction must be open too, because the sender needs acknowledgements.
             let since = *lane.blocked_since.get_or_insert(now);
             if now.since(since).as_micros() as u64 >= BREAK_AFTER_US {
@@ -223,6 +239,23 @@ impl<M> Streams<M> {
 mod tests {
     use super::*;
     use crate::net::LinkConditions;
+
+    impl WireSize for u64 {
+        fn wire_bytes(&self) -> u64 {
+            *self
+        }
+    }
+
+    #[test]
+    fn chunks_queue_behind_a_limited_bandwidth() {
+        let weather = LinkConditions { bits_per_second: Some(8_000), ..LinkConditions::default() };
+        let (net, mut streams) = (Network::new(3, weather, crate::net::HOSTS), Streams::new(3));
+        let id = streams.open(HostId::A, HostId::B);
+        for bytes in [1_000, 2_000] {
+            streams.send(SimTime::ZERO, id, HostId::A, bytes, &net);
+        }
+        assert_eq!(streams.drained_after(id, HostId::A, SimTime::ZERO) / 1_000, 3_000);
+    }
 
     #[test]
     fn chunks_arrive_in_order_despite_loss_and_delay() {

@@ -20,7 +20,9 @@ use toml::Spanned;
 
 use super::{SpannedError, SpannedText, span_of};
 use crate::{
+    expect::Condition,
     plan::{CheckCommand, CheckStep, PlanAction, RestartLimitSetup},
+    plan::{ClusterSetup, FurtherModule},
     syntax::SyntaxError,
 };
 
@@ -197,6 +199,28 @@ pub(super) fn has_subject(
     Err(SyntaxError::Invalid(format!("no checker has the resource `{what}`; {remedy}")))
 }
 
+/// Fails if `action` names a further module that the scenario does not have.
+pub(super) fn has_modules(action: &PlanAction, setup: &ClusterSetup) -> Result<(), SyntaxError> {
+    match action {
+        PlanAction::FurtherCommand { module, .. } => has_module(*module, setup),
+        PlanAction::Expect { conditions, .. } | PlanAction::Hold { conditions, .. } => {
+            conditions.iter().try_for_each(|condition| has_module_of(condition, setup))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn has_module_of(of: &Condition, setup: &ClusterSetup) -> Result<(), SyntaxError> {
+    if let Condition::FurtherState(module, ..) = of { has_module(*module, setup) } else { Ok(()) }
+}
+
+fn has_module(module: FurtherModule, setup: &ClusterSetup) -> Result<(), SyntaxError> {
+    if setup.further_modules().any(|known| known == module) {
+        return Ok(());
+    }
+    Err(SyntaxError::Invalid(format!("there is no module {module}; raise `count` in [module]")))
+}
+
 /// Parses the command of an `ask` step, such as `custom.x down` or `errd off`.
 pub(super) fn question(text: &str) -> Result<CheckCommand, SyntaxError> {
     let (what, to) = text.split_once(' ').ok_or_else(|| {
@@ -219,7 +243,7 @@ pub(super) fn question(text: &str) -> Result<CheckCommand, SyntaxError> {
 }
 
 /// Exports the checkers, the rules and the restart limit as TOML.
-pub(super) fn text(setup: &crate::plan::ClusterSetup) -> String {
+pub(super) fn text(setup: &ClusterSetup) -> String {
     use std::fmt::Write as _;
     let mut out = String::new();
     let watchdog = &setup.restart_limit;

@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use havre_core::effect::ModuleCommand;
+use havre_core::{
+    config::time::{self, TimeError},
+    effect::ModuleCommand,
+};
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -13,8 +16,11 @@ use super::{
 use crate::{
     disk::{DiskArea, DiskFaults},
     expect::{Condition, Property},
-    net::{LinkConditions, NETS_MAX},
-    plan::{DiskStep, PlanAction, PlanStep, ScriptFault, ScriptKind, Selector, Trigger, When},
+    net::{LinkConditions, LinkProtocol, NETS_MAX},
+    plan::{
+        ClockChange, DiskStep, PlanAction, PlanStep, ScriptFault, ScriptKind, Selector, Trigger,
+        When,
+    },
     syntax::SyntaxError,
     time::{SimTime, micros},
 };
@@ -24,28 +30,15 @@ const SPAN_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// Parses a duration such as `40us`, `300ms`, `1.5s`, `2min` or `1h`.
 pub fn parse_span(text: &str) -> Result<Duration, SyntaxError> {
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let malformed = || {
-        let hint = "write 40us, 300ms, 1.5s, 2min, 1h or 1d";
-        SyntaxError::Invalid(format!("`{text}` is not a duration: {hint}"))
-    };
-    let scale = match unit.trim() {
-        "us" => 1.0,
-        "ms" => 1e3,
-        "s" => 1e6,
-        "m" | "min" => 60e6,
-        "h" => 3_600e6,
-        "d" => 86_400e6,
-        _ => return Err(malformed()),
-    };
-    let number: f64 = number.parse().map_err(|_| malformed())?;
-    // The conversion saturates.
-    let span = Duration::from_micros((number * scale).round() as u64);
-    if span > SPAN_MAX {
-        return Err(SyntaxError::Invalid(format!("`{text}` is longer than the limit of 365 days")));
+    match time::parse_free(text, None) {
+        Ok(span) if span <= SPAN_MAX => Ok(span),
+        Ok(_) | Err(TimeError::TooLarge) => {
+            Err(SyntaxError::Invalid(format!("`{text}` is longer than the limit of 365 days")))
+        }
+        Err(_) => Err(SyntaxError::Invalid(format!(
+            "`{text}` is not a duration: write 40us, 300ms, 1.5s, 2min, 1h or 1d"
+        ))),
     }
-    Ok(span)
 }
 
 /// Parses a minimum and a maximum duration into microseconds.
@@ -89,6 +82,9 @@ pub(super) const COMMANDS: [(&str, ModuleCommand); 14] = [
     ("drain stop", ModuleCommand::Drain { stop: true }),
     ("undrain", ModuleCommand::Undrain),
 ];
+
+pub(super) const PROTOCOLS: [(&str, LinkProtocol); 2] =
+    [("tcp", LinkProtocol::Tcp), ("udp", LinkProtocol::Udp)];
 
 /// The names of the script faults.
 pub(super) const SCRIPT_FAULTS: [(&str, (ScriptKind, ScriptFault)); 8] = [
@@ -134,7 +130,11 @@ fn conditions(text: &str) -> Result<Vec<Condition>, SyntaxError> {
 }
 
 /// Parses a step: its time, its verb and their modifiers. Any other key is an error.
-pub(super) fn read(keys: &toml::Table, line: usize) -> Result<PlanStep, SyntaxError> {
+pub(super) fn read(
+    keys: &toml::Table,
+    line: usize,
+    resolve: &dyn Fn(&str) -> String,
+) -> Result<PlanStep, SyntaxError> {
     let mut keys = StepKeys(keys.clone());
     let when = keys.when()?;
     let given = |(verb, _): &&(&str, VerbReader)| {
@@ -162,7 +162,7 @@ pub(super) fn read(keys: &toml::Table, line: usize) -> Result<PlanStep, SyntaxEr
             return Err(SyntaxError::Invalid(format!("`{verb}` must be a string, not {other:?}")));
         }
     };
-    let action = read(&text, &mut keys)?;
+    let action = read(&resolve(&text), &mut keys)?;
     match keys.0.keys().next() {
         Some(name) => Err(SyntaxError::Invalid(format!("`{name}` does not apply to this verb"))),
         None => Ok(PlanStep { when, action, line: Some(line) }),
@@ -176,7 +176,7 @@ impl std::str::FromStr for PlanStep {
         let entry: toml::Table = toml::from_str(&format!("step = {{ {text} }}"))
             .map_err(|error: toml::de::Error| SyntaxError::from(error.message()))?;
         match entry.get("step") {
-            Some(toml::Value::Table(keys)) => read(keys, 1),
+            Some(toml::Value::Table(keys)) => read(keys, 1, &str::to_owned),
             _ => Err("a step must be a list of keys and values".into()),
         }
     }
@@ -243,7 +243,7 @@ impl StepKeys {
 type VerbReader = fn(&str, &mut StepKeys) -> Result<PlanAction, SyntaxError>;
 
 /// All verbs and their parsers. `text::action_text` must write the same syntax.
-const VERBS: [(&str, VerbReader); 26] = [
+const VERBS: [(&str, VerbReader); 27] = [
     ("cut", |text, keys| {
         let (from, to, both) = sides(text)?;
         Ok(PlanAction::Cut { from, to, both, net: keys.net()? })
@@ -287,11 +287,22 @@ const VERBS: [(&str, VerbReader); 26] = [
         }
         Ok(PlanAction::Drift { who: who.parse()?, ppm })
     }),
+    ("clock", |who, keys| {
+        let change = match (keys.span("jumps")?, keys.span("stops_for")?) {
+            (Some(span), None) => ClockChange::Jumps(span),
+            (None, Some(span)) => ClockChange::StopsFor(span),
+            _ => return Err("`clock` needs either `jumps` or `stops_for`".into()),
+        };
+        Ok(PlanAction::Clock { who: who.parse()?, change })
+    }),
     ("weather", weather),
     ("disk", disk),
     ("script", script),
     ("order", |who, keys| {
         let (who, command) = (who.parse()?, named(&COMMANDS, &keys.what("order")?, "order")?);
+        if let Some(module) = keys.take::<String>("module")? {
+            return Ok(PlanAction::FurtherCommand { who, module: module.parse()?, command });
+        }
         Ok(match keys.has_flag("by", "detector")? {
             false => PlanAction::Command { who, command },
             true => PlanAction::CommandBy { who, command },
@@ -328,12 +339,32 @@ const VERBS: [(&str, VerbReader); 26] = [
     ("end", |_, _| Ok(PlanAction::End)),
 ];
 
+/// Parses a bandwidth such as `512kbit` or `1.5Mbit`, which is per second.
+fn bandwidth(text: &str) -> Result<u64, SyntaxError> {
+    let units = [("kbit", 1e3), ("Mbit", 1e6), ("Gbit", 1e9)];
+    let bits = units.into_iter().find_map(|(unit, factor)| {
+        Some(text.strip_suffix(unit)?.trim().parse::<f64>().ok()? * factor)
+    });
+    bits.filter(|bits| (1e3..=1e12).contains(bits)).map(|bits| bits.round() as u64).ok_or_else(
+        || {
+            SyntaxError::Invalid(format!(
+                "`{text}` is not a bandwidth: write 512kbit, 8Mbit or 1Gbit"
+            ))
+        },
+    )
+}
+
 fn weather(text: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
     let (from, to, both) = sides(text)?;
     let mut weather = LinkConditions {
         loss_ppm: keys.share("loss")?,
         duplicate_ppm: keys.share("duplicate")?,
         reorder_ppm: keys.share("reorder")?,
+        bits_per_second: keys.take::<String>("bandwidth")?.as_deref().map(bandwidth).transpose()?,
+        drops: keys
+            .take::<String>("drops")?
+            .map(|it| named(&PROTOCOLS, &it, "protocol"))
+            .transpose()?,
         ..LinkConditions::default()
     };
     if let Some(range) = keys.take("spread")? {

@@ -170,3 +170,24 @@ fn forming_the_cluster_waits_for_slow_scripts() {
     let source = format!("{source}[module]\nscripts = ['35s', '36s']");
     assert_eq!(result(&source), ScenarioResult::Passed);
 }
+
+#[test]
+fn repetitions_and_groups_are_expanded_and_their_mistakes_are_named() {
+    let parse = |step: &str| {
+        let head = "format = 1\nname = \"x\"\ngroups = { left = [\"a\", \"w\"] }\n";
+        Scenario::parse("x.toml", &format!("{head}timeline = [\n{step}\n]\n"))
+    };
+    let twice = "{ repeat = 2, steps = [{ repeat = 3, steps = [{ cut = \"left|others\" }] }] }";
+    let steps = parse(twice).expect("it is right").plan.steps;
+    let cuts = steps.iter().filter(|step| step_text(step).contains("cut = \"a+w | others\""));
+    assert_eq!(cuts.count(), 6);
+    for (step, words) in [
+        ("{ cut = \"lefft | b\" }", "unknown host `lefft`"),
+        ("{ repeat = 2, steps = [{ at = \"1s\", calm = true }] }", "use `after`"),
+        ("{ repeat = 9999, steps = [{ repeat = 9999, steps = [{ calm = true }] }] }", "at most"),
+        ("{ weather = \"a | b\", bandwidth = \"8MB\" }", "not a bandwidth"),
+    ] {
+        let error = parse(step).expect_err(step);
+        assert!(error.line() == 5 && error.to_string().contains(words), "{error}");
+    }
+}

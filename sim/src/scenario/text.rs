@@ -7,15 +7,15 @@ use havre_core::config::module::BarrierAcknowledgement;
 
 use super::{
     checks::CHANGES,
-    step::{COMMANDS, SCRIPT_FAULTS, TRIGGERS},
+    step::{COMMANDS, PROTOCOLS, SCRIPT_FAULTS, TRIGGERS},
 };
 use crate::{
     disk::{DiskArea, DiskFaults},
     expect::{Condition, Property},
     net::{HostId, LinkConditions},
     plan::{
-        CheckCommand, ClientLoad, ClusterSetup, DiskStep, PlanAction, PlanStep, Policy,
-        PreferredHost, RunPlan, ScriptFault, ScriptKind, Selector, Start, When,
+        CheckCommand, ClientLoad, ClockChange, ClusterSetup, DiskStep, PlanAction, PlanStep,
+        Policy, PreferredHost, RunPlan, ScriptFault, ScriptKind, Selector, Start, When,
     },
     time::micros,
 };
@@ -115,6 +115,9 @@ pub(crate) fn action_text(action: &PlanAction) -> String {
             format!("slow = \"{}\", lag = {}{}", who.name(), span(*lag), for_text(*of))
         }
         PlanAction::Drift { who, ppm } => format!("drift = \"{}\", ppm = {ppm}", who.name()),
+        PlanAction::Clock { who, change } => {
+            format!("clock = \"{}\", {}", who.name(), clock_text(*change))
+        }
         PlanAction::Weather { from, to, both, weather, net, span } => {
             let (sides, net) = (sides(*from, *to, *both), net_text(*net));
             format!("weather = {sides}{net}{}{}", weather_text(weather), for_text(*span))
@@ -129,6 +132,10 @@ pub(crate) fn action_text(action: &PlanAction) -> String {
         }
         PlanAction::Command { who, command } => {
             format!("order = \"{}\", do = \"{}\"", who.name(), name_of(&COMMANDS, *command))
+        }
+        PlanAction::FurtherCommand { who, module, command } => {
+            let command = name_of(&COMMANDS, *command);
+            format!("order = \"{}\", module = \"{module}\", do = \"{command}\"", who.name())
         }
         PlanAction::CommandBy { who, command } => {
             let command = name_of(&COMMANDS, *command);
@@ -155,6 +162,18 @@ pub(crate) fn action_text(action: &PlanAction) -> String {
     }
 }
 
+/// Returns the name of a command in a step, such as `prim force`.
+pub fn command_word(command: havre_core::effect::ModuleCommand) -> &'static str {
+    name_of(&COMMANDS, command)
+}
+
+fn clock_text(change: ClockChange) -> String {
+    match change {
+        ClockChange::Jumps(by) => format!("jumps = {}", span(by)),
+        ClockChange::StopsFor(time) => format!("stops_for = {}", span(time)),
+    }
+}
+
 fn question_text(question: &CheckCommand) -> String {
     match question {
         CheckCommand::Set(resource, state) => format!("{resource} {state}"),
@@ -178,6 +197,10 @@ fn weather_text(weather: &LinkConditions) -> String {
     for (name, ppm) in rates(weather).into_iter().filter(|(_, ppm)| *ppm > 0) {
         let _ = write!(text, ", {name} = {}", share(ppm));
     }
+    text.extend(
+        weather.bits_per_second.map(|it| format!(", bandwidth = \"{}kbit\"", it as f64 / 1e3)),
+    );
+    text.extend(weather.drops.map(|it| format!(", drops = \"{}\"", name_of(&PROTOCOLS, it))));
     text
 }
 
@@ -247,6 +270,7 @@ pub fn export(plan: &RunPlan, about: &str, runs: u32, origin: &[(&str, String)])
         module(&plan.setup),
         surroundings(&plan.setup),
         load(&plan.setup.load),
+        plan.setup.files.as_ref().map(|it| format!("files = \"{it}\"\n")).unwrap_or_default(),
         expected(plan),
         format!("\n[sim]\nruns = {runs}\n"),
         origins,
@@ -293,8 +317,9 @@ fn module(setup: &ClusterSetup) -> String {
     format!(
         "\n[module]\npolicy = \"{policy}\"\ncontract = \"{contract}\"\ntimeout = {timeout}\n\
          pulse = {pulse}\nfailover = {}\ndefault_primary = \"{preferred}\"\n\
-         scripts = {scripts}\n{}{}",
+         scripts = {scripts}\n{}{}{}",
         setup.failover,
+        if setup.modules > 1 { format!("count = {}\n", setup.modules) } else { String::new() },
         if setup.product_limits { "product_limits = true\n" } else { "" },
         super::checks::text(setup)
     )

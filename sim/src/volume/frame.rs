@@ -4,12 +4,23 @@ use havre_core::replication::stream::{
     StreamError, StreamMessage, ToSource, ToTarget, split_frame,
 };
 
+use crate::{disk::Block, net::stream::WireSize};
+
 /// One frame of the replication stream.
 #[derive(Debug, Clone, PartialEq)]
 pub enum VolumeFrame {
     ToSource(ToSource),
     /// A message for the target, and the payload that follows its header.
     ToTarget(ToTarget, Vec<u8>),
+}
+
+impl WireSize for VolumeFrame {
+    fn wire_bytes(&self) -> u64 {
+        const HEADERS: usize = 100;
+        let payload = if let Self::ToTarget(_, payload) = self { payload.len() } else { 0 };
+        // A simulated block stands for 4 KiB.
+        (HEADERS + payload * 4_096 / Block::BYTES) as u64
+    }
 }
 
 impl VolumeFrame {

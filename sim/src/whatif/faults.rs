@@ -110,8 +110,8 @@ impl FaultList<'_> {
         let (name, who) = (self.module.name_of(host), Selector::Host(host));
         let (whole, part) = (FaultScope::WholeHost(host), FaultScope::PartOfHost(host));
         let mut cable = self.failing(host, |class, probe| match probe {
-            Probe::Ping { .. } | Probe::Interface { .. } => true,
-            Probe::Tcp { .. } | Probe::Module { .. } => *class == CheckerClass::Pre,
+            Probe::Interface { .. } => true,
+            Probe::Module { .. } => *class == CheckerClass::Pre,
             _ => false,
         });
         cable.push(PlanAction::Isolate(who));

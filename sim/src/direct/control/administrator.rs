@@ -67,6 +67,7 @@ impl DirectEngine<'_> {
     /// Starts the module if it is stopped. Otherwise checks again later, because a stop may be in
     /// progress.
     pub(in crate::direct) fn start_if_stopped(&mut self, host: HostId) {
+        self.start_stopped_further(host);
         if self.shows(host, State::Stop, None) {
             self.works(host, MachineInput::Command(ModuleCommand::Start));
         } else if !self.control.settled {

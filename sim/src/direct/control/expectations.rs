@@ -1,0 +1,69 @@
+//! Evaluates the `expect` and `hold` steps of a plan.
+
+use crate::{
+    direct::{DirectEngine, event::SimulatedEvent},
+    oracle::ViolationSubject,
+    plan::PlanAction,
+};
+
+/// The interval between two evaluations of a condition.
+const CHECK_EVERY_US: u64 = 10_000;
+
+impl DirectEngine<'_> {
+    /// Evaluates the conditions of an `expect` or `hold` step.
+    pub(in crate::direct) fn check_step(&mut self, index: usize) {
+        let plan = self.plan;
+        let waited = self.now - self.control.since[index];
+        match &plan.steps[index].action {
+            PlanAction::Expect { conditions, within, property } => {
+                let wrong = conditions.iter().find(|condition| !self.holds(**condition));
+                let Some(wrong) = wrong else { return self.prepare_step(index + 1) };
+                if waited < *within {
+                    return self
+                        .at(self.now.plus_micros(CHECK_EVERY_US), SimulatedEvent::Check(index));
+                }
+                let text =
+                    format!("`{wrong}` is not true after {within:?}: {}", self.cluster_status());
+                self.violated_by(Some(ViolationSubject::Step(index)), *property, text);
+                self.prepare_step(index + 1);
+            }
+            PlanAction::Hold { conditions, span } => {
+                if let Some(wrong) = conditions.iter().find(|c| !self.holds(**c)) {
+                    let text = format!("`{wrong}` did not last: {}", self.cluster_status());
+                    self.violated_by(
+                        Some(ViolationSubject::Step(index)),
+                        crate::expect::Property::Expected,
+                        text,
+                    );
+                    return self.prepare_step(index + 1);
+                }
+                if waited >= *span {
+                    return self.prepare_step(index + 1);
+                }
+                self.at(self.now.plus_micros(CHECK_EVERY_US), SimulatedEvent::Check(index));
+            }
+            _ => {}
+        }
+    }
+
+    /// Describes the state of each node, for use in violation messages.
+    pub(in crate::direct) fn cluster_status(&self) -> String {
+        use crate::oracle::ObservedCluster;
+        let nodes = self.plan.setup.nodes();
+        nodes
+            .into_iter()
+            .map(|host| {
+                self.module(host).map_or_else(
+                    || format!("{host} is off"),
+                    |m| {
+                        let wait = m.wait.as_ref().map_or_else(String::new, |w| format!(" ({w})"));
+                        let taken = m.farm.map(|_| format!(" takes {}", self.taken_by(host).len()));
+                        let taken = taken.unwrap_or_default();
+                        format!("{host} {} {}{wait}{taken}", m.state, m.phase)
+                    },
+                )
+            })
+            .collect::<Vec<_>>()
+            .join(", ")
+    }
+}
