@@ -43,6 +43,8 @@ enum LaboratoryCommand {
     Run(files::ScenarioArguments),
     /// Inject the standard faults into a module and its real application. Needs root.
     Try(Box<super::trying::TryArguments>),
+    #[command(flatten)]
+    Remote(super::trying::remote::RemoteCommand),
     /// Repeatedly cut the power of one or both nodes and count lost data. Needs root.
     #[command(
         after_help = "Each round builds a pair with its own disks, writes acknowledged records, \
@@ -137,6 +139,7 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
     match arguments.command {
         LaboratoryCommand::Run(arguments) => Ok(ExitCode::from(arguments.run()?)),
         LaboratoryCommand::Try(arguments) => super::trying::run(&arguments),
+        LaboratoryCommand::Remote(command) => Ok(command.run(words)),
         LaboratoryCommand::Power { rounds, seed, only, verbose, keep } => {
             cut_power(rounds, seed, &only, verbose, keep)
         }

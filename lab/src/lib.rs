@@ -13,6 +13,7 @@
 //! **Kinds of test**
 //! - [`scenario`]: `havre lab run` runs the simulator's scenario files on real daemons.
 //! - `trying`: `havre lab try` injects standard faults into a module with its real application.
+//!   `havre lab up` leaves such servers running, for faults from other test code.
 //! - [`power`]: `havre lab power` cuts the power of a pair at random times.
 //! - [`versions`]: `havre lab update`, `store` and `open` test upgrades from another release.
 //!

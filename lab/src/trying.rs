@@ -12,12 +12,20 @@
 //! | `faults` | injects each fault and checks the recovery |
 //! | `run` | runs one case, from booting the servers to saving their logs |
 //! | `table` | formats the results |
+//! | `driving` | injects single faults without waiting for their effect |
+//! | `scripted` | runs a scenario file with those faults |
+//! | `session` | the laboratory of `havre lab up`, which stays up between commands |
+//! | `remote` | the commands that start, use and end such a laboratory |
 
 mod client;
 mod description;
+mod driving;
 mod faults;
 mod fitting;
+pub(super) mod remote;
 mod run;
+mod scripted;
+mod session;
 mod site;
 mod table;
 mod watch;
@@ -25,7 +33,7 @@ mod wrapping;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use havre_core::config::suggest;
 use havre_runtime::{out, terminal};
 use havre_sim::results::{ResultArguments, TestCase, TestOutcome};
@@ -55,29 +63,17 @@ pub(super) struct TryArguments {
     /// The seed of the random order. The same seed gives the same faults.
     #[arg(long, default_value_t = 1, requires = "random")]
     seed: u64,
+    /// Run these scenario files instead of the standard faults. May be repeated.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["faults", "random"])]
+    scenario: Vec<PathBuf>,
     /// Fail if the client is not served for longer than this, for example 10s.
     #[arg(long, value_name = "DURATION", value_parser = havre_sim::scenario::parse_span)]
     max_gap: Option<Duration>,
     /// Run only the cases that have these names in try.toml.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     case: Vec<String>,
-    /// Set a macro of userconfig.xml. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE")]
-    set: Vec<String>,
-    /// Take try.toml, client and prepare from this folder instead of the module's folder `try`.
-    #[arg(long, value_name = "FOLDER")]
-    with: Option<PathBuf>,
-    /// The root file system that the servers boot from. It is never written to.
-    #[arg(long, value_name = "FOLDER", default_value = "/")]
-    root: PathBuf,
-    /// The size of each disk of a server. Only written data takes space.
-    #[arg(long, value_name = "GIB", default_value_t = 16)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=4096))]
-    disk: u64,
-    /// Multiply the heartbeat timeout (2 s) and all grace periods by this factor. Use this on a
-    /// busy machine.
-    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
-    scale: f64,
+    #[command(flatten)]
+    site: SiteArguments,
     /// Run this shell command after the last fault or the first failure, while the servers are
     /// still up. Within it, `node1 COMMAND`, `node2 COMMAND` and `witness COMMAND` run a command on
     /// that server.
@@ -100,8 +96,31 @@ pub(super) struct TryArguments {
     verbose: bool,
 }
 
+/// The options that `havre lab try` and `havre lab up` have in common.
+#[derive(Debug, clap::Args)]
+struct SiteArguments {
+    /// Set a macro of userconfig.xml. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+    /// Take try.toml, client and prepare from this folder instead of the module's folder `try`.
+    #[arg(long, value_name = "FOLDER")]
+    with: Option<PathBuf>,
+    /// The root file system that the servers boot from. It is never written to.
+    #[arg(long, value_name = "FOLDER", default_value = "/")]
+    root: PathBuf,
+    /// The size of each disk of a server. Only written data takes space.
+    #[arg(long, value_name = "GIB", default_value_t = 16)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=4096))]
+    disk: u64,
+    /// Multiply the heartbeat timeout (2 s) and all grace periods by this factor. Use this on a
+    /// busy machine.
+    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
+    scale: f64,
+}
+
 pub(super) fn run(arguments: &TryArguments) -> Result<ExitCode> {
-    let (cases, program) = match cases(arguments).and_then(|cases| Ok((cases, may_try()?))) {
+    let read = || Ok((cases(arguments)?, scripted::load(&arguments.scenario)?, may_try()?));
+    let (cases, scenarios, program) = match read() {
         Ok(found) => found,
         Err(error) => {
             eprintln!("havre: {}", terminal::lines(&format!("{error:#}")));
@@ -111,7 +130,8 @@ pub(super) fn run(arguments: &TryArguments) -> Result<ExitCode> {
             return Ok(ExitCode::from(USAGE));
         }
     };
-    let tried: Vec<_> = cases.iter().map(|case| run::case(case, &program, arguments)).collect();
+    let tried: Vec<_> =
+        cases.iter().map(|case| run::case(case, &scenarios, &program, arguments)).collect();
     let summary = table::summary(&tried);
     out!("{summary}");
     let results: Vec<_> = tried.iter().flat_map(table::TriedCase::results).collect();
@@ -150,18 +170,25 @@ fn cases(arguments: &TryArguments) -> Result<Vec<FittedModule>> {
     let (mut cases, mut names) = (Vec::new(), Vec::new());
     for path in arguments.modules.iter().flat_map(|path| description::modules_at(path)) {
         let place = || path.display().to_string();
-        let module = DescribedModule::read(&path, arguments.with.as_deref()).with_context(place)?;
+        let module =
+            DescribedModule::read(&path, arguments.site.with.as_deref()).with_context(place)?;
+        module.require_client().with_context(place)?;
         for case in &module.cases {
             names.push(case.name.clone());
             if arguments.case.is_empty() || arguments.case.contains(&case.name) {
-                cases.push(FittedModule::new(&module, case, arguments).with_context(place)?);
+                let mut fitted =
+                    FittedModule::new(&module, case, &arguments.site).with_context(place)?;
+                let faults = &arguments.faults;
+                if faults.is_empty() || faults.contains(&StandardFault::FailedStart) {
+                    wrapping::let_start_fail(&mut fitted.package);
+                }
+                cases.push(fitted);
             }
         }
     }
     if let Some(name) = arguments.case.iter().find(|name| !names.contains(name)) {
         bail!("no case {name}: {}", suggest::remedy(name, names.iter().map(String::as_str)).text);
     }
-    ensure!(arguments.root.is_dir(), "--root {}: no such folder", arguments.root.display());
     if let Some(folder) = &arguments.logs {
         std::fs::create_dir_all(folder).with_context(|| format!("--logs {}", folder.display()))?;
     }

@@ -34,6 +34,8 @@ use super::{
 
 /// A directory that all servers share. This is its path on the servers.
 pub const SHARED: &str = "/.lab/shared";
+/// A server with this name is not a member of the cluster. It must be the last server.
+pub const CLIENT_NAME: &str = "client";
 /// The environment of a program that is started on a server.
 pub const ENVIRONMENT: [(&str, &str); 3] = [
     ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
@@ -43,6 +45,7 @@ pub const ENVIRONMENT: [(&str, &str); 3] = [
 const BOOT: &str = include_str!("servers/boot.sh");
 /// The subdirectories of the laboratory at which each server mounts its disks.
 const DISKS: [&str; 2] = ["system", "data"];
+const BALLAST: &str = "data/ballast";
 /// How long a command or an orderly shutdown may take.
 const COMMAND_LIMIT: Duration = Duration::from_secs(900);
 /// How long a daemon may take to reply.
@@ -272,15 +275,23 @@ impl Servers {
         Ok(rustix::fs::syncfs(File::open(self.on_disk(number, DISKS[0])?)?)?)
     }
 
-    /// Fills the data disk of a server with one large file, and returns the file's path. Removing
-    /// the file frees the space again.
+    /// Fills the data disk of a server with one large file.
     ///
     /// # Errors
     /// Fails if the server is off.
-    pub fn fill_disk(&self, number: usize) -> Result<PathBuf> {
-        let ballast = self.on_disk(number, "data/ballast")?;
-        disks::fill(&ballast)?;
-        Ok(ballast)
+    pub fn fill_disk(&self, number: usize) -> Result<()> {
+        Ok(disks::fill(&self.on_disk(number, BALLAST)?)?)
+    }
+
+    /// Undoes [`fill_disk`](Self::fill_disk), also after a reboot.
+    ///
+    /// # Errors
+    /// Fails if the server is off.
+    pub fn free_disk(&self, number: usize) -> Result<()> {
+        match fs::remove_file(self.on_disk(number, BALLAST)?) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => Ok(removed?),
+        }
     }
 
     /// Freezes or resumes every process of a server. The processes receive no signal.

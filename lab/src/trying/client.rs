@@ -45,7 +45,7 @@ pub(super) struct ClientRecord {
 }
 
 /// How the numbers that `client read` printed differ from the numbers that the client wrote.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct ReadBack {
     /// The acknowledged numbers that are missing.
     pub(super) lost: Vec<u64>,

@@ -108,13 +108,6 @@ impl DescribedModule {
             package.files.retain(|path, _| !path.starts_with(FOLDER));
             package.files.extend(given.into_iter().map(|(n, file)| (format!("{FOLDER}{n}"), file)));
         }
-        ensure!(
-            package.files.contains_key(CLIENT),
-            "{CLIENT} is missing: write a program that stores a number in the application \
-             (`client write N`) and prints all stored numbers (`client read`). Put the program \
-             in the module's folder `try`, or in a folder given with --with. See \
-             docs/user/trying.md"
-        );
         package.make_readable();
         for (path, file) in &mut package.files {
             file.executable |= [CLIENT, PREPARE].contains(&path.as_str());
@@ -137,6 +130,17 @@ impl DescribedModule {
             ensure!(plain(name) == *name, "{CASES}: name {name:?}: use letters, digits, - and _");
         }
         Ok(Self { name, path: path.to_owned(), package, cases })
+    }
+
+    pub(super) fn require_client(&self) -> Result<()> {
+        ensure!(
+            self.package.files.contains_key(CLIENT),
+            "{CLIENT} is missing: write a program that stores a number in the application \
+             (`client write N`) and prints all stored numbers (`client read`). Put the program \
+             in the module's folder `try`, or in a folder given with --with. See \
+             docs/user/trying.md"
+        );
+        Ok(())
     }
 }
 

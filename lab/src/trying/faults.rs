@@ -13,7 +13,10 @@ use super::{
     site::{MACHINES, NODES, TriedSite},
     wrapping::{START_HAS_FAILED, START_MUST_FAIL, START_SCRIPT},
 };
-use crate::machines::{Lab, servers::processes::names_of};
+use crate::machines::{
+    Lab,
+    servers::processes::{ServerProcess, names_of},
+};
 
 const NOT_BACK: &str = "the service did not come back";
 
@@ -179,12 +182,7 @@ fn hang(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
 
 /// Sends a signal to the application's processes, and waits until they are gone.
 fn signal(site: &mut TriedSite<'_>, node: usize, signal: Signal) -> Result<()> {
-    let hit = site.processes(node);
-    ensure!(!hit.is_empty(), "the application does not run on {}", MACHINES[node]);
-    for process in &hit {
-        // The process may have exited since it was listed.
-        let _ = kill_process(process.pid, signal);
-    }
+    let hit = send_signal(site, node, signal)?;
     let stays = format!(
         "{} hangs, and neither a <custom> checker that queries the application nor a stop script \
          ended the hang",
@@ -193,13 +191,33 @@ fn signal(site: &mut TriedSite<'_>, node: usize, signal: Signal) -> Result<()> {
     site.until(&stays, |site| Ok(!site.processes(node).iter().any(|now| hit.contains(now))))
 }
 
+/// Sends a signal to the application's processes on a node, and returns them.
+pub(super) fn send_signal(
+    site: &TriedSite<'_>,
+    node: usize,
+    signal: Signal,
+) -> Result<Vec<ServerProcess>> {
+    let hit = site.processes(node);
+    ensure!(!hit.is_empty(), "the application does not run on {}", MACHINES[node]);
+    for process in &hit {
+        // The process may have exited since it was listed.
+        let _ = kill_process(process.pid, signal);
+    }
+    Ok(hit)
+}
+
 fn freeze(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
     site.watch.follow(node, None);
     site.servers.freeze(node, true)?;
     sleep(site.module.timeout);
     let taken = is_taken_over(site, node);
+    let resumed = resume(site, node);
+    taken.and(resumed)?;
+    site.recover()
+}
+
+pub(super) fn resume(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
     site.servers.freeze(node, false)?;
-    taken?;
     // Give Havre time to stop the old application, which was impossible while the server was
     // frozen. Only then watch this node again. Meanwhile the old application can use neither the
     // data nor the virtual IP address.
@@ -208,7 +226,7 @@ fn freeze(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
         Ok(site.processes(node).is_empty() || woke.elapsed() > site.module.timeout * 2)
     })?;
     site.watch.follow(node, site.servers.group(node));
-    site.recover()
+    Ok(())
 }
 
 fn cut_cables(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
@@ -220,7 +238,7 @@ fn cut_cables(site: &mut TriedSite<'_>, node: usize) -> Result<()> {
 }
 
 fn fill_secondary(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
-    let ballast = site.servers.fill_disk(1 - primary)?;
+    site.servers.fill_disk(1 - primary)?;
     // Write a new file, because an application that writes into preallocated space would never
     // notice the full disk.
     let growth = site.servers.path(primary, &site.module.servers.data[0]).join(".lab-growth");
@@ -228,16 +246,16 @@ fn fill_secondary(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
     sleep(site.module.timeout);
     site.is_served("the primary did not continue without its secondary")?;
     fs::remove_file(growth)?;
-    fs::remove_file(ballast)?;
+    site.servers.free_disk(1 - primary)?;
     site.recover()
 }
 
 /// Fills the primary's data disk for a while. The application may reject writes or exit during that
 /// time, but it must not acknowledge a write that it cannot store.
 fn fill_primary(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
-    let ballast = site.servers.fill_disk(primary)?;
+    site.servers.fill_disk(primary)?;
     sleep(site.module.timeout * 2);
-    fs::remove_file(ballast)?;
+    site.servers.free_disk(primary)?;
     site.recover()
 }
 

@@ -20,11 +20,10 @@ use havre_runtime::packages::{
 };
 
 use super::{
-    TryArguments,
+    SiteArguments,
     description::{CaseDescription, ClientKind, DescribedModule},
-    faults::StandardFault,
     site::MACHINES,
-    watch, wrapping,
+    watch,
 };
 use crate::machines::{
     CLIENT_HOST, address_v4, address_v6,
@@ -58,8 +57,9 @@ impl FittedModule {
     pub(super) fn new(
         module: &DescribedModule,
         case: &CaseDescription,
-        arguments: &TryArguments,
+        arguments: &SiteArguments,
     ) -> Result<Self> {
+        ensure!(arguments.root.is_dir(), "--root {}: no such folder", arguments.root.display());
         let mut values = Vec::from_iter(case.values.clone());
         for given in &arguments.set {
             let (name, value) = given.split_once('=').context("--set: write NAME=VALUE")?;
@@ -74,9 +74,6 @@ impl FittedModule {
             with_short_timeouts(with_laboratory_addresses(fill::filled(&text, &values)?), timeout);
         file.bytes = text.clone().into_bytes();
         watch::report_stops(&mut package);
-        if arguments.faults.is_empty() || arguments.faults.contains(&StandardFault::FailedStart) {
-            wrapping::let_start_fail(&mut package);
-        }
 
         let places = places(Path::new("/var/lib/havre"), &module.name);
         let mut known =

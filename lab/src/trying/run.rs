@@ -12,29 +12,37 @@ use anyhow::Result;
 use clap::ValueEnum;
 use havre_core::rng::Rng;
 use havre_runtime::outln;
-use havre_sim::results::TestOutcome;
+use havre_sim::{plan::RunPlan, results::TestOutcome};
 
 use super::{
     TryArguments,
     description::ClientKind,
     faults::{self, StandardFault},
     fitting::FittedModule,
-    site::{MACHINES, NODES, TriedSite},
+    scripted,
+    site::{MACHINES, MACHINES_AND_CLIENT, NODES, TriedSite},
     table::{TriedCase, TriedStep},
 };
-use crate::machines::{directory::LaboratoryDirectory, servers::Servers};
+use crate::machines::directory::LaboratoryDirectory;
 
 const START: &str = "start";
 /// The report of a failure includes this many lines from each node's log.
 const LOG_LINES: usize = 60;
 
-pub(super) fn case(module: &FittedModule, program: &Path, arguments: &TryArguments) -> TriedCase {
+pub(super) fn case(
+    module: &FittedModule,
+    scenarios: &[RunPlan],
+    program: &Path,
+    arguments: &TryArguments,
+) -> TriedCase {
     let mut case = TriedCase::begin(module);
-    let missing = module.case.missing(&arguments.root);
+    let missing = module.case.missing(&module.servers.root);
     if !missing.is_empty() {
         let why = format!("needs {}", missing.join(", "));
         case.add(TriedStep::unplayed(START, TestOutcome::Skipped(why)));
-    } else if let Err(error) = on_servers(&mut case, module, program, arguments) {
+    } else if let Some(why) = scenarios.iter().find_map(|plan| scripted::obstacle(plan, module)) {
+        case.add(TriedStep::unplayed(START, TestOutcome::Skipped(why)));
+    } else if let Err(error) = on_servers(&mut case, module, scenarios, program, arguments) {
         case.add(TriedStep::unplayed("laboratory", TestOutcome::Broken(format!("{error:#}"))));
     }
     outln!();
@@ -44,16 +52,25 @@ pub(super) fn case(module: &FittedModule, program: &Path, arguments: &TryArgumen
 fn on_servers(
     case: &mut TriedCase,
     module: &FittedModule,
+    scenarios: &[RunPlan],
     program: &Path,
     arguments: &TryArguments,
 ) -> Result<()> {
     let directory = LaboratoryDirectory::create("try", false)?.with_sweeper()?;
-    let servers = Servers::boot(directory.path(), program, &MACHINES, &module.servers)?;
-    let mut site = TriedSite::new(servers, module, arguments.verbose)?;
+    let machines: &[&str] = if scenarios.is_empty() { &MACHINES } else { &MACHINES_AND_CLIENT };
+    let mut site = TriedSite::boot(directory.path(), program, machines, module, arguments.verbose)?;
     case.add(TriedStep { gap: None, ..step(&mut site, START.to_owned(), TriedSite::install) });
     case.version = site.version();
-    for fault in sequence(&site, arguments) {
-        play(case, &mut site, fault, arguments.max_gap);
+    if scenarios.is_empty() {
+        for fault in sequence(&site, arguments) {
+            play(case, &mut site, fault, arguments.max_gap);
+        }
+    }
+    for plan in scenarios {
+        if !case.has_failed() {
+            let played = step(&mut site, plan.name.clone(), |site| scripted::play(site, plan));
+            case.add(played.limited_to(arguments.max_gap));
+        }
     }
     if !case.has_failed() && !module.servers.data.is_empty() {
         let verify =
@@ -115,13 +132,8 @@ fn play(
         for (name, act) in fault.steps() {
             let place = (victims.len() > 1).then(|| format!(", {}", MACHINES[node]));
             let name = format!("{name}{}", place.unwrap_or_default());
-            let mut step = TriedStep { fault, ..step(site, name, |site| act(site, node)) };
-            if let Some(limit) = max_gap.filter(|limit| step.gap > Some(*limit))
-                && step.outcome == TestOutcome::Passed
-            {
-                step.outcome = TestOutcome::Failed(format!("the gap exceeds --max-gap {limit:?}"));
-            }
-            case.add(step);
+            let step = TriedStep { fault, ..step(site, name, |site| act(site, node)) };
+            case.add(step.limited_to(max_gap));
             if case.has_failed() {
                 return;
             }

@@ -6,6 +6,7 @@
 use std::{
     collections::BTreeSet,
     net::IpAddr,
+    path::Path,
     process::Command,
     time::{Duration, Instant},
 };
@@ -25,13 +26,13 @@ use super::{
 };
 use crate::machines::{
     cluster::WITNESS_NAME,
-    servers::{SHARED, Servers, output_of, processes::ServerProcess},
+    servers::{CLIENT_NAME, SHARED, Servers, output_of, processes::ServerProcess},
 };
 
 pub(super) const MACHINES: [&str; 3] = ["node1", "node2", WITNESS_NAME];
 pub(super) const NODES: [usize; 2] = [0, 1];
-/// The client runs on the witness's machine, which no fault affects.
-const CLIENT_MACHINE: usize = 2;
+/// The machines of a site whose witness may get faults, so that the client needs its own machine.
+pub(super) const MACHINES_AND_CLIENT: [&str; 4] = ["node1", "node2", WITNESS_NAME, CLIENT_NAME];
 /// The service counts as available after this many successful calls.
 const CALLS: usize = 10;
 /// After a wait has lasted this long, the current state is printed. It is printed again each time
@@ -44,6 +45,8 @@ const POLL: Duration = Duration::from_millis(100);
 pub(super) struct TriedSite<'m> {
     // Declared before the servers, so that the client is stopped first.
     client: Option<RunningClient>,
+    /// The last machine, which no fault affects.
+    client_machine: usize,
     pub(super) watch: ProcessWatch,
     pub(super) servers: Servers,
     pub(super) module: &'m FittedModule,
@@ -55,11 +58,15 @@ pub(super) struct TriedSite<'m> {
 }
 
 impl<'m> TriedSite<'m> {
-    pub(super) fn new(
-        mut servers: Servers,
+    /// Boots `machines`, with their files in `directory`, and forms a cluster.
+    pub(super) fn boot(
+        directory: &Path,
+        program: &Path,
+        machines: &[&str],
         module: &'m FittedModule,
         verbose: bool,
     ) -> Result<Self> {
+        let mut servers = Servers::boot(directory, program, machines, &module.servers)?;
         if module.is_farm() {
             servers.lab_mut().carry_whole_frames()?;
         }
@@ -67,7 +74,8 @@ impl<'m> TriedSite<'m> {
         module.package.write_into(&servers.shared().join(".module"))?;
         let watch = ProcessWatch::start(module, servers.shared());
         let verbose = verbose.then(Instant::now);
-        Ok(Self { client: None, watch, servers, module, remarks: Vec::new(), verbose })
+        let (client_machine, remarks) = (machines.len() - 1, Vec::new());
+        Ok(Self { client: None, client_machine, watch, servers, module, remarks, verbose })
     }
 
     pub(super) fn log_progress(&self, text: &str) {
@@ -107,8 +115,11 @@ impl<'m> TriedSite<'m> {
             Ok(site.is_whole())
         })?;
         NODES.into_iter().for_each(|node| self.watch.follow(node, self.servers.group(node)));
-        let command = self.program(CLIENT_MACHINE, &[&in_module(CLIENT)]);
-        let folder = self.servers.lab().machine(CLIENT_MACHINE).directory().to_owned();
+        if !self.module.package.files.contains_key(CLIENT) {
+            return Ok(());
+        }
+        let command = self.program(self.client_machine, &[&in_module(CLIENT)]);
+        let folder = self.servers.lab().machine(self.client_machine).directory().to_owned();
         let kind = self.module.client;
         self.client = Some(ClientCaller { command, kind, addresses, folder }.start());
         self.is_served("the client is not served")?;
@@ -179,7 +190,7 @@ impl<'m> TriedSite<'m> {
     /// Returns a function that builds the command for a program. The program runs in the folder
     /// `try`, with the environment variables that the programs in that folder expect.
     fn program(&self, machine: usize, words: &[&str]) -> ClientCommand {
-        let door = self.servers.doors().join(MACHINES[machine]);
+        let door = self.servers.doors().join(self.servers.name(machine));
         let mut all = vec![format!("--chdir={}", in_module("try")), format!("TRY_SHARED={SHARED}")];
         all.push(format!("TRY_CASE={}", self.module.case.name));
         all.extend(self.module.macros.iter().map(|(name, value)| format!("{name}={value}")));
@@ -217,10 +228,14 @@ impl<'m> TriedSite<'m> {
         (status.phase != Phase::Transient).then_some(status.state)
     }
 
-    fn is_whole(&self) -> bool {
+    pub(super) fn is_whole(&self) -> bool {
         use State::{Prim, Second, Up};
         let states = NODES.map(|node| self.state(node).unwrap_or_default());
         matches!(states, [Prim, Second] | [Second, Prim] | [Up, Up])
+    }
+
+    pub(super) const fn has_client(&self) -> bool {
+        self.client.is_some()
     }
 
     pub(super) fn record(&self) -> ClientRecord {
@@ -263,6 +278,9 @@ impl<'m> TriedSite<'m> {
     pub(super) fn is_served(&mut self, otherwise: &str) -> Result<()> {
         let before = self.record().calls.last;
         self.until(otherwise, |site| {
+            if !site.has_client() {
+                return Ok(true);
+            }
             let calls = site.record().calls.acknowledged;
             Ok(calls.iter().filter(|(number, _)| *number > before).count() >= CALLS)
         })
@@ -300,7 +318,8 @@ impl<'m> TriedSite<'m> {
     pub(super) fn read_back(&self) -> Result<ReadBack> {
         let record = self.record();
         let seconds = self.module.grace_period.as_secs().to_string();
-        let read = self.program(CLIENT_MACHINE, &["timeout", &seconds, &in_module(CLIENT), "read"]);
+        let read =
+            self.program(self.client_machine, &["timeout", &seconds, &in_module(CLIENT), "read"]);
         let mut failure = anyhow!("no address");
         for address in self.module.addresses().repeat(3) {
             match output_of(&mut read(address)) {

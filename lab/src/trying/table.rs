@@ -42,6 +42,16 @@ impl TriedStep {
         Self { name, fault, outcome, took, gap: None, served: 0, lost: None, remarks: Vec::new() }
     }
 
+    /// Fails a step that has passed, if its gap is too long.
+    pub(super) fn limited_to(mut self, max_gap: Option<Duration>) -> Self {
+        if let Some(limit) = max_gap.filter(|limit| self.gap > Some(*limit))
+            && self.outcome == TestOutcome::Passed
+        {
+            self.outcome = TestOutcome::Failed(format!("the gap exceeds --max-gap {limit:?}"));
+        }
+        self
+    }
+
     const fn has_failed(&self) -> bool {
         matches!(self.outcome, TestOutcome::Failed(_) | TestOutcome::Broken(_))
     }

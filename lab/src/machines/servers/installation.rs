@@ -5,7 +5,7 @@ use std::fs;
 
 use anyhow::Result;
 
-use super::{SHARED, Servers};
+use super::{CLIENT_NAME, SHARED, Servers};
 use crate::machines::{Lab, cluster::WITNESS_NAME};
 
 const UNITS: [(&str, &str); 2] = [
@@ -54,7 +54,8 @@ impl Servers {
     /// # Errors
     /// Fails if one of the commands fails.
     pub fn form_cluster(&self) -> Result<()> {
-        let names: Vec<&str> = (0..self.managers.len()).map(|number| self.name(number)).collect();
+        let names = (0..self.managers.len()).map(|number| self.name(number));
+        let names: Vec<&str> = names.filter(|name| *name != CLIENT_NAME).collect();
         fs::write(self.shared().join("cluster.xml"), cluster_xml(&names, &self.spec.lans))?;
         for (number, name) in names.into_iter().enumerate() {
             self.install_program(number)?;
