@@ -71,6 +71,7 @@ pub(super) struct ShutdownArgs {
     module: Option<String>,
     /// Stop waiting after this many seconds.
     #[arg(long, value_name = "SECONDS")]
+    #[arg(value_parser = crate::arguments::seconds::<u64>)]
     timeout: Option<u64>,
 }
 

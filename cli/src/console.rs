@@ -96,10 +96,12 @@ pub(crate) enum AccessCommand {
         /// After this much idle time, the console's buttons ask for the password again. The initial
         /// value is 900.
         #[arg(long, value_name = "SECONDS")]
+        #[arg(value_parser = crate::arguments::seconds::<u32>)]
         lock_after: Option<u32>,
         /// A session ends if no page of the console has been open for this long. The initial value
         /// is 604800 (one week).
         #[arg(long, value_name = "SECONDS")]
+        #[arg(value_parser = crate::arguments::seconds::<u32>)]
         end_after: Option<u32>,
     },
     /// Make this node present your own certificate to browsers.

@@ -29,6 +29,7 @@
 //! - `state` shows the state of the modules. `wait` waits for a state.
 //! - `log` shows the logs. `text` writes to a module's log.
 //! - `snapshot` collects an archive for support. `about` describes the installation.
+//! - `drill` proves an installed mirror.
 //! - `whatif` simulates faults on the site's configuration.
 //!
 //! **Services and operating systems**
@@ -60,6 +61,7 @@ mod daemon;
 mod dialogue;
 mod distribute;
 pub mod documents;
+mod drill;
 mod evacuate;
 mod farm;
 mod help;
@@ -278,6 +280,7 @@ fn execute_on(command: &CommandArguments, target: &DaemonTarget) -> Result<ExitC
         CommandArguments::Stop(args) => module_command(args, ModuleCommand::Stop),
         CommandArguments::Shutdown(args) => command::shutdown(target, &[], args),
         CommandArguments::Evacuate(args) => evacuate::run(target, args),
+        CommandArguments::Drill(args) => drill::run(target, args),
         CommandArguments::Swap(args) => module_command(args, ModuleCommand::Swap),
         CommandArguments::Restart(args) => module_command(args, ModuleCommand::Restart),
         CommandArguments::Stopstart(args) => module_command(args, ModuleCommand::StopStart),

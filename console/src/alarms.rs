@@ -29,7 +29,9 @@ mod words;
 
 use axum::routing::{get, post};
 
-pub(crate) use self::{channel::all as channels, outbox::AlarmState, watcher::keep};
+pub(crate) use self::{
+    channel::all as channels, outbox::AlarmState, site::name as cluster_name, watcher::keep,
+};
 use crate::{routes::RouteTable, visit::AccountRole};
 
 pub(crate) fn routes(table: &mut RouteTable) {

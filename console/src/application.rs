@@ -29,6 +29,7 @@ use crate::{
     routes::RouteTable,
     verification,
     visit::{AccountRole, Visit},
+    whatif,
     words::Language,
 };
 
@@ -49,6 +50,10 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
             (card::addresses(l, module))
             a href={ "/history?module=" (name) } { (page::words::history(l)) }
             (verification::link(&visit, &cluster_status, module))
+            @if card::is_mirror(&cluster_status, module) {
+                a href={ "/modules/" (name) "/drill" } { (words::drill(l)) }
+            }
+            (whatif::link(l, module))
             a href={ "/modules/" (name) "/settings" } { (page::words::settings(l)) }
             @if visit.may(AccountRole::Admin) {
                 a href={ "/modules/" (name) "/remove" } { (words::remove(l)) }

@@ -20,6 +20,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+pub(crate) use self::page::availability_of_month;
 use self::{archive::SampleArchive, sample::GraphSample};
 use crate::{context::Console, routes::RouteTable};
 

@@ -72,6 +72,18 @@ pub(crate) async fn last_incident(
     story.incidents.last().map(|last| (last.began_ms, telling::summary(language, last)))
 }
 
+/// Returns the start and the summary of each incident since `since_ms`, newest first.
+pub(crate) async fn incidents_since(
+    console: &Console,
+    l: Language,
+    module: &str,
+    since_ms: u64,
+) -> Vec<(u64, String)> {
+    let Some(story) = story::of(console, module).await else { return Vec::new() };
+    let recent = story.incidents.iter().rev().take_while(|it| it.began_ms >= since_ms);
+    recent.map(|it| (it.began_ms, telling::summary(l, it))).collect()
+}
+
 /// Finds the last failure after `after_ms`. Only failures that interrupted the application on some
 /// node count. Incidents caused by a command do not count.
 ///

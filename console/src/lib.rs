@@ -30,6 +30,7 @@
 //! | | `quarantine` | quarantined files, and the confirmation of a paused resync |
 //! | | `servers` | connections, recovery steps and the support archive |
 //! | | `verification` | the comparison of the two copies |
+//! | | `whatif` | the predicted effect of faults |
 //! | 8 | `alarms` | alarms by mail, webhook and SNMP trap |
 //! | | `graphs` | samples of availability, replication and free space, and their graphs |
 //! | | `application` | the actions, checks and maintenance mode of one application |
@@ -37,6 +38,7 @@
 //! | | `settings` | the editor for a module's configuration and scripts |
 //! | 9 | `choice` | the choice of which server's data to keep |
 //! | | `metrics` | metrics for Prometheus |
+//! | | `drill` | drills, which prove an installed mirror |
 //! | 10 | `overview` | the start page |
 //! | | `setup` | the wizard that creates a cluster and protects an application |
 //! | 11 | `members` | adds, replaces and removes nodes, networks and the witness |
@@ -54,6 +56,7 @@ pub mod choice;
 mod cluster_status;
 mod commands;
 mod context;
+pub mod drill;
 pub(crate) mod exchange;
 mod graphs;
 mod history;
@@ -74,6 +77,7 @@ mod shared;
 mod verification;
 pub mod visit;
 pub(crate) mod watcher;
+mod whatif;
 pub mod words;
 
 pub use self::{

@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use havre_runtime::packages::InstalledModule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +41,11 @@ pub trait SetupMachine: Sync {
     fn disable(&self, service: &str) -> io::Result<()>;
 
     fn stop(&self, service: &str) -> io::Result<()>;
+
+    /// Kills a module's application as a crash would, for a drill.
+    fn kill_application(&self, _state_dir: &Path, _module: &InstalledModule) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -22,6 +22,8 @@ pub(crate) enum Screen {
     Overview,
     /// The page of one application, which is reached from the overview.
     Application,
+    Drill,
+    WhatIf,
     Graphs,
     History,
     Log,
@@ -37,6 +39,8 @@ impl Screen {
         match self {
             Self::Overview => "verdict",
             Self::Application => "console#actions",
+            Self::Drill => "drill",
+            Self::WhatIf => "whatif",
             Self::Graphs => "graphs",
             Self::History => "logs#history",
             Self::Log => "logs#the-log-in-the-console",

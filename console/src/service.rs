@@ -52,6 +52,7 @@ pub fn start(
         tokio::spawn(crate::history::facts::keep(Arc::clone(&console)));
         tokio::spawn(crate::graphs::keep(Arc::clone(&console)));
         tokio::spawn(crate::alarms::keep(Arc::clone(&console)));
+        tokio::spawn(crate::drill::keep(Arc::clone(&console)));
         tokio::spawn(crate::members::adopt_modules(Arc::clone(&console)));
         tokio::spawn(crate::exchange::keep(Arc::clone(&console)));
         tokio::spawn(crate::access::serve(console, table));
@@ -81,6 +82,8 @@ fn all_routes() -> RouteTable {
     crate::setup::routes(&mut table);
     crate::exchange::routes(&mut table);
     crate::verification::routes(&mut table);
+    crate::drill::routes(&mut table);
+    crate::whatif::routes(&mut table);
     describe_api(&mut table);
     table
 }

@@ -189,8 +189,9 @@ column and remedy.
 
 - The file begins with `<!DOCTYPE safe>` (comments may precede it) and holds one `<safe>`.
 - **Times** are whole numbers in the unit that the table names (`time in ms`), or carry a suffix:
-  `d h m s ms us`. A value smaller than the attribute's unit is refused, because it would count
-  as 0. Write 0 without a suffix, or in the attribute's unit.
+  `d h min m s ms us`. With a suffix, decimals are allowed (`1.5s`). A value smaller than the
+  attribute's unit is refused, because it would count as 0.
+  Write 0 without a suffix, or in the attribute's unit.
 - **Macros**: `%name%` in a value stands for the `<macro>` of that name. If there is no such macro,
   the name may be one of the variables that the module's scripts get: `SAFEMODULE`, `SAFE`,
   `SAFEBIN`, `SAFEVAR`, `SAFEUSERBIN`, `SAFEUSERCONF` and `SAFEUSERVAR`. Any other name is an error.

@@ -16,7 +16,7 @@ pub(super) fn chosen(console: &Console) -> Option<String> {
     console.shared.get(KEY)
 }
 
-pub(super) fn name(console: &Console) -> String {
+pub(crate) fn name(console: &Console) -> String {
     chosen(console).unwrap_or_else(|| default_name(console))
 }
 

@@ -1,6 +1,7 @@
 //! The texts of an application's page and of the confirmation pages.
 
 crate::words::words! {
+    drill() "Drill" "Exercice" "Übung" "Simulacro";
     actions() "Actions" "Actions" "Aktionen" "Acciones";
     remove() "Remove…" "Retirer…" "Entfernen…" "Quitar…";
     more_actions()

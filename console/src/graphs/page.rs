@@ -123,6 +123,16 @@ fn gap_ms(sample: &GraphSample, end_ms: u64) -> u64 {
     (end_ms - sample.start_ms).saturating_sub(sample.known_ms())
 }
 
+/// Describes the availability of a module during the last 30 days.
+pub(crate) fn availability_of_month(
+    console: &crate::context::Console,
+    l: Language,
+    module: &str,
+) -> Markup {
+    let all = PeriodSamples::of(console, module, GraphPeriod::Month);
+    availability(l, &all, &sum(&all.samples))
+}
+
 fn availability(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Markup {
     // Round down, so that a period with an outage never reads 100 %.
     let share = (whole.up_ms * 10_000).checked_div(whole.known_ms());

@@ -26,7 +26,7 @@ const PAGES: &[(&str, &str)] = &manual! {
     "how-it-works" "guarantees" "copies" "verify" "differences" "disks" "checkers" "farms"
     "networks" "load-balancers" "measuring" "limits" "api" "updates" "removal" "witness"
     "operations/everyday" "operations/patching" "operations/backup" "operations/replacing"
-    "operations/ports" "operations/support"
+    "drill" "whatif" "operations/ports" "operations/support"
 };
 
 /// Renders the link to a page of the manual, such as `logs#history`. It opens a new tab, so that

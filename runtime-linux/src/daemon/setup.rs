@@ -9,7 +9,14 @@ use std::{
 };
 
 use havre_console::{AddressUse, ServiceFacts, SetupMachine};
-use havre_runtime::system::vip::{is_for_others, is_host};
+use havre_runtime::{
+    packages::InstalledModule,
+    system::{
+        script::ScriptPlace,
+        vip::{is_for_others, is_host},
+        watchdog::services_of,
+    },
+};
 
 use crate::{
     network::{
@@ -30,6 +37,12 @@ fn network() -> io::Result<MachineNetwork> {
 }
 
 impl SetupMachine for LinuxMachine {
+    fn kill_application(&self, state_dir: &Path, module: &InstalledModule) -> io::Result<()> {
+        let place = ScriptPlace::of(state_dir, module).ok_or(io::ErrorKind::Unsupported)?;
+        crate::process::watchdog::services::kill(&services_of(&module.config));
+        crate::process::script::kill_all(&place).map(drop)
+    }
+
     fn addresses(&self) -> Vec<IpAddr> {
         let all = network().into_iter().flat_map(|network| network.addresses);
         all.map(|own| own.addr).filter(is_for_others).collect()

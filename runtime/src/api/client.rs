@@ -117,6 +117,11 @@ impl AdminClient {
         read(&self.request(Method::GET, path).await?)
     }
 
+    /// Sends a GET request to `path` and returns the reply as it is.
+    pub async fn download(&self, path: &str) -> Result<Bytes, ClientError> {
+        self.request(Method::GET, path).await
+    }
+
     /// Posts `body` as JSON to `path` and parses the JSON reply.
     pub async fn post<T: DeserializeOwned>(
         &self,

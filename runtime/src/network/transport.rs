@@ -9,6 +9,7 @@ use std::{
 use socket2::{Domain, Socket, Type};
 
 pub mod connect;
+pub mod isolation;
 pub mod names;
 pub mod tls;
 pub mod udp;

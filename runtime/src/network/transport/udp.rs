@@ -38,6 +38,8 @@ use crate::{
     node::net::{DATAGRAM_BYTES_MAX, Datagram, Net, OwnAddresses, Peers},
 };
 
+use super::isolation::is_isolated;
+
 /// The interval between attempts to open a network's socket.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 /// The interval between checks of whether the host names resolve to new addresses.
@@ -290,7 +292,7 @@ impl Net for UdpNet {
     }
 
     fn send(&self, link: LinkId, to: SocketAddr, bytes: &[u8]) {
-        for link in self.links.iter().filter(|known| known.id == link) {
+        for link in self.links.iter().filter(|known| known.id == link && !is_isolated()) {
             // Each IP family has its own socket.
             if let Some(socket) = link.socket.borrow().as_ref()
                 && link.local.get().is_some_and(|local| local.is_ipv4() == to.is_ipv4())
@@ -307,14 +309,14 @@ impl Net for UdpNet {
             let arrived = std::future::poll_fn(|context| self.poll_receive(context));
             tokio::select! {
                 biased;
-                datagram = arrived => return datagram,
+                datagram = arrived => if !is_isolated() { return datagram },
                 () = sleep_until(self.look_at.get()), if !self.all_open() => {}
             }
         }
     }
 
     fn try_receive(&self) -> Option<Datagram> {
-        self.links.iter().find_map(NetworkSocket::try_receive)
+        self.links.iter().find_map(NetworkSocket::try_receive).filter(|_| !is_isolated())
     }
 
     fn problems(&self) -> Vec<String> {

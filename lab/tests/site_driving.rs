@@ -1,0 +1,126 @@
+//! Tests the laboratory that stays up (`havre lab up`), scenario files against a real module, and
+//! `havre drill` on such a laboratory. Needs root, systemd, busybox, curl, nft and pytest.
+
+use std::{fs, path::Path, process::Command};
+
+use serde_json::Value;
+
+use crate::{
+    console_support::comes_true,
+    need,
+    site_trying::{lab_try, shipped},
+    support::program,
+};
+
+fn need_servers() {
+    need::servers();
+    need::programs(&["busybox", "curl", "nft"]);
+}
+
+/// A laboratory that ends when this value is dropped.
+struct UpLaboratory(String);
+
+impl UpLaboratory {
+    /// Returns the exit code and the JSON of `havre lab COMMAND`.
+    fn call(&self, command: &str, line: &str) -> (Option<i32>, Value) {
+        let mut lab = Command::new(program());
+        lab.args(["lab", command, "--name", &self.0]).args(line.split_whitespace());
+        let done = lab.output().expect("the program starts");
+        (done.status.code(), serde_json::from_slice(&done.stdout).unwrap_or_default())
+    }
+
+    #[track_caller]
+    fn ends(&self, code: i32, command: &str, line: &str) -> Value {
+        let (found, json) = self.call(command, line);
+        assert_eq!(found, Some(code), "{command} {line}: {json:#}");
+        json
+    }
+
+    #[track_caller]
+    fn drill(&self, code: i32, options: &str) -> String {
+        let done = self.ends(code, "exec", &format!("--json node1 havre drill {options}"));
+        format!("{}{}", done["stdout"], done["stderr"])
+    }
+}
+
+impl Drop for UpLaboratory {
+    fn drop(&mut self) {
+        self.call("down", "");
+    }
+}
+
+#[test]
+fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_cannot_start_it() {
+    need_servers();
+    let lab = UpLaboratory(format!("drill-{}", std::process::id()));
+    lab.ends(2, "status", "");
+    let up = format!("{} --scale 1.5", shipped("mirror").display());
+    lab.ends(0, "up", &up);
+    lab.ends(2, "up", &up);
+    lab.ends(1, "fault", "power-on node1");
+    lab.ends(0, "status", "--wait protected");
+    assert!(lab.drill(2, "").contains("confirm that with --yes"));
+
+    let steps =
+        lab.drill(0, "--yes --kill --isolate --language de --html /.lab/shared/report.html");
+    assert_eq!(steps.matches("bestanden").count(), 8, "{steps}");
+    let status = lab.ends(0, "status", "--wait protected --check");
+    assert_eq!(status["primary"], "node1");
+    let report = Path::new(status["shared"].as_str().expect("a path")).join("report.html");
+    let report = fs::read_to_string(report).expect("the drill has written it");
+    assert!(report.contains("Die Übung ist bestanden") && report.contains("kein Alarmempfänger"));
+
+    lab.ends(0, "fault", "failed-start node2");
+    let steps = lab.drill(1, "--yes --no-verify");
+    assert!(
+        steps.contains("Switch over to node2: FAILED")
+            && steps.contains("start_prim")
+            && steps.contains("the scripts printed"),
+        "{steps}"
+    );
+    assert_eq!(lab.ends(0, "status", "--wait serving --check")["primary"], "node1");
+
+    lab.ends(0, "fault", "power-cut node2");
+    lab.ends(125, "exec", "node2 true");
+    assert!(comes_true(|| lab.ends(0, "status", "")["protection"] == "unprotected"));
+    lab.ends(1, "status", "--wait protected --timeout 1s");
+    assert!(lab.drill(2, "--yes").contains("needs a protected application"));
+}
+
+#[test]
+fn the_pytest_example_passes_outside_the_checkout() {
+    need_servers();
+    need::programs(&["pytest-3"]);
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    for file in ["conftest.py", "test_failover.py"] {
+        let example = shipped("../examples/pytest").join(file);
+        fs::copy(example, folder.path().join(file)).expect("the example exists");
+    }
+    let mut pytest = Command::new("pytest-3");
+    pytest
+        .current_dir(folder.path())
+        .env("HAVRE", program())
+        .env("HAVRE_MODULE", shipped("mirror"));
+    let done = pytest.output().expect("pytest starts");
+    let printed = String::from_utf8_lossy(&done.stdout);
+    assert!(done.status.success() && printed.contains("2 passed"), "{printed}");
+}
+
+#[test]
+fn scenario_files_run_against_a_real_module_until_an_expectation_is_not_met() {
+    need_servers();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let option = |name: &str, steps: &str| {
+        let file = folder.path().join(name);
+        let head = format!("format = 1\nname = \"{name}\"\ngroups = {{ rest = [\"b\", \"w\"] }}\n");
+        fs::write(&file, format!("{head}timeline = [\n{steps}\n]\n")).expect("a file");
+        format!(" --scenario {}", file.display())
+    };
+    let cut = "{ cut = \"a | rest\" },\n{ expect = \"b runs, a idle, primary serves\", within = \"20s\" }";
+    let options = option("cut", cut) + &option("wrong", "{ expect = \"b runs\" }");
+    let tried = lab_try(&shipped("mirror"), &options);
+    tried.ends(1, "`b runs` is false, with a as node2");
+    assert!(tried.output.lines().any(|it| it.starts_with("  cut") && it.contains("pass")));
+    let impossible = option("slow", "{ slow = \"a\", lag = \"1s\" }");
+    lab_try(&shipped("mirror"), &impossible).ends(3, "line 5");
+}
