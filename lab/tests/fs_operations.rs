@@ -729,13 +729,13 @@ fn a_file_keeps_its_times_and_its_handle_when_the_kernel_evicts_it() {
 }
 
 /// A small ext4 file system on a loop device. It is unmounted on drop.
-struct SmallDisk {
-    mount: std::path::PathBuf,
+pub(crate) struct SmallDisk {
+    pub(crate) mount: std::path::PathBuf,
     _image: tempfile::TempDir,
 }
 
 impl SmallDisk {
-    fn new(bytes: u64, reserved_percent: &str) -> Self {
+    pub(crate) fn new(bytes: u64, reserved_percent: &str) -> Self {
         need::disks();
         let image = temporary();
         let (file, mount) = (image.path().join("disk"), image.path().join("mount"));

@@ -311,3 +311,39 @@ fn the_daemon_may_be_killed_before_each_write_to_its_table_and_each_reply() {
     }
     assert!(errors.is_empty(), "{errors:#?}");
 }
+
+#[test]
+fn an_old_descriptor_never_reaches_a_new_file_with_the_same_inode_number() {
+    use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+    need::root();
+    let (top, disk) = (temporary(), crate::fs_operations::SmallDisk::new(64 << 20, "0"));
+    let (mounted, _) = pair(&disk.mount).expect("fresh directories");
+    let beneath = fs::File::open(&mounted).expect("a directory");
+    let served = ServedDirectory::start_held(&mounted, "through", &top.path().join("holder"));
+    let at = |kind: &str, number: u32| mounted.join(format!("{kind}{number}"));
+    let old = Vec::from_iter((0..40).map(|it| fs::File::create_new(at("old", it)).expect("new")));
+    let inodes = Vec::from_iter(old.iter().map(|it| it.metadata().expect("it exists").ino()));
+    // The new daemon has no descriptors of the files, so their inode numbers become free.
+    served.crash();
+    std::thread::sleep(std::time::Duration::from_millis(20));
+    for number in 0..40 {
+        let flags = rustix::fs::AtFlags::empty();
+        rustix::fs::unlinkat(&beneath, format!("old{number}"), flags).expect("it exists");
+    }
+    for number in 0..40 {
+        fs::write(at("file", number), "new").expect("a file");
+        fs::create_dir(at("directory", number)).expect("a directory");
+        fs::write(at("directory", number).join("inner"), "new").expect("it is usable");
+    }
+    let reuses = |it| inodes.contains(&fs::metadata(at("file", it)).expect("it exists").ino());
+    assert!((0..40).any(reuses), "ext4 reuses inode numbers");
+    for _ in 0..2 {
+        assert!(old.iter().all(|file| file.write_at(b"old", 0).is_err()));
+        served.crash();
+        for number in 0..40 {
+            let file = fs::File::options().append(true).open(at("file", number));
+            file.and_then(|file| file.write_at(b"new", 3)).expect("the new file works");
+            assert!(fs::read(at("file", number)).expect("it exists").starts_with(b"newnew"));
+        }
+    }
+}

@@ -585,8 +585,7 @@ impl ServedFiles {
     }
 
     fn inode(&mut self, node: u64) -> u64 {
-        // The mapping between node numbers and inode numbers is its own inverse.
-        self.tree.number_of(node)
+        self.tree.inode_of(node)
     }
 }
 

@@ -74,7 +74,7 @@ impl ServedFiles {
             }
             about => about?,
         };
-        let number = self.tree.number_of(about.stx_ino);
+        let number = self.tree.number_of(&about);
         let orphan = self.tree.is_last_name(number, entry.parent, &entry.name);
         if orphan {
             self.keep(number, Some(entry))?;
@@ -108,15 +108,15 @@ impl ServedFiles {
             // The rename was executed before the restart, but the table may not record it yet.
             _ if resent && gone => {
                 let moved = self.tree.stat_child(to.parent, &to.name)?;
-                let moved = self.tree.number_of(moved.stx_ino);
+                let moved = self.tree.number_of(&moved);
                 self.tree.remove_lost_name(to, Some(moved))?;
                 self.renamed(moved, from, to)?;
                 return Ok(ActionOutcome::Done);
             }
-            about => self.tree.number_of(about?.stx_ino),
+            about => self.tree.number_of(&about?),
         };
         let replaced = match self.tree.stat_child(to.parent, &to.name) {
-            Ok(about) => Some(self.tree.number_of(about.stx_ino)),
+            Ok(about) => Some(self.tree.number_of(&about)),
             Err(Errno::NOENT) => None,
             Err(error) => return Err(error),
         };
@@ -168,7 +168,7 @@ impl ServedFiles {
         let (from_fd, to_fd) = (self.tree.handle(from.parent)?, self.tree.handle(to.parent)?);
         let at = |files: &mut Self, entry: &DirectoryEntry| {
             let about = files.tree.stat_child(entry.parent, &entry.name)?;
-            Ok::<u64, Errno>(files.tree.number_of(about.stx_ino))
+            Ok::<u64, Errno>(files.tree.number_of(&about))
         };
         let (source, other) = (at(self, from)?, at(self, to)?);
         let unique = unique.unwrap_or_default();

@@ -73,7 +73,7 @@ impl ServedFiles {
     fn drop_lost_names(&mut self, is_due: impl Fn(u64, &[u8]) -> bool) -> Result<(), Errno> {
         for (node, parent, name) in self.tree.named(is_due) {
             let is_lost = match self.tree.stat_child(parent, &name) {
-                Ok(about) => self.tree.number_of(about.stx_ino) != node,
+                Ok(about) => self.tree.number_of(&about) != node,
                 Err(error) => matches!(error, Errno::NOENT | Errno::NOTDIR | Errno::STALE),
             };
             if !is_lost {

@@ -197,7 +197,7 @@ impl ServedFiles {
         if u32::from(about.stx_mode) & KIND_MASK != REGULAR {
             return None;
         }
-        let number = self.tree.number_of(about.stx_ino);
+        let number = self.tree.number_of(&about);
         let is_last = self.tree.is_last_name(number, entry.parent, &entry.name);
         let last = if is_last { self.tree.file(number).ok() } else { None };
         let other = self.tree.other_place(number, entry.parent, &entry.name);

@@ -1,8 +1,8 @@
 //! Tracks the nodes (FUSE inodes) that the kernel knows, with their numbers, names, open
 //! descriptors and paths within the replicated directory.
 //!
-//! A node's number is its inode number, except that the root is 1. A file with several hard links
-//! is therefore one node. The tree keeps every name that the kernel has looked up, and every
+//! A file with several hard links is one node (see [`numbers`]).
+//! The tree keeps every name that the kernel has looked up, and every
 //! directory on the path to such a name. A node with a name can thus be reopened from the root, so
 //! its open descriptor is only a cache. A file that loses its last known name keeps its descriptor
 //! open. If too many nameless files are open, the file gets a hidden name instead: a hard link in
@@ -15,6 +15,7 @@
 
 mod exchange;
 mod forgetting;
+mod numbers;
 mod restoring;
 mod times;
 mod traits;
@@ -116,6 +117,9 @@ pub(super) struct InodeTree {
     root: u8,
     root_inode: u64,
     root_device: (u32, u32),
+    keeps_birth_times: bool,
+    /// The largest count that an alias has had.
+    highest_alias: u64,
     nodes: HashMap<u64, FileInode>,
     by_file: HashMap<FileId, u64>,
     next_file: u64,
@@ -151,6 +155,7 @@ impl InodeTree {
         descriptors_max: usize,
     ) -> Result<Self, Errno> {
         let about = stat_handle(&directory)?;
+        let keeps_birth_times = numbers::keeps_birth_times(&directory);
         let handle = Some(Arc::new(directory));
         let top =
             FileInode { handle, pinned: true, touched: true, ..FileInode::new(DIRECTORY, 0, 0) };
@@ -158,6 +163,8 @@ impl InodeTree {
             root,
             root_inode: about.stx_ino,
             root_device: (about.stx_dev_major, about.stx_dev_minor),
+            keeps_birth_times,
+            highest_alias: 0,
             nodes: HashMap::from([(ROOT, top)]),
             by_file: HashMap::new(),
             next_file: 1,
@@ -214,17 +221,6 @@ impl InodeTree {
         self.nodes.get(&number).map(|node| node.kind).ok_or(Errno::STALE)
     }
 
-    /// Maps an inode number to the kernel's node number. The mapping is its own inverse.
-    pub(super) const fn number_of(&self, inode: u64) -> u64 {
-        if inode == self.root_inode {
-            ROOT
-        } else if inode == ROOT {
-            self.root_inode
-        } else {
-            inode
-        }
-    }
-
     /// Returns an open descriptor of a node. It is read-write for files, read-only for directories,
     /// and `O_PATH` for anything else.
     pub(super) fn handle(&mut self, number: u64) -> Result<SharedDescriptor, Errno> {
@@ -245,7 +241,7 @@ impl InodeTree {
             };
             let (parent, name) = (name.parent, name.name.clone());
             match self.handle(parent).and_then(|directory| self.open(&directory, &name, kind)) {
-                Ok((handle, inode)) if self.number_of(inode) == number => {
+                Ok((handle, about)) if self.number_of(&about) == number => {
                     return Ok(self.cache(number, handle));
                 }
                 Ok(_) => error = Errno::STALE,
@@ -255,10 +251,10 @@ impl InodeTree {
         Err(error)
     }
 
-    fn open(&self, directory: &OwnedFd, name: &[u8], kind: u32) -> Result<(OwnedFd, u64), Errno> {
+    fn open(&self, directory: &OwnedFd, name: &[u8], kind: u32) -> Result<(OwnedFd, Statx), Errno> {
         let handle = open_entry(directory, name, kind)?;
-        let inode = rustix::fs::fstat(&handle)?.st_ino;
-        Ok((handle, inode))
+        let about = stat_handle(&handle)?;
+        Ok((handle, about))
     }
 
     /// Caches an open descriptor of a node, and closes others if too many are open.
@@ -293,7 +289,7 @@ impl InodeTree {
             && let Some(parent) = self.nodes.get(&name.parent)
             && let Some(directory) = &parent.handle
             && let Ok(about) = stat_entry(directory, &name.name)
-            && self.number_of(about.stx_ino) == number
+            && self.number_of(&about) == number
         {
             return Ok(about);
         }
@@ -332,7 +328,12 @@ impl InodeTree {
 
     /// Records a node that is about to be reported to the kernel. The node need not have a name.
     pub(super) fn meet(&mut self, about: &Statx) -> Result<u64, Errno> {
-        let number = self.number_of(about.stx_ino);
+        let number = self.number_of(about);
+        if self.nodes.get(&number).is_some_and(|it| it.lookups > 0 && !self.is_file(it, about)) {
+            // Every alias is in use.
+            return Err(Errno::NFILE);
+        }
+        self.highest_alias = self.highest_alias.max(numbers::alias_count(number));
         let kind = u32::from(about.stx_mode) & KIND_MASK;
         let generation = traits::birth(about);
         if let Some(node) = self.nodes.get_mut(&number) {

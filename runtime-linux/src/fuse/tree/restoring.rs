@@ -35,6 +35,7 @@ impl InodeTree {
             let read_at = self.lulls;
             let node = FileInode { lookups: row.lookups, file, read_at, ..node };
             self.nodes.insert(row.number, node);
+            self.highest_alias = self.highest_alias.max(super::numbers::alias_count(row.number));
         }
         for NameRow { slot, parent, child, name } in names {
             if parent == exchange::MARK {
