@@ -32,6 +32,7 @@ Examples:
 Exit code 0: the drill has passed, 1: it has failed, 2: it has not run.";
 
 const NOT_RUN: u8 = 2;
+const RESTART_LIMIT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
@@ -126,7 +127,16 @@ async fn drill(client: &AdminClient, name: &str, args: &DrillArgs) -> Result<u8>
             break;
         }
         tokio::time::sleep(POLL).await;
-        status = client.get(&path).await.context("the drill's result is unknown: use --status")?;
+        match poll(client, &path).await {
+            Ok(newer) => status = newer,
+            Err(error) => {
+                complain(&format!("the drill's result is unknown: use --status: {error}"));
+                return Ok(FAILURE);
+            }
+        }
+    }
+    if let Some(record) = status.drill.as_ref().filter(|it| it.ended_ms.is_none() && !args.json) {
+        print(&format!("{}\n", record.describe_interruption(args.language)))?;
     }
     let has_passed = status.drill.as_ref().is_some_and(drill::DrillRecord::has_passed);
     let outcome = if has_passed { "passed" } else { "NOT passed" };
@@ -142,6 +152,20 @@ async fn drill(client: &AdminClient, name: &str, args: &DrillArgs) -> Result<u8>
         std::fs::write(file, page).with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(if has_passed { 0 } else { FAILURE })
+}
+
+/// Returns the drill's status. Waits for a daemon that restarts, because it then ends the drill.
+async fn poll(client: &AdminClient, path: &str) -> Result<DrillStatus> {
+    let begun = std::time::Instant::now();
+    loop {
+        match client.get::<DrillStatus>(path).await {
+            Ok(it) if it.running || it.drill.as_ref().is_some_and(|it| it.ended_ms.is_some()) => {
+                return Ok(it);
+            }
+            late if begun.elapsed() > RESTART_LIMIT => return Ok(late?),
+            _ => tokio::time::sleep(POLL).await,
+        }
+    }
 }
 
 fn ask(name: &str, args: &DrillArgs) -> Result<()> {

@@ -8,11 +8,8 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
-    checks::{checker::CheckerSettings, settings::ChecksSettings},
-    config::module::{CheckerClass, DefaultPrimary},
+    config::module::DefaultPrimary,
     effect::ModuleCommand,
-    probe::Probe,
-    resource::ResourceState,
     status::{Arbiter, ModuleStatus, Phase, ReasonCode, State},
     verdict::Protection,
 };
@@ -37,6 +34,8 @@ use crate::{
     context::Console,
     words::Language,
 };
+
+mod checking;
 
 const POLL: Duration = Duration::from_millis(50);
 /// How long a stop, a start or a resync may take.
@@ -302,56 +301,6 @@ impl<'a> RunningDrill<'a> {
         }
         self.switch(from, to).await?;
         self.checkers(to).await.map(|_| StepEnd::Passed)
-    }
-
-    /// Returns the checkers that watch the application on the primary.
-    fn application_checkers(&self) -> Vec<CheckerSettings> {
-        let mut all = ChecksSettings::new(self.name, &self.module.config).checkers;
-        all.retain(|checker| {
-            use Probe::{Processes, Program, Service, Tcp};
-            matches!(checker.class, CheckerClass::Prim | CheckerClass::Both)
-                && matches!(
-                    checker.probe,
-                    Processes { .. } | Service { .. } | Tcp { .. } | Program { .. }
-                )
-        });
-        all
-    }
-
-    fn checker_limit(&self, checkers: &[CheckerSettings]) -> Duration {
-        let rules = &self.module.config.checks.failover;
-        let noticed = checkers.iter().map(|it| it.interval * 2).max().unwrap_or_default();
-        noticed + rules.period + rules.handle_time + CHECKER_MARGIN
-    }
-
-    /// Waits until every checker has seen the application work on a node.
-    async fn checkers(&self, node: &str) -> Result<StepEnd> {
-        let (checkers, starts) = (self.application_checkers(), self.status(node).await?.starts);
-        if checkers.is_empty() {
-            return Ok(StepEnd::NotTried(DrillOmission::NoChecker));
-        }
-        let mut silent = Vec::new();
-        let checked = self.watch(node, self.checker_limit(&checkers), |status| {
-            let state = |checker: &CheckerSettings| {
-                let mut all = status.checks.resources.iter();
-                all.find(|it| it.name == checker.resource).map(|it| it.state)
-            };
-            if let Some(down) = checkers.iter().find(|it| state(it) == Some(ResourceState::Down)) {
-                // The failover rules decide whether this is a failure or only a slow start.
-                ensure!(serves(status), "the checker {} failed on {node}", down.resource);
-            }
-            if !serves(status) && self.is_taken_back() && status.checks.restart_limit.count == 0 {
-                return Ok(Some(StepEnd::NotTried(DrillOmission::TakenBack)));
-            }
-            ensure!(serves(status) && status.starts == starts, trouble(node, status));
-            silent = checkers.iter().filter(|it| state(it) != Some(ResourceState::Up)).collect();
-            Ok(silent.is_empty().then_some(StepEnd::Passed))
-        });
-        let end = checked.await?;
-        let names = Vec::from_iter(silent.iter().map(|it| it.resource.to_string())).join(", ");
-        end.with_context(|| {
-            format!("these checkers have not seen the application on {node}: {names}")
-        })
     }
 
     async fn inject(&self, node: &str, fault: DrillFault) -> Result<FaultAnswer> {

@@ -137,6 +137,11 @@ impl DrillRecord {
         };
         format!("{}: {result}{}", words::step(l, self, step.kind), outage.unwrap_or_default())
     }
+
+    /// Says why a drill that is not running has no end.
+    pub fn describe_interruption(&self, l: Language) -> String {
+        words::was_interrupted(l, &self.runner)
+    }
 }
 
 pub(super) fn load(console: &Console, module: &str) -> Option<DrillRecord> {

@@ -58,7 +58,7 @@ pub(super) fn steps(l: Language, drill: &DrillRecord) -> Markup {
 pub(super) fn headline(console: &Console, l: Language, drill: &DrillRecord) -> String {
     match drill.ended_ms {
         None if job::is_running(console, drill) => words::is_running(l),
-        None => words::was_interrupted(l, &drill.runner),
+        None => drill.describe_interruption(l),
         Some(_) if drill.has_passed() => words::has_passed(l),
         Some(_) => words::has_failed(l),
     }

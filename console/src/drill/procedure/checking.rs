@@ -1,0 +1,85 @@
+//! Decides whether the application works on a node, by watching its checkers for a while.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use havre_core::{
+    checks::{checker::CheckerSettings, settings::ChecksSettings},
+    config::module::CheckerClass,
+    probe::Probe,
+    resource::ResourceState,
+};
+
+use super::{CHECKER_MARGIN, DrillOmission, RunningDrill, StepEnd, serves, trouble};
+
+/// The shortest and the longest time for which the application must keep working. An application
+/// may pass the first check and die a moment later.
+const DWELL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(120));
+
+impl RunningDrill<'_> {
+    /// Returns the checkers that watch the application on the primary.
+    pub(super) fn application_checkers(&self) -> Vec<CheckerSettings> {
+        let mut all = ChecksSettings::new(self.name, &self.module.config).checkers;
+        all.retain(|checker| {
+            use Probe::{Processes, Program, Service, Tcp};
+            matches!(checker.class, CheckerClass::Prim | CheckerClass::Both)
+                && matches!(
+                    checker.probe,
+                    Processes { .. } | Service { .. } | Tcp { .. } | Program { .. }
+                )
+        });
+        all
+    }
+
+    pub(super) fn checker_limit(&self, checkers: &[CheckerSettings]) -> Duration {
+        let rules = &self.module.config.checks.failover;
+        let noticed = checkers.iter().map(|it| it.interval * 2).max().unwrap_or_default();
+        noticed + rules.period + rules.handle_time + CHECKER_MARGIN
+    }
+
+    /// Waits until every checker has seen the application work on a node, and until each has had
+    /// time to look again. If that fails, the outage counts from when the application last worked.
+    pub(super) async fn checkers(&mut self, node: &str) -> Result<StepEnd> {
+        let (checkers, mut worked_at) = (self.application_checkers(), Instant::now());
+        if checkers.is_empty() {
+            return Ok(StepEnd::NotTried(DrillOmission::NoChecker));
+        }
+        let rounds = checkers.iter().map(|it| it.interval + it.limit.unwrap_or_default());
+        let dwell = rounds.max().unwrap_or_default().clamp(DWELL.0, DWELL.1);
+        let starts = self.status(node).await?.starts;
+        let (mut missing, mut works_since) = (Vec::new(), None::<Instant>);
+        let limit = self.checker_limit(&checkers) + dwell;
+        let checked = self.watch(node, limit, |status| {
+            let counts = status.checks.restart_limit.count;
+            if !serves(status) && self.is_taken_back() && counts == 0 && missing.is_empty() {
+                return Ok(Some(StepEnd::NotTried(DrillOmission::TakenBack)));
+            }
+            let is_serving = serves(status) && status.starts == starts;
+            let named = if missing.is_empty() { String::new() } else { missing.join(", ") + "; " };
+            ensure!(
+                is_serving,
+                "the application has not kept working; {named}{}",
+                trouble(node, status)
+            );
+            let state = |checker: &CheckerSettings| {
+                let mut all = status.checks.resources.iter();
+                all.find(|it| it.name == checker.resource).map(|it| it.state)
+            };
+            // The failover rules decide whether "down" is a failure or only a slow start.
+            let down = checkers.iter().filter(|it| state(it) == Some(ResourceState::Down));
+            missing = down.map(|it| format!("{} is down", it.resource)).collect();
+            let works = checkers.iter().all(|it| state(it) == Some(ResourceState::Up));
+            works_since = works.then(|| works_since.unwrap_or_else(Instant::now));
+            worked_at = if works { Instant::now() } else { worked_at };
+            Ok(works_since.filter(|since| since.elapsed() > dwell).map(|_| StepEnd::Passed))
+        });
+        let end = checked.await.and_then(|end| {
+            let names = Vec::from_iter(checkers.iter().map(|it| it.resource.as_str())).join(", ");
+            end.with_context(|| format!("not all of {names} have seen the application on {node}"))
+        });
+        if end.is_err() {
+            self.interrupted_at.get_or_insert(worked_at);
+        }
+        end
+    }
+}
