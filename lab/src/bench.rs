@@ -63,7 +63,7 @@ pub fn run(program: &[OsString], state_dir: &Path, words: &[OsString]) -> Result
         }
         _ => {}
     }
-    let arguments: BenchmarkArguments = match parse("havre bench", words)? {
+    let arguments: BenchmarkArguments = match parse("havre bench", words) {
         Ok(arguments) => arguments,
         Err(code) => return Ok(code),
     };
@@ -91,12 +91,13 @@ fn keep_mounts_private() -> std::io::Result<()> {
 }
 
 /// Parses the arguments. Returns an exit code instead if the help or a usage error was printed.
-fn parse<A: Parser>(name: &str, words: &[OsString]) -> Result<Result<A, ExitCode>> {
+fn parse<A: Parser>(name: &str, words: &[OsString]) -> Result<A, ExitCode> {
     match A::try_parse_from(std::iter::once(&OsString::from(name)).chain(words)) {
-        Ok(arguments) => Ok(Ok(arguments)),
+        Ok(arguments) => Ok(arguments),
         Err(error) => {
-            error.print()?;
-            Ok(Err(ExitCode::from(if error.use_stderr() { 2 } else { 0 })))
+            // Printing fails only if the output has been closed.
+            drop(error.print());
+            Err(ExitCode::from(if error.use_stderr() { 2 } else { 0 }))
         }
     }
 }

@@ -132,7 +132,8 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
     let arguments = match LaboratoryArguments::try_parse_from(std::iter::once(&name).chain(words)) {
         Ok(arguments) => arguments,
         Err(error) => {
-            error.print()?;
+            // Printing fails only if the output has been closed.
+            drop(error.print());
             return Ok(ExitCode::from(if error.use_stderr() { USAGE } else { 0 }));
         }
     };

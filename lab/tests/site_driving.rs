@@ -36,6 +36,12 @@ impl UpLaboratory {
         json
     }
 
+    fn shell(&self, server: &str, script: &str) {
+        let mut lab = Command::new(program());
+        lab.args(["lab", "exec", "--name", &self.0, server, "--", "sh", "-c", script]);
+        assert!(lab.status().expect("the program starts").success(), "{script}");
+    }
+
     #[track_caller]
     fn drill(&self, code: i32, options: &str) -> String {
         let done = self.ends(code, "exec", &format!("--json node1 havre drill {options}"));
@@ -69,6 +75,14 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
     let report = Path::new(status["shared"].as_str().expect("a path")).join("report.html");
     let report = fs::read_to_string(report).expect("the drill has written it");
     assert!(report.contains("Die Übung ist bestanden") && report.contains("kein Alarmempfänger"));
+
+    let short_life = "mkdir -p /run/systemd/system/numbers.service.d && printf \
+        '[Service]\\nRuntimeMaxSec=2' >/run/systemd/system/numbers.service.d/life.conf";
+    lab.shell("node2", &format!("{short_life} && systemctl daemon-reload"));
+    let steps = lab.drill(1, "--yes --no-verify");
+    assert!(steps.contains("Check the application on node2: FAILED"), "{steps}");
+    assert_eq!(lab.ends(0, "status", "--wait protected --check")["primary"], "node1");
+    lab.shell("node2", "rm -r /run/systemd/system/numbers.service.d && systemctl daemon-reload");
 
     lab.ends(0, "fault", "failed-start node2");
     let steps = lab.drill(1, "--yes --no-verify");
@@ -121,6 +135,8 @@ fn scenario_files_run_against_a_real_module_until_an_expectation_is_not_met() {
     let tried = lab_try(&shipped("mirror"), &options);
     tried.ends(1, "`b runs` is false, with a as node2");
     assert!(tried.output.lines().any(|it| it.starts_with("  cut") && it.contains("pass")));
+    let idle = option("idle", "{ weather = \"a | b\", loss = 0.0 }");
+    lab_try(&shipped("mirror"), &idle).ends(3, "had no effect");
     let impossible = option("slow", "{ slow = \"a\", lag = \"1s\" }");
     lab_try(&shipped("mirror"), &impossible).ends(3, "line 5");
 }

@@ -9,7 +9,7 @@ use crate::{
     direct,
     expect::{Occurrence, Property},
     oracle::Violation,
-    plan::RunPlan,
+    plan::{PlanAction, PlanStep, RunPlan},
     run::{Engine, RunOptions, RunReport},
     scenario::Scenario,
     turmoil,
@@ -17,10 +17,13 @@ use crate::{
 
 /// Performs one run. A panic in the code under test is reported as a violation.
 pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
-    let run = match engine {
+    // The direct engine cannot run a clone, which a scenario file relies on.
+    let is_clone = |step: &PlanStep| matches!(step.action, PlanAction::Clone { .. });
+    let needs_turmoil = plan.every_fault_must_hit && plan.steps.iter().any(is_clone);
+    let run = match if needs_turmoil { Engine::Turmoil } else { engine } {
         Engine::Direct => direct::run,
         Engine::Turmoil if plan.setup.modules > 1 => {
-            let obstacle = Some("only the direct engine runs several modules");
+            let obstacle = Some("several modules need the direct engine, which has no clones");
             return RunReport { obstacle, seed, ..RunReport::empty() };
         }
         Engine::Turmoil => turmoil::run,
@@ -29,7 +32,11 @@ pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -
         let Some(files) = &plan.setup.files else { return run(plan, seed, options) };
         let mut report = run(plan, seed, RunOptions { record: true, ..options });
         if plan.expect.judged().contains(&Property::CopiesEqual) {
-            report.violations.extend(files.check(&report.timeline, seed));
+            match files.check(&report.timeline, seed) {
+                Ok(0) => report.obstacle = Some("no operation of the file workload was possible"),
+                Ok(_) => {}
+                Err(violation) => report.violations.push(violation),
+            }
         }
         report.timeline.retain(|_| options.record);
         report
@@ -80,12 +87,12 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
     let mut violated: Vec<Property> = Vec::new();
     let mut idle: Option<Vec<usize>> = None;
     for report in reports {
-        if let Some(obstacle) = report.obstacle {
-            return ScenarioResult::Inconclusive(obstacle.to_owned());
-        }
         let wrong = report.violations.iter().find(|v| !plan.expect.violated.contains(&v.property));
         if let Some(violation) = wrong {
             return ScenarioResult::Violated { seed: report.seed, violation: violation.clone() };
+        }
+        if let Some(obstacle) = report.obstacle {
+            return ScenarioResult::Inconclusive(obstacle.to_owned());
         }
         seen.extend(report.seen.iter().filter(|s| !seen.contains(s)).copied().collect::<Vec<_>>());
         violated.extend(report.violated());

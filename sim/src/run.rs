@@ -69,7 +69,7 @@ pub struct RunReport {
     pub ended: SimTime,
     /// The facts of the run. Empty unless [`RunOptions::record`] was set.
     pub timeline: Vec<(SimTime, Fact)>,
-    /// Why the engine has not run the plan.
+    /// Why the run has not tested what the plan asks for.
     pub obstacle: Option<&'static str>,
 }
 

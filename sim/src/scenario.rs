@@ -370,6 +370,7 @@ impl RawFile {
         self.module.fill(&mut setup)?;
         setup.restart_limit = self.restart_limit.read()?;
         setup.checks = checks::read(&self.check, &self.rules)?;
+        checks::watch_known_modules(&self.check, &setup)?;
         if let Some(farm) = &self.farm {
             setup.farm = Some(farm.setup()?);
             setup.start = Start::Farm;

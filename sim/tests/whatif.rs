@@ -38,6 +38,7 @@ fn the_outage_follows_from_the_timeouts_and_the_start_time() {
     for (fault, node, outage_ms) in [
         ("power-cut-primary", "two", 4_400..5_500),
         ("hanging-disk-primary", "two", 8_000..11_000),
+        ("hanging-disk-secondary", "one", 2_800..4_500),
         ("kill", "one", 4_000..4_500),
         ("power-cut-witness", "one", 0..1),
     ] {

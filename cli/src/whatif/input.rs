@@ -84,6 +84,9 @@ impl SiteTexts {
             match ZipArchive::new(File::open(path)?) {
                 Ok(zip) if zip.index_for_name(CLUSTER).is_some() => return self.add_zip(path, zip),
                 Ok(_) => {}
+                Err(error) if path.extension().is_some_and(|it| it == "zip" || it == "safe") => {
+                    return Err(error).context("this is not a complete zip archive");
+                }
                 Err(_) => {
                     let text = text_of(path)?;
                     return match is_cluster(&text) {

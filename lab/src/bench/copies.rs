@@ -83,7 +83,7 @@ impl CopiesTable {
 
 /// Runs the benchmark and prints the table.
 pub(super) fn run(words: &[OsString]) -> Result<ExitCode> {
-    let arguments: CopiesArguments = match parse("havre bench copies", words)? {
+    let arguments: CopiesArguments = match parse("havre bench copies", words) {
         Ok(arguments) => arguments,
         Err(code) => return Ok(code),
     };

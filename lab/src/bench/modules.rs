@@ -135,7 +135,7 @@ impl fmt::Display for ModulesFigures {
 /// Fails if the caller is not root or if a phase times out. After a timeout, the error lists the
 /// states of the modules.
 pub fn run(words: &[OsString]) -> Result<ExitCode> {
-    let arguments: ModulesArguments = match parse("havre bench modules", words)? {
+    let arguments: ModulesArguments = match parse("havre bench modules", words) {
         Ok(arguments) => arguments,
         Err(code) => return Ok(code),
     };

@@ -268,6 +268,11 @@ impl InjectedFaults {
         Ok(())
     }
 
+    /// Returns how many frames have been dropped between these pairs of servers.
+    pub(super) fn dropped(&self, site: &TriedSite<'_>, pairs: &[(usize, usize)]) -> Result<u64> {
+        Ok(self.links.hits(site.servers.lab(), &links(site, pairs))?.dropped)
+    }
+
     fn heal(&mut self, site: &TriedSite<'_>) -> Result<()> {
         for server in 0..MACHINES.len() {
             if self.lasting.remove(&(server, LastingFault::Isolated)) {

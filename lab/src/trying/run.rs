@@ -162,8 +162,13 @@ fn step<'m>(
     TriedStep {
         name,
         fault: StandardFault::None,
-        outcome: result
-            .map_or_else(|e| TestOutcome::Failed(format!("{e:#}")), |()| TestOutcome::Passed),
+        outcome: match result {
+            Ok(()) => TestOutcome::Passed,
+            Err(error) if error.is::<scripted::IneffectiveStep>() => {
+                TestOutcome::Skipped(error.to_string())
+            }
+            Err(error) => TestOutcome::Failed(format!("{error:#}")),
+        },
         took: begun.elapsed(),
         served: site.record().calls.acknowledged.len() - before,
         remarks: std::mem::take(&mut site.remarks),

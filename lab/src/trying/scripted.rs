@@ -109,7 +109,14 @@ struct ScriptedRun<'s, 'm> {
     first: usize,
     stretch: f64,
     ends: Vec<(Instant, FaultEnd)>,
+    /// The links on which the current step drops frames, and how many they had dropped before it.
+    lossy: Option<(Vec<(usize, usize)>, u64)>,
 }
+
+/// A fault that has done nothing, so that the scenario has not tested what it claims to test.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} had no effect")]
+pub(super) struct IneffectiveStep(String);
 
 /// Runs a scenario that has no [`obstacle`]. Afterwards, both nodes are back in service.
 pub(super) fn play(site: &mut TriedSite<'_>, plan: &RunPlan) -> Result<()> {
@@ -119,7 +126,8 @@ pub(super) fn play(site: &mut TriedSite<'_>, plan: &RunPlan) -> Result<()> {
     if !plan.expect.sometimes.is_empty() {
         site.remarks.push("`sometimes` was not checked".to_owned());
     }
-    let mut run = ScriptedRun { site, faults, first, stretch, ends: Vec::new() };
+    let mut run = ScriptedRun { site, faults, first, stretch, ends: Vec::new(), lossy: None };
+    let mut link_faults = Vec::new();
     let begun = Instant::now();
     for step in &plan.steps[scenario::first_steps(Start::Pair).len()..] {
         let due = match step.when {
@@ -129,8 +137,13 @@ pub(super) fn play(site: &mut TriedSite<'_>, plan: &RunPlan) -> Result<()> {
         let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
         let done = run.wait(due, |_| Ok(false)).and_then(|_| run.act(&step.action));
         done.with_context(|| format!("{line}{}", step_text(step)))?;
+        link_faults.extend(run.lossy.take().map(|it| (format!("{line}{}", step_text(step)), it)));
     }
-    run.faults.inject(run.site, SiteFault::Repair)
+    run.faults.inject(run.site, SiteFault::Repair)?;
+    for (step, (pairs, before)) in link_faults {
+        ensure!(run.faults.dropped(run.site, &pairs)? > before, IneffectiveStep(step));
+    }
+    Ok(())
 }
 
 impl ScriptedRun<'_, '_> {
@@ -208,27 +221,33 @@ impl ScriptedRun<'_, '_> {
         Ok(())
     }
 
+    /// Drops frames on links. A step without loss only ends an earlier fault, if there is one.
+    fn lose(&mut self, pairs: Vec<(usize, usize)>, ppm: u32) -> Result<()> {
+        let before = self.faults.dropped(self.site, &pairs)?;
+        self.faults.lose(self.site, &pairs, ppm)?;
+        self.lossy = (ppm > 0 || before == 0).then_some((pairs, before));
+        Ok(())
+    }
+
     fn act(&mut self, action: &PlanAction) -> Result<()> {
         let power_on: fn(_) -> _ = |server| SiteFault::PowerOn { server };
         let resume: fn(_) -> _ = |server| SiteFault::Resume { server };
         let lasting = (None, resume);
         match *action {
             PlanAction::Cut { from, to, both, .. } => {
-                self.faults.lose(self.site, &self.pairs(from, to, both)?, 1_000_000)
+                self.lose(self.pairs(from, to, both)?, 1_000_000)
             }
             PlanAction::Heal { from, to, both } => {
                 self.faults.lose(self.site, &self.pairs(from, to, both)?, 0)
             }
             PlanAction::Weather { from, to, both, weather, span, .. } => {
                 let pairs = self.pairs(from, to, both)?;
-                self.faults.lose(self.site, &pairs, weather.loss_ppm)?;
+                self.lose(pairs.clone(), weather.loss_ppm)?;
                 self.ends.extend(span.map(|span| (self.after(span), FaultEnd::Loss(pairs))));
                 Ok(())
             }
             PlanAction::HealAll => self.faults.inject(self.site, SiteFault::Heal),
-            PlanAction::Isolate(who) => {
-                self.faults.lose(self.site, &self.pairs(who, Selector::All, true)?, 1_000_000)
-            }
+            PlanAction::Isolate(who) => self.lose(self.pairs(who, Selector::All, true)?, 1_000_000),
             PlanAction::PowerCut { who, back_after, .. } => {
                 self.each(who, |server| SiteFault::PowerCut { server }, (back_after, power_on))
             }

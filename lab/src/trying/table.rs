@@ -117,10 +117,14 @@ impl TriedCase {
         self.steps.iter().any(TriedStep::has_failed)
     }
 
-    /// Returns the step that decides the outcome: the first failed step, or the step `start` if
-    /// none failed.
+    /// Returns the step that decides the outcome: the first failed step, or else the first
+    /// scenario without effect, or else the step `start`.
     fn deciding(&self) -> &TriedStep {
-        self.steps.iter().find(|step| step.has_failed()).unwrap_or(&self.steps[0])
+        let is_idle = |step: &&TriedStep| {
+            matches!(step.outcome, TestOutcome::Skipped(_)) && !step.took.is_zero()
+        };
+        let failed = self.steps.iter().find(|step| step.has_failed());
+        failed.or_else(|| self.steps.iter().find(is_idle)).unwrap_or(&self.steps[0])
     }
 
     pub(super) fn outcome(&self) -> &TestOutcome {

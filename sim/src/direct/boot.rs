@@ -64,6 +64,7 @@ impl DirectEngine<'_> {
         }
         machine.run += 1;
         machine.may_run_outsider_config = machine.is_outsider;
+        machine.configurations_read += 1;
         machine.disk.settle_records();
         machine.inbox.clear();
         let local = machine.clock.local(now);

@@ -218,7 +218,12 @@ impl DirectEngine<'_> {
     }
 
     fn meter_reply(&mut self, host: HostId) {
-        if self.serves_clients(host) {
+        // A real secondary applies changes on the thread that acknowledges them. While its disk
+        // hangs, the application of a real site therefore gets no replies.
+        let is_held = self.plan.setup.site.is_some()
+            && self.machines[host.other().index()].disk.faults.hangs
+            && self.shows(host, havre_core::status::State::Prim, None);
+        if self.serves_clients(host) && !is_held {
             self.service.served(self.now);
         }
     }

@@ -24,6 +24,9 @@ mod hits;
 
 use hits::{DirectedLink, StepHits};
 
+/// A step has changed a clock if the clock then shows another time after this long.
+const CLOCK_PROBE: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// The progress of a run through its plan.
 #[derive(Debug, Clone)]
 pub(super) struct PlanProgress {
@@ -204,9 +207,11 @@ impl DirectEngine<'_> {
             | PlanAction::Crash { .. }
             | PlanAction::Pause { .. }
             | PlanAction::Resume(_) => self.act_on_power(index, action),
-            PlanAction::Configuration { who, other } => self.each(*who, |direct, host| {
-                direct.machines[host.index()].is_outsider = *other;
-            }),
+            PlanAction::Configuration { who, other } => {
+                let hosts = self.machines_of(*who);
+                hosts.iter().for_each(|host| self.machines[host.index()].is_outsider = *other);
+                if *other { StepHits::configurations(self, hosts) } else { StepHits::Fixed(1) }
+            }
             PlanAction::Slow { who, lag, span } => {
                 self.each(*who, |direct, host| {
                     direct.machines[host.index()].lag_us = micros(*lag);
@@ -290,7 +295,7 @@ impl DirectEngine<'_> {
                 if let (Some(pause), Some(span)) = (pause, span) {
                     direct.at(direct.now + *span, SimulatedEvent::Resume { host, pause });
                 }
-                pause.is_some()
+                pause.is_some() && span.is_none_or(|span| !span.is_zero())
             }),
             PlanAction::Resume(who) => self.each_hit(*who, |direct, host| {
                 let paused = direct.machines[host.index()].paused;
@@ -302,11 +307,15 @@ impl DirectEngine<'_> {
     }
 
     fn set_clocks(&mut self, who: Selector, set: impl Fn(&mut Clock, SimTime)) -> StepHits {
-        self.each(who, |direct, host| {
-            set(&mut direct.machines[host.index()].clock, direct.now);
+        self.each_hit(who, |direct, host| {
+            let (machine, later) = (&mut direct.machines[host.index()], direct.now + CLOCK_PROBE);
+            let before = machine.clock.local(later);
+            set(&mut machine.clock, direct.now);
+            let is_hit = machine.powered && machine.clock.local(later) != before;
             // The change moves every deadline, so reschedule the timers.
             direct.works(host, MachineInput::Wake);
             direct.works(host, MachineInput::WakeVolume);
+            is_hit
         })
     }
 

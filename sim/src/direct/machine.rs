@@ -41,6 +41,7 @@ pub(super) struct SimulatedMachine {
     pub(super) is_outsider: bool,
     /// Whether the daemon may currently be running with an outsider's configuration.
     pub(super) may_run_outsider_config: bool,
+    pub(super) configurations_read: u64,
     /// The extra time that the machine takes to process each input.
     pub(super) lag_us: u64,
     /// The inputs that arrived while the machine was paused or busy, oldest first.
@@ -112,6 +113,7 @@ impl SimulatedMachine {
             run: 0,
             is_outsider: false,
             may_run_outsider_config: false,
+            configurations_read: 0,
             lag_us: 0,
             inbox: VecDeque::new(),
             turn_due: None,

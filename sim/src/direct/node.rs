@@ -326,6 +326,7 @@ impl DirectEngine<'_> {
     pub(super) fn reinstall(&mut self, host: HostId) {
         let machine = &mut self.machines[host.index()];
         machine.may_run_outsider_config |= machine.is_outsider;
+        machine.configurations_read += 1;
         let (config, _) = daemon_config(self.plan, host, machine.is_outsider);
         let saved = Box::new(saved_state(&self.plan.setup, machine).of(MODULE));
         self.ask_node(host, Command::Remove { module: MODULE });

@@ -132,17 +132,21 @@ impl FileWorkload {
         FileScript(steps)
     }
 
-    /// Runs the workload along a timeline, and returns the violation that it finds.
-    pub fn check(&self, timeline: &[(SimTime, Fact)], seed: u64) -> Option<Violation> {
+    /// Runs the workload along a timeline, and returns how many operations were possible.
+    pub fn check(&self, timeline: &[(SimTime, Fact)], seed: u64) -> Result<u32, Violation> {
         let script = self.script(timeline, seed);
         let options = FileRunOptions { seed, judges_every_step: false, ..Default::default() };
-        let fault = run(&script, options).err()?;
+        let fault = match run(&script, options) {
+            Ok(tally) => return Ok(tally.operations),
+            Err(fault) => fault,
+        };
         let mut text = format!("in the file workload, {fault}");
         if script.0.len() <= SHRUNK_STEPS_MAX {
             let FileFinding { script, fault, .. } = shrunk(FileFinding { script, options, fault });
             text = format!("in the file workload, {fault}; the operations are: {script}");
         }
-        Some(Violation::new(timeline.last()?.0, Property::CopiesEqual, text))
+        let end = timeline.last().map_or(SimTime::ZERO, |(at, _)| *at);
+        Err(Violation::new(end, Property::CopiesEqual, text))
     }
 }
 

@@ -210,6 +210,15 @@ pub(super) fn has_modules(action: &PlanAction, setup: &ClusterSetup) -> Result<(
     }
 }
 
+/// Fails if a checker observes a further module that a scenario with several modules does not have.
+pub(super) fn watch_known_modules(all: &[RawCheck], of: &ClusterSetup) -> Result<(), SpannedError> {
+    for check in all.iter().filter(|check| check.kind.get_ref() == "module" && of.modules > 1) {
+        let known = check.ident.parse().map_or(Ok(()), |module| has_module(module, of));
+        known.map_err(|error| (check.kind.span(), error.to_string()))?;
+    }
+    Ok(())
+}
+
 pub(super) fn has_module_of(of: &Condition, setup: &ClusterSetup) -> Result<(), SyntaxError> {
     if let Condition::FurtherState(module, ..) = of { has_module(*module, setup) } else { Ok(()) }
 }

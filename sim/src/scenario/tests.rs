@@ -165,6 +165,22 @@ fn a_disk_step_that_needs_the_host_to_be_off_has_no_effect_while_it_runs() {
 }
 
 #[test]
+fn steps_and_workloads_that_change_nothing_are_inconclusive() {
+    for steps in [
+        r#"{ at = "5s", configuration = "a", do = "other" }"#,
+        r#"{ at = "5s", clock = "a", jumps = "0s" }"#,
+        r#"{ at = "5s", drift = "a", ppm = 0 }"#,
+        r#"{ at = "5s", power_cut = "b" }, { clock = "b", jumps = "1s" }"#,
+    ] {
+        assert!(matches!(result(&with_steps(steps)), ScenarioResult::Inconclusive(_)), "{steps}");
+    }
+    let idle = with_steps(r#"{ at = "5s", end = true }"#) + "[load]\nfiles = \"write nosuch 0\"";
+    assert!(matches!(result(&idle), ScenarioResult::Inconclusive(_)));
+    let unknown = with_steps(r#"{ at = "5s", expect = "m3 a PRIM" }"#) + "[module]\ncount = 2";
+    assert!(error(&unknown).contains("there is no module m3"));
+}
+
+#[test]
 fn forming_the_cluster_waits_for_slow_scripts() {
     let source = with_steps("{ at = '400s', expect = 'primary serves, in sync' }");
     let source = format!("{source}[module]\nscripts = ['35s', '36s']");

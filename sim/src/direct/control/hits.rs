@@ -19,6 +19,8 @@ pub(super) enum StepHits {
     Disks(Vec<HostId>, u64),
     /// The hits are the scripts that a fault affected on these hosts.
     Scripts(Vec<HostId>, u64),
+    /// The hits are the times that these hosts have read their configuration.
+    Configurations(Vec<HostId>, u64),
 }
 
 /// One direction of a link: the network, the sender and the receiver.
@@ -40,7 +42,16 @@ fn scripts(direct: &DirectEngine<'_>, hosts: &[HostId]) -> u64 {
     hosts.iter().map(|host| direct.machines[host.index()].os.faults_hit).sum()
 }
 
+fn configurations(direct: &DirectEngine<'_>, hosts: &[HostId]) -> u64 {
+    hosts.iter().map(|host| direct.machines[host.index()].configurations_read).sum()
+}
+
 impl StepHits {
+    pub(super) fn configurations(direct: &DirectEngine<'_>, hosts: Vec<HostId>) -> Self {
+        let before = configurations(direct, &hosts);
+        Self::Configurations(hosts, before)
+    }
+
     pub(super) fn cut(direct: &DirectEngine<'_>, links: Vec<DirectedLink>) -> Self {
         let before = dropped(direct, &links);
         Self::Cut(links, before)
@@ -69,6 +80,7 @@ impl StepHits {
             Self::Fixed(hits) => *hits,
             Self::Cut(links, before) => dropped(direct, links) - before,
             Self::Sent(links, before) => sent(direct, links) - before,
+            Self::Configurations(hosts, before) => configurations(direct, hosts) - before,
             Self::Slowed(before) => direct.control.slowed - before,
             Self::Disks(hosts, before) => disk_hits(direct, hosts).saturating_sub(*before),
             Self::Scripts(hosts, before) => scripts(direct, hosts).saturating_sub(*before),
