@@ -135,7 +135,8 @@ fn members(console: &Console) -> ClusterMembers {
     let mut newcomers = all.filter(|it| {
         cluster.arrival_of(*it).is_some_and(|at| at > 0 && at == cluster.history.id.revision)
     });
-    let missing = newcomers.find(|it| progress.stages.get(it) == Some(&LayoutStage::Unknown)).map(|it| {
+    let missing = newcomers.find(|it| progress.stages.get(it) == Some(&LayoutStage::Unknown));
+    let missing = missing.map(|it| {
         format!(
             "waiting for the new member {}. If `havre setup` on that machine still shows a setup \
              code, the machine has not joined: replace that member, with the same machine",

@@ -200,7 +200,8 @@ fn table(l: Language, rows: &[&PredictedRow]) -> Markup {
             @for row in rows {
                 @let is_safe = row.outage.is_some() && row.loss == PredictedLoss::Nothing;
                 tr {
-                    th scope="row" lang="en" { (fact(if is_safe { Tone::Ok } else { Tone::Bad }, &row.description)) }
+                    @let tone = if is_safe { Tone::Ok } else { Tone::Bad };
+                    th scope="row" lang="en" { (fact(tone, &row.description)) }
                     @for (heading, cell) in headings.iter().zip(cells(l, row)) {
                         td data-l=(heading) { (cell) }
                     }

@@ -130,7 +130,8 @@ fn scenario_files_run_against_a_real_module_until_an_expectation_is_not_met() {
         fs::write(&file, format!("{head}timeline = [\n{steps}\n]\n")).expect("a file");
         format!(" --scenario {}", file.display())
     };
-    let cut = "{ cut = \"a | rest\" },\n{ expect = \"b runs, a idle, primary serves\", within = \"20s\" }";
+    let cut = "{ cut = \"a | rest\" },\n\
+        { expect = \"b runs, a idle, primary serves\", within = \"20s\" }";
     let options = option("cut", cut) + &option("wrong", "{ expect = \"b runs\" }");
     let tried = lab_try(&shipped("mirror"), &options);
     tried.ends(1, "`b runs` is false, with a as node2");

@@ -264,15 +264,18 @@ fn main() -> ExitCode {
 }
 
 fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
+    use SimulatorCommand::{
+        Bench, Digest, Explain, Files, Fuzz, Members, Merge, Replay, Run, Shrink,
+    };
     let recipe = |liveness| PlanRecipe { subject, ending: ending(liveness) };
     match command {
-        SimulatorCommand::Files(command) => command.perform(),
-        SimulatorCommand::Members(search) => search.perform(),
-        SimulatorCommand::Run { paths, engine, runs, seed, reports } => {
+        Files(command) => command.perform(),
+        Members(search) => search.perform(),
+        Run { paths, engine, runs, seed, reports } => {
             let batch = ScenarioBatch { engine, runs, base: seed };
             with_results(&reports, engine.name(), |results| batch.run(&paths, results))
         }
-        SimulatorCommand::Fuzz {
+        Fuzz {
             seeds,
             budget,
             first_seed,
@@ -289,41 +292,22 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
                 FuzzLimits { engine, recipe, seeds, budget, first, keep_going, shard, summary };
             with_results(&reports, engine.name(), |results| fuzz_seeds(&limits, &export, results))
         }
-        SimulatorCommand::Merge { summaries, results } => {
+        Merge { summaries, results } => {
             let reports = RunResultArguments { results, html: None };
             with_results(&reports, "merge", |results| shards::merge(&summaries, results))
         }
-        SimulatorCommand::Replay {
-            seed: None,
-            journal,
-            html,
-            jsonl,
-            all,
-            from,
-            until,
-            around,
-            ..
-        } => {
+        Replay { seed: None, journal, html, jsonl, all, from, until, around, .. } => {
             let window = JournalWindow::new(from, until, around);
             journals::replay(&journal, &ReplayFormat { window, jsonl, all }, html.as_deref())
         }
-        SimulatorCommand::Replay {
-            seed: Some(seed),
-            scenario,
-            engine,
-            liveness,
-            jsonl,
-            all,
-            html,
-            ..
-        } => {
+        Replay { seed: Some(seed), scenario, engine, liveness, jsonl, all, html, .. } => {
             let source = PlanSource { file: scenario.as_deref(), recipe: recipe(liveness) };
             replay(engine, seed, source, jsonl, all, html.as_deref())
         }
-        SimulatorCommand::Shrink { seed, engine, liveness, runs } => {
+        Shrink { seed, engine, liveness, runs } => {
             shrink_seed(engine, &recipe(liveness).plan(seed), seed, runs)
         }
-        SimulatorCommand::Digest { paths, seeds, first_seed, engine, renamed } => {
+        Digest { paths, seeds, first_seed, engine, renamed } => {
             let renamed = renamed.into_iter().collect();
             if paths.is_empty() {
                 let seeds = first_seed..first_seed.saturating_add(seeds);
@@ -332,8 +316,8 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
                 digest_scenarios(engine, &paths, &renamed)
             }
         }
-        SimulatorCommand::Bench { runs } => bench(runs),
-        SimulatorCommand::Explain { seed, liveness } => {
+        Bench { runs } => bench(runs),
+        Explain { seed, liveness } => {
             let plan = recipe(liveness).plan(seed);
             let origin = origin(Engine::Direct, seed);
             out!("{}", scenario::export(&plan, "The fault plan of one seed.", 20, &origin));

@@ -54,14 +54,19 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
                         false if status.running => Tone::Warn,
                         false => Tone::Bad,
                     };
-                    (note(tone, html! { (report::headline(console, l, drill)) " " (moment(drill.began_ms)) }))
+                    @let headline = report::headline(console, l, drill);
+                    (note(tone, html! { (headline) " " (moment(drill.began_ms)) }))
                     (report::steps(l, drill))
                     @if !status.running {
-                        div.acts { a.btn href={ (path_of(&name)) "/report" } { (words::download(l)) } }
+                        div.acts {
+                            a.btn href={ (path_of(&name)) "/report" } { (words::download(l)) }
+                        }
                     }
                 },
             }
-            @if let (Some(why), false) = (&status.obstacle, status.running) { (fact(Tone::Warn, why)) }
+            @if let (Some(why), false) = (&status.obstacle, status.running) {
+                (fact(Tone::Warn, why))
+            }
             @if let Some(next_ms) = status.next_ms {
                 (fact(Tone::Off, html! { (words::next(l)) " " (moment(next_ms)) }))
             }
@@ -111,7 +116,8 @@ fn schedule_form(l: Language, name: &str, schedule: Option<DrillSchedule>) -> Ma
                 (words::day(l))
                 select name="weekday" {
                     @for day in DrillWeekday::value_variants() {
-                        option value=(format!("{day:?}").to_lowercase()) selected[*day == shown.weekday] {
+                        @let value = format!("{day:?}").to_lowercase();
+                        option value=(value) selected[*day == shown.weekday] {
                             (words::weekday(l, *day))
                         }
                     }

@@ -1,5 +1,5 @@
-//! What a drill was asked to do, and what it found. The shared settings hold the last record of each
-//! module.
+//! What a drill was asked to do, and what it found. The shared settings hold the last record of
+//! each module.
 
 use std::time::Duration;
 

@@ -25,7 +25,13 @@ pub(super) fn steps(l: Language, drill: &DrillRecord) -> Markup {
     let tried = drill.steps.iter().filter(|it| !matches!(it.result, DrillStepResult::NotTried(_)));
     html! {
         table.stack {
-            thead { tr { th { (words::step_heading(l)) } th { (words::result(l)) } th { (words::outage(l)) } } }
+            thead {
+                tr {
+                    th { (words::step_heading(l)) }
+                    th { (words::result(l)) }
+                    th { (words::outage(l)) }
+                }
+            }
             @for step in tried {
                 tr {
                     th scope="row" { (words::step(l, drill, step.kind)) }
@@ -83,7 +89,8 @@ pub(super) async fn standalone(console: &Console, l: Language, name: &str) -> Op
             }
             body {
                 h1 { (title) }
-                p.soft { (words::about(l, alarms::cluster_name(console), utc(drill.began_ms), &drill.by)) }
+                @let cluster = alarms::cluster_name(console);
+                p.soft { (words::about(l, cluster, utc(drill.began_ms), &drill.by)) }
                 p.headline.(if drill.has_passed() { "t-ok" } else { "t-bad" }) {
                     (headline(console, l, &drill))
                 }

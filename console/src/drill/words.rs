@@ -83,7 +83,7 @@ words! {
         "Ya hay un simulacro de esta aplicación en curso.";
     only_mirrors()
         "Only a mirror can have a drill." "Seul un miroir peut faire l’objet d’un exercice."
-        "Übungen gibt es nur für Spiegel." "Solo un espejo admite un simulacro.";
+        "Übungen gibt es nur für Spiegel." "Un simulacro requiere un espejo.";
     not_protected(why)
         "A drill needs a protected application. {why}"
         "Un exercice exige une application protégée. {why}"

@@ -25,7 +25,7 @@ words! {
     single() "Single faults" "Pannes isolées" "Einzelne Fehler" "Fallos individuales";
     pairs()
         "Faults that are dangerous only together" "Pannes dangereuses seulement ensemble"
-        "Fehler, die nur zusammen gefährlich sind" "Fallos peligrosos solo en conjunto";
+        "Fehler, die nur zusammen gefährlich sind" "Fallos peligrosos únicamente en conjunto";
     advice() "Advice" "Conseils" "Empfehlungen" "Consejos";
     fault() "Fault" "Panne" "Fehler" "Fallo";
     runs_on() "Runs on" "Fonctionne sur" "Läuft auf" "Se ejecuta en";

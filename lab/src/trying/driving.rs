@@ -54,7 +54,7 @@ impl ServerName {
 
 #[derive(Debug, Clone, Copy, PartialEq, Subcommand, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum SiteFault {
+pub(super) enum ServerFault {
     /// The server loses power, and all data that its disks have not written.
     PowerCut { server: ServerName },
     /// The server boots.
@@ -113,8 +113,8 @@ pub(super) enum LastingFault {
     FailedStart,
 }
 
-/// The faults that are in effect on a site. Drop this value before the site, because a server with a
-/// hanging disk cannot be switched off.
+/// The faults that are in effect on a site. Drop this value before the site, because a server with
+/// a hanging disk cannot be switched off.
 #[derive(Debug, Default)]
 pub(super) struct InjectedFaults {
     lasting: BTreeSet<(usize, LastingFault)>,
@@ -163,58 +163,60 @@ impl InjectedFaults {
     }
 
     /// Fails if a fault cannot be injected, because a fault without effect proves nothing.
-    pub(super) fn inject(&mut self, site: &mut TriedSite<'_>, fault: SiteFault) -> Result<()> {
+    pub(super) fn inject(&mut self, site: &mut TriedSite<'_>, fault: ServerFault) -> Result<()> {
         site.log_progress(&format!("{fault:?}"));
         match fault {
-            SiteFault::PowerCut { server } => self.power_off(site, self.target(site, server)?),
-            SiteFault::PowerOn { server } => self.power_on(site, self.target(site, server)?),
-            SiteFault::Kill { server } => {
+            ServerFault::PowerCut { server } => self.power_off(site, self.target(site, server)?),
+            ServerFault::PowerOn { server } => self.power_on(site, self.target(site, server)?),
+            ServerFault::Kill { server } => {
                 faults::send_signal(site, self.node(site, server)?, Signal::KILL).map(drop)
             }
-            SiteFault::Hang { server } => {
+            ServerFault::Hang { server } => {
                 faults::send_signal(site, self.node(site, server)?, Signal::STOP).map(drop)
             }
-            SiteFault::KillDaemon { server } => {
+            ServerFault::KillDaemon { server } => {
                 let server = self.live(site, server)?;
                 let unit = if server == WITNESS { "havre-witness" } else { "havre" };
                 let command = format!("systemctl kill --kill-who=main --signal=KILL {unit}");
                 site.servers.shell(server, &command).map(drop)
             }
-            SiteFault::Freeze { server } => {
+            ServerFault::Freeze { server } => {
                 let server = self.live(site, server)?;
                 stop_watching(site, server);
                 self.lasting.insert((server, LastingFault::Frozen));
                 site.servers.freeze(server, true)
             }
-            SiteFault::Resume { server } => self.resume(site, self.target(site, server)?),
-            SiteFault::Isolate { server } => {
+            ServerFault::Resume { server } => self.resume(site, self.target(site, server)?),
+            ServerFault::Isolate { server } => {
                 let server = self.target(site, server)?;
                 ensure!(!self.has(server, LastingFault::Off), "{} is off", MACHINES[server]);
                 self.lasting.insert((server, LastingFault::Isolated));
                 site.servers.each_cable(server, Lab::isolate)
             }
-            SiteFault::Cut { from, to, one_way, loss } => {
+            ServerFault::Cut { from, to, one_way, loss } => {
                 let number = |name: ServerName| name.number(|| self.primary(site));
                 let (from, to) = (number(from)?, number(to)?);
                 ensure!(from != to, "name two different servers");
                 let pairs = [(from, to), (to, from)];
                 self.lose(site, &pairs[..2 - usize::from(one_way)], u32::from(loss) * 10_000)
             }
-            SiteFault::Heal => self.heal(site),
-            SiteFault::FullDisk { server } => self.spoil(site, server, LastingFault::FullDisk),
-            SiteFault::FailedDisk { server } => self.spoil(site, server, LastingFault::FailedDisk),
-            SiteFault::HangingDisk { server } => {
+            ServerFault::Heal => self.heal(site),
+            ServerFault::FullDisk { server } => self.spoil(site, server, LastingFault::FullDisk),
+            ServerFault::FailedDisk { server } => {
+                self.spoil(site, server, LastingFault::FailedDisk)
+            }
+            ServerFault::HangingDisk { server } => {
                 self.spoil(site, server, LastingFault::HangingDisk)
             }
-            SiteFault::HealDisk { server } => self.heal_disk(site, self.node(site, server)?),
-            SiteFault::FailedStart { server } => {
+            ServerFault::HealDisk { server } => self.heal_disk(site, self.node(site, server)?),
+            ServerFault::FailedStart { server } => {
                 let node = self.node(site, server)?;
                 let has_script = site.module.package.files.contains_key(START_SCRIPT);
                 ensure!(has_script, "the module has no start_prim");
                 self.lasting.insert((node, LastingFault::FailedStart));
                 Ok(fs::write(start_marker(site, node), "")?)
             }
-            SiteFault::Repair => self.repair(site),
+            ServerFault::Repair => self.repair(site),
         }
     }
 
@@ -251,7 +253,7 @@ impl InjectedFaults {
         }
     }
 
-    /// Drops `ppm` parts per million of the frames from the first to the second server of each pair.
+    /// Drops `ppm` millionths of the frames from the first to the second server of each pair.
     pub(super) fn lose(
         &mut self,
         site: &TriedSite<'_>,

@@ -21,7 +21,7 @@ use serde_json::json;
 use super::{
     SiteArguments,
     description::DescribedModule,
-    driving::{LastingFault, ServerName, SiteFault},
+    driving::{LastingFault, ServerFault, ServerName},
     fitting::FittedModule,
     session::{self, SessionReply, SessionRequest, SessionStatus},
     wrapping,
@@ -55,11 +55,11 @@ pub(crate) enum RemoteCommand {
     /// Run a command on a server of that laboratory, and exit with its exit code.
     Exec(ExecArguments),
     /// Switch that laboratory's servers off, and delete their disks.
-    Down(SessionName),
+    Down(LaboratoryName),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct SessionName {
+pub(crate) struct LaboratoryName {
     /// The laboratory's name. Laboratories with different names can run at the same time.
     #[arg(long, default_value = "default", global = true, value_parser = plain_name)]
     name: String,
@@ -78,15 +78,15 @@ pub(crate) struct UpArguments {
     #[command(flatten)]
     site: SiteArguments,
     #[command(flatten)]
-    session: SessionName,
+    session: LaboratoryName,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct FaultArguments {
     #[command(subcommand)]
-    fault: SiteFault,
+    fault: ServerFault,
     #[command(flatten)]
-    session: SessionName,
+    session: LaboratoryName,
 }
 
 #[derive(Debug, Args)]
@@ -101,7 +101,7 @@ pub(crate) struct StatusArguments {
     #[arg(long)]
     check: bool,
     #[command(flatten)]
-    session: SessionName,
+    session: LaboratoryName,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -119,7 +119,7 @@ pub(crate) struct ExecArguments {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    session: SessionName,
+    session: LaboratoryName,
     #[arg(required = true, trailing_var_arg = true)]
     command: Vec<OsString>,
 }
@@ -166,7 +166,7 @@ fn print(value: &impl serde::Serialize) -> Result<u8, RemoteFailure> {
     Ok(0)
 }
 
-impl SessionName {
+impl LaboratoryName {
     fn file(&self, extension: &str) -> PathBuf {
         Path::new(SESSIONS).join(&self.name).with_extension(extension)
     }

@@ -20,7 +20,7 @@ use havre_sim::{
 };
 
 use super::{
-    driving::{InjectedFaults, LastingFault, ServerName, SiteFault, WITNESS},
+    driving::{InjectedFaults, LastingFault, ServerFault, ServerName, WITNESS},
     fitting::FittedModule,
     site::{NODES, TriedSite},
 };
@@ -84,21 +84,21 @@ fn is_possible(step: &PlanStep) -> bool {
     is_action_possible && !matches!(step.when, When::Event { .. })
 }
 
-fn disk_fault(step: DiskStep, server: ServerName) -> Option<SiteFault> {
+fn disk_fault(step: DiskStep, server: ServerName) -> Option<ServerFault> {
     let DiskStep::Faults(faults) = step else { return None };
     let data = DiskFaults { area: DiskArea::Data, ..DiskFaults::default() };
     let known = [
-        (DiskFaults::default(), SiteFault::HealDisk { server }),
-        (data.failing(), SiteFault::FailedDisk { server }),
-        (DiskFaults { hangs: true, ..data }, SiteFault::HangingDisk { server }),
-        (DiskFaults { full: true, ..data }, SiteFault::FullDisk { server }),
+        (DiskFaults::default(), ServerFault::HealDisk { server }),
+        (data.failing(), ServerFault::FailedDisk { server }),
+        (DiskFaults { hangs: true, ..data }, ServerFault::HangingDisk { server }),
+        (DiskFaults { full: true, ..data }, ServerFault::FullDisk { server }),
     ];
     known.into_iter().find(|(known, _)| *known == faults).map(|(_, fault)| fault)
 }
 
 /// What ends a fault that has a duration.
 enum FaultEnd {
-    Fault(SiteFault),
+    Fault(ServerFault),
     Loss(Vec<(usize, usize)>),
 }
 
@@ -139,7 +139,7 @@ pub(super) fn play(site: &mut TriedSite<'_>, plan: &RunPlan) -> Result<()> {
         done.with_context(|| format!("{line}{}", step_text(step)))?;
         link_faults.extend(run.lossy.take().map(|it| (format!("{line}{}", step_text(step)), it)));
     }
-    run.faults.inject(run.site, SiteFault::Repair)?;
+    run.faults.inject(run.site, ServerFault::Repair)?;
     for (step, (pairs, before)) in link_faults {
         ensure!(run.faults.dropped(run.site, &pairs)? > before, IneffectiveStep(step));
     }
@@ -151,7 +151,7 @@ impl ScriptedRun<'_, '_> {
         Instant::now() + span.mul_f64(self.stretch)
     }
 
-    /// Ends the faults that are due, until `is_done` or `end`. Returns the last result of `is_done`.
+    /// Ends the faults that are due, until `is_done` or `end`. Returns whether `is_done`.
     fn wait(&mut self, end: Instant, is_done: impl Fn(&Self) -> Result<bool>) -> Result<bool> {
         loop {
             while let Some(due) = self.ends.iter().position(|(at, _)| *at <= Instant::now()) {
@@ -208,8 +208,8 @@ impl ScriptedRun<'_, '_> {
     fn each(
         &mut self,
         who: Selector,
-        fault: impl Fn(ServerName) -> SiteFault,
-        (span, end): (Option<Duration>, fn(ServerName) -> SiteFault),
+        fault: impl Fn(ServerName) -> ServerFault,
+        (span, end): (Option<Duration>, fn(ServerName) -> ServerFault),
     ) -> Result<()> {
         let servers = self.servers(who);
         ensure!(!servers.is_empty(), "the step names no server that exists now");
@@ -230,8 +230,8 @@ impl ScriptedRun<'_, '_> {
     }
 
     fn act(&mut self, action: &PlanAction) -> Result<()> {
-        let power_on: fn(_) -> _ = |server| SiteFault::PowerOn { server };
-        let resume: fn(_) -> _ = |server| SiteFault::Resume { server };
+        let power_on: fn(_) -> _ = |server| ServerFault::PowerOn { server };
+        let resume: fn(_) -> _ = |server| ServerFault::Resume { server };
         let lasting = (None, resume);
         match *action {
             PlanAction::Cut { from, to, both, .. } => {
@@ -246,22 +246,22 @@ impl ScriptedRun<'_, '_> {
                 self.ends.extend(span.map(|span| (self.after(span), FaultEnd::Loss(pairs))));
                 Ok(())
             }
-            PlanAction::HealAll => self.faults.inject(self.site, SiteFault::Heal),
+            PlanAction::HealAll => self.faults.inject(self.site, ServerFault::Heal),
             PlanAction::Isolate(who) => self.lose(self.pairs(who, Selector::All, true)?, 1_000_000),
             PlanAction::PowerCut { who, back_after, .. } => {
-                self.each(who, |server| SiteFault::PowerCut { server }, (back_after, power_on))
+                self.each(who, |server| ServerFault::PowerCut { server }, (back_after, power_on))
             }
             PlanAction::PowerOn(who) => self.each(who, power_on, lasting),
             PlanAction::Crash { who, .. } => {
-                self.each(who, |server| SiteFault::KillDaemon { server }, lasting)
+                self.each(who, |server| ServerFault::KillDaemon { server }, lasting)
             }
             PlanAction::Pause { who, span } => {
-                self.each(who, |server| SiteFault::Freeze { server }, (span, resume))
+                self.each(who, |server| ServerFault::Freeze { server }, (span, resume))
             }
             PlanAction::Resume(who) => self.each(who, resume, lasting),
             PlanAction::Disk { who, fault, span } => {
                 let fault = |server| disk_fault(fault, server).expect("`obstacle` has checked it");
-                self.each(who, fault, (span, |server| SiteFault::HealDisk { server }))
+                self.each(who, fault, (span, |server| ServerFault::HealDisk { server }))
             }
             PlanAction::Command { who, command } => {
                 let nodes = self.servers(who);
@@ -272,7 +272,7 @@ impl ScriptedRun<'_, '_> {
             }
             PlanAction::Calm => {
                 self.ends.clear();
-                self.faults.inject(self.site, SiteFault::Repair)
+                self.faults.inject(self.site, ServerFault::Repair)
             }
             _ => self.judge(action),
         }

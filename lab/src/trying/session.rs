@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     client::ReadBack,
     description::ClientKind,
-    driving::{InjectedFaults, LastingFault, SiteFault},
+    driving::{InjectedFaults, LastingFault, ServerFault},
     fitting::FittedModule,
     site::{MACHINES_AND_CLIENT, NODES, TriedSite},
 };
@@ -36,7 +36,7 @@ pub(super) enum SessionRequest {
     Status,
     /// Reads all data back, and reports the status.
     Check,
-    Fault(SiteFault),
+    Fault(ServerFault),
     Down,
 }
 
@@ -159,7 +159,7 @@ impl Session<'_> {
             SessionRequest::Fault(fault) => {
                 self.site.remarks.clear();
                 self.faults.inject(&mut self.site, fault)?;
-                if fault == SiteFault::Repair {
+                if fault == ServerFault::Repair {
                     self.repaired_at = Instant::now();
                 }
             }

@@ -1,7 +1,7 @@
 //! Executes the requests that set and remove extended attributes.
 //!
 //! The kernel does not know whether an attribute exists. A resent request that finds its result in
-//! place may therefore be one that must fail. The node table records the requests that will succeed.
+//! place may therefore be one that must fail. The node table records those that will succeed.
 
 use rustix::{fs::XattrFlags, io::Errno};
 

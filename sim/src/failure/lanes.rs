@@ -63,8 +63,8 @@ impl Stretch {
 /// The non-empty lanes of each machine.
 pub(super) type Lanes = BTreeMap<HostId, BTreeMap<Lane, Vec<Stretch>>>;
 
-/// `end` is the time at which the run has ended. `names` holds the names of real nodes, and is empty
-/// for simulated nodes.
+/// `end` is the time at which the run has ended. `names` holds the names of real nodes, and is
+/// empty for simulated nodes.
 pub(super) fn of(timeline: &[(SimTime, Fact)], end: SimTime, names: &[String]) -> Lanes {
     let mut machines: BTreeMap<HostId, Machine> = BTreeMap::new();
     for (at, fact) in timeline.iter().filter(|(_, fact)| !fact.is_frequent()) {

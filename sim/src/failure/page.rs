@@ -100,7 +100,8 @@ fn charts(run: &FailedRun<'_>) -> Markup {
             "Point at a bar to see its label and times."
         }
         @if let Some(fault) = run.deciding_moment().filter(|fault| at - *fault > close) {
-            (until(fault + close, close + close / 10).render("The deciding moment, after the last fault"))
+            @let chart = until(fault + close, close + close / 10);
+            (chart.render("The deciding moment, after the last fault"))
         }
         @if whole > close * 2 {
             (chart(close).render(&format!("The last {:.1} s", close.as_secs_f64())))

@@ -142,6 +142,17 @@ const COMMANDS: [ModuleCommand; 8] = [
     ModuleCommand::Undrain,
 ];
 
+fn bad_weather(draw: &mut DrawSequence) -> LinkConditions {
+    LinkConditions {
+        delay_us: draw.pick(&[(100, 900), (1_000, 30_000), (20_000, 300_000)]),
+        loss_ppm: draw.pick(&[0, 50_000, 200_000, 500_000]),
+        duplicate_ppm: draw.pick(&[0, 300_000]),
+        reorder_ppm: draw.pick(&[0, 100_000]),
+        reorder_us: 20_000,
+        ..LinkConditions::default()
+    }
+}
+
 fn fault(
     kind: FarmPlanFault,
     at: u64,
@@ -168,15 +179,7 @@ fn fault(
             push(healed, PlanAction::HealAll);
         }
         FarmPlanFault::Weather => {
-            let weather = LinkConditions {
-                delay_us: draw.pick(&[(100, 900), (1_000, 30_000), (20_000, 300_000)]),
-                loss_ppm: draw.pick(&[0, 50_000, 200_000, 500_000]),
-                duplicate_ppm: draw.pick(&[0, 300_000]),
-                reorder_ppm: draw.pick(&[0, 100_000]),
-                reorder_us: 20_000,
-                ..LinkConditions::default()
-            };
-            let (to, span) = (Selector::Nodes, Some(span));
+            let (weather, to, span) = (bad_weather(draw), Selector::Nodes, Some(span));
             push(now, PlanAction::Weather { from: who, to, both: true, weather, net: None, span });
         }
         FarmPlanFault::PowerCut => {

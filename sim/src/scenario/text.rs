@@ -84,6 +84,10 @@ fn back_text(after: Option<Duration>) -> String {
     after.map_or_else(String::new, |after| format!(", back_after = {}", span(after)))
 }
 
+fn order(who: &Selector, command: &ModuleCommand) -> String {
+    format!("order = \"{}\", do = \"{}\"", who.name(), name_of(&COMMANDS, *command))
+}
+
 pub(crate) fn action_text(action: &PlanAction) -> String {
     match action {
         PlanAction::Cut { from, to, both, net } => {
@@ -123,24 +127,17 @@ pub(crate) fn action_text(action: &PlanAction) -> String {
             format!("weather = {sides}{net}{}{}", weather_text(weather), for_text(*span))
         }
         PlanAction::Disk { who, fault, span } => {
-            let fault = disk_text(fault);
-            format!("disk = \"{}\", fault = \"{fault}\"{}", who.name(), for_text(*span))
+            format!("disk = {:?}, fault = {:?}{}", who.name(), disk_text(fault), for_text(*span))
         }
         PlanAction::Script { who, kind, fault, times } => {
             let fault = script_text(*kind, *fault);
             format!("script = \"{}\", fault = \"{fault}\", times = {times}", who.name())
         }
-        PlanAction::Command { who, command } => {
-            format!("order = \"{}\", do = \"{}\"", who.name(), name_of(&COMMANDS, *command))
-        }
+        PlanAction::Command { who, command } => order(who, command),
         PlanAction::FurtherCommand { who, module, command } => {
-            let command = name_of(&COMMANDS, *command);
-            format!("order = \"{}\", module = \"{module}\", do = \"{command}\"", who.name())
+            format!("{}, module = \"{module}\"", order(who, command))
         }
-        PlanAction::CommandBy { who, command } => {
-            let command = name_of(&COMMANDS, *command);
-            format!("order = \"{}\", do = \"{command}\", by = \"detector\"", who.name())
-        }
+        PlanAction::CommandBy { who, command } => order(who, command) + ", by = \"detector\"",
         PlanAction::Check { who, what, to } => {
             let to = name_of(&CHANGES, *to);
             format!("check = \"{}\", of = \"{what}\", do = \"{to}\"", who.name())

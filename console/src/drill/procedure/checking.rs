@@ -15,6 +15,8 @@ use super::{CHECKER_MARGIN, DrillOmission, RunningDrill, StepEnd, serves, troubl
 /// The shortest and the longest time for which the application must keep working. An application
 /// may pass the first check and die a moment later.
 const DWELL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(120));
+/// The time that is allowed for one check of an application that has died.
+const CHECK_DURATION: Duration = Duration::from_secs(2);
 
 impl RunningDrill<'_> {
     /// Returns the checkers that watch the application on the primary.
@@ -44,7 +46,7 @@ impl RunningDrill<'_> {
         if checkers.is_empty() {
             return Ok(StepEnd::NotTried(DrillOmission::NoChecker));
         }
-        let rounds = checkers.iter().map(|it| it.interval + it.limit.unwrap_or_default());
+        let rounds = checkers.iter().map(|it| it.interval + CHECK_DURATION);
         let dwell = rounds.max().unwrap_or_default().clamp(DWELL.0, DWELL.1);
         let starts = self.status(node).await?.starts;
         let (mut missing, mut works_since) = (Vec::new(), None::<Instant>);

@@ -216,29 +216,7 @@ impl ForeignWriterSearch {
         self.coverage = MappingCoverage::of(&self.places);
         self.begin_watch();
         self.watch_invisible_users();
-        let open = self.cover().unwrap_or_else(|error| {
-            tracing::warn!(
-                %error,
-                "cannot mount over the other paths to the replicated directories"
-            );
-            0
-        });
-        self.links.suspects = self.suspects.load(&self.places);
-        self.begin_link_walk();
-        if self.names.is_none() || !self.links.suspects.is_empty() {
-            // Writes through outside hard links would go unnoticed, or may have happened already.
-            // Delay the first report until the search for such links has finished.
-            self.wait_for_link_walk();
-        }
-        self.scan_processes();
-        self.begin_kernel_scan(ways::namespaces());
-        self.kernel.wait(kernel_scan::DURATION_MAX);
-        if self.has_foreign_writers() || open > 0 {
-            self.report_unwatched_changes();
-        }
-        if let WatchedRole::ResumedSource { undetected_since } = role {
-            self.report_outdated(undetected_since);
-        }
+        self.inspect_at_start(role);
         let mut scan_at = Instant::now() + SCAN_PERIOD;
         // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
@@ -277,6 +255,33 @@ impl ForeignWriterSearch {
         }
         self.report_writes();
         self.suspects.store(self.unresolved_suspects());
+    }
+
+    /// Finds the writers that exist already, and reports what they may have changed.
+    fn inspect_at_start(&mut self, role: WatchedRole) {
+        let open = self.cover().unwrap_or_else(|error| {
+            tracing::warn!(
+                %error,
+                "cannot mount over the other paths to the replicated directories"
+            );
+            0
+        });
+        self.links.suspects = self.suspects.load(&self.places);
+        self.begin_link_walk();
+        if self.names.is_none() || !self.links.suspects.is_empty() {
+            // Writes through outside hard links would go unnoticed, or may have happened already.
+            // Delay the first report until the search for such links has finished.
+            self.wait_for_link_walk();
+        }
+        self.scan_processes();
+        self.begin_kernel_scan(ways::namespaces());
+        self.kernel.wait(kernel_scan::DURATION_MAX);
+        if self.has_foreign_writers() || open > 0 {
+            self.report_unwatched_changes();
+        }
+        if let WatchedRole::ResumedSource { undetected_since } = role {
+            self.report_outdated(undetected_since);
+        }
     }
 
     fn scan_periodically(&mut self) {
