@@ -31,7 +31,7 @@ use crate::{
 
 mod boot;
 mod checks;
-pub(crate) use checks::checkers;
+pub(crate) use checks::{HUNG_APPLICATION, checkers};
 mod client;
 mod clock;
 mod clone;

@@ -52,6 +52,12 @@ fn the_outage_follows_from_the_timeouts_and_the_start_time() {
     }
     assert!(rows.iter().all(|row| row.loss == DataLoss::Nothing), "{rows:?}");
     assert_eq!(row(&rows, &["hang"]).outage, None, "no checker notices a hang");
+
+    let custom = r#"<check><custom ident="c" when="prim" exec="c" action="restart" interval="1"/>
+        </check>"#;
+    let rows = single_rows(&site(WITNESS, "mirror", &[HEART, custom].concat()), 1).expect("rows");
+    let outage = |fault| row(&rows, &[fault]).outage.expect("the checker notices").min_ms;
+    assert!(outage("hang") > outage("kill") + 8_000, "the checker waits for a hung application");
 }
 
 #[test]

@@ -288,9 +288,13 @@ impl Servers {
     /// # Errors
     /// Fails if the server is off.
     pub fn free_disk(&self, number: usize) -> Result<()> {
-        match fs::remove_file(self.on_disk(number, BALLAST)?) {
+        let ballast = self.on_disk(number, BALLAST)?;
+        match fs::remove_file(&ballast) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            removed => Ok(removed?),
+            // Without the sync, a power cut would bring the file back.
+            removed => {
+                Ok(removed.and_then(|()| File::open(ballast.with_file_name("."))?.sync_all())?)
+            }
         }
     }
 

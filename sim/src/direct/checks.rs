@@ -34,6 +34,9 @@ const REBOOT_US: u64 = 1_000_000;
 /// The minimum and maximum delay before the system reports a watched change, in microseconds.
 const NOTIFY_US: (u64, u64) = (50, 2_000);
 
+/// While this subject fails, the application of a real site hangs, and its checkers wait for it.
+pub(crate) const HUNG_APPLICATION: &str = "hung application";
+
 /// The state of the subjects that checkers monitor on one machine.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CheckedSubjects {
@@ -118,12 +121,19 @@ impl DirectEngine<'_> {
         let Some(checker) = self.checker(id) else { return };
         let (name, silent) = (checker.resource.to_string(), is_remote(&checker.probe));
         let is_cut_off = self.is_cut_off(host, checker);
+        let is_program = matches!(checker.probe, Probe::Program { .. });
         let machine = &mut self.machines[host.index()];
         machine.os.subjects.pending_probes.insert(op, id);
         let answer = machine.draw(PROBE_US.0, PROBE_US.1);
         // A dead host never replies, so the probe lasts until its timeout.
         let dead = is_cut_off || silent && machine.os.subjects.failing.contains(&name);
-        let micros = if dead { limit_us.unwrap_or(answer) } else { answer };
+        let failing = &machine.os.subjects.failing;
+        let waits = is_program && failing.contains(&name) && failing.contains(HUNG_APPLICATION);
+        let micros = match &self.plan.setup.site {
+            Some(site) if waits => site.answer_us.min(limit_us.unwrap_or(u64::MAX)),
+            _ if dead => limit_us.unwrap_or(answer),
+            _ => answer,
+        };
         self.later(host, micros, MachineInput::Probed { op });
     }
 

@@ -97,6 +97,8 @@ pub struct SiteSetup {
     pub start_us: (u64, u64),
     /// The same for the application's stop.
     pub stop_us: (u64, u64),
+    /// How long a custom checker waits for an application that hangs.
+    pub answer_us: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -84,7 +84,7 @@ fn back_text(after: Option<Duration>) -> String {
     after.map_or_else(String::new, |after| format!(", back_after = {}", span(after)))
 }
 
-fn order(who: &Selector, command: &ModuleCommand) -> String {
+fn order(who: &Selector, command: &havre_core::effect::ModuleCommand) -> String {
     format!("order = \"{}\", do = \"{}\"", who.name(), name_of(&COMMANDS, *command))
 }
 

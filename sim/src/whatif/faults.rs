@@ -169,6 +169,7 @@ impl FaultList<'_> {
             is_about_application(class, probe) && matches!(probe, Probe::Program { .. })
         });
         [&mut kill, &mut hang].into_iter().for_each(|it| it.push(fails(HostId::A, APPLICATION)));
+        hang.push(fails(HostId::A, crate::direct::HUNG_APPLICATION));
         self.add(KILL, format!("The application dies on {name}"), scope, kill);
         self.add(HANG, format!("The application hangs on {name}"), scope, hang);
     }

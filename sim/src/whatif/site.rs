@@ -123,6 +123,14 @@ impl SiteModule {
         ChecksSettings::new(&self.name, &self.config).checkers
     }
 
+    /// Returns how long a custom checker is assumed to wait for the application. The variable and
+    /// its default are those of the shipped modules (modules/common/common.sh).
+    fn answer_limit(&self) -> Duration {
+        let mut variables = self.config.user.iter().flat_map(|user| &user.variables);
+        let given = variables.find(|(name, _)| name == "ANSWER_LIMIT_S");
+        Duration::from_secs(given.and_then(|it| it.1.parse::<u16>().ok()).unwrap_or(10).into())
+    }
+
     /// Returns the longest heartbeat timeout.
     pub(super) fn timeout(&self) -> Duration {
         let timeouts = self.config.networks().into_iter().map(|(_, timing)| timing.timeout);
@@ -180,6 +188,7 @@ impl SiteModule {
             load: ClientLoad { reads_ppm: 0, writes_max: 1, blocks: 8, ..ClientLoad::default() },
             farm,
             site: Some(Box::new(SiteSetup {
+                answer_us: crate::time::micros(self.answer_limit()),
                 config,
                 start_us: self.start.micros(),
                 stop_us: self.stop.micros(),
