@@ -22,7 +22,7 @@ mod items;
 mod lines;
 mod plan;
 pub(crate) mod preflight;
-mod refusal;
+pub(crate) mod refusal;
 mod removal;
 mod review;
 mod stored;

@@ -78,11 +78,13 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
 
     let short_life = "mkdir -p /run/systemd/system/numbers.service.d && printf \
         '[Service]\\nRuntimeMaxSec=2' >/run/systemd/system/numbers.service.d/life.conf";
-    lab.shell("node2", &format!("{short_life} && systemctl daemon-reload"));
+    lab.shell("node1", &format!("{short_life} && systemctl daemon-reload"));
     let steps = lab.drill(1, "--yes --no-verify");
-    assert!(steps.contains("Check the application on node2: FAILED"), "{steps}");
-    assert_eq!(lab.ends(0, "status", "--wait protected --check")["primary"], "node1");
-    lab.shell("node2", "rm -r /run/systemd/system/numbers.service.d && systemctl daemon-reload");
+    assert!(steps.contains("Switch back to node1: FAILED"), "{steps}");
+    assert_eq!(lab.ends(0, "status", "--wait protected --check")["primary"], "node2");
+    lab.shell("node1", "rm -r /run/systemd/system/numbers.service.d && systemctl daemon-reload");
+    lab.shell("node2", "havre swap");
+    assert!(comes_true(|| lab.ends(0, "status", "--wait protected")["primary"] == "node1"));
 
     lab.ends(0, "fault", "failed-start node2");
     let steps = lab.drill(1, "--yes --no-verify");

@@ -18,7 +18,7 @@ use crate::{
     card,
     cluster_status::{ClusterStatus, sentences},
     context::Console,
-    settings::claim::HeldClaims,
+    settings::{claim::HeldClaims, refusal::SettingsRefusal},
     words::Language,
 };
 
@@ -125,7 +125,10 @@ async fn prepare<'a>(
     let record = new_record(console, caller, name).context("the module has no two nodes")?;
     let is_member = |node: &&String| [&record.primary, &record.secondary].contains(node);
     for node in console.nodes().iter().filter(is_member) {
-        claims.take(node).await.map_err(|refusal| anyhow!(refusal.describe(l)))?;
+        claims.take(node).await.map_err(|refusal| match refusal {
+            SettingsRefusal::Claimed(by) => anyhow!(words::is_claimed(l, by)),
+            refusal => anyhow!(refusal.describe(l)),
+        })?;
     }
     let drill = RunningDrill::new(console, caller, name, record)?;
     record::store(console, name, &drill.record).await?;

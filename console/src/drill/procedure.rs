@@ -256,7 +256,10 @@ impl<'a> RunningDrill<'a> {
             Ok(None)
         });
         let started = match started.await {
-            Err(error) => bail!("{error:#}{}", self.script_output(node, began).await),
+            Err(error) => {
+                self.failed_on.push(node.to_owned());
+                bail!("{error:#}{}", self.script_output(node, began).await)
+            }
             Ok(started) => started,
         };
         started.with_context(|| format!("the application has not started on {node} in 15 min"))?;

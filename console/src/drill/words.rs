@@ -71,6 +71,11 @@ words! {
     has_failed()
         "The drill has failed." "L’exercice a échoué."
         "Die Übung ist fehlgeschlagen." "El simulacro ha fallado.";
+    is_claimed(by)
+        "{by} has begun a drill or a change of the settings. Try again in 30 s."
+        "{by} a lancé un exercice ou une modification des réglages. Réessayez dans 30 s."
+        "{by} hat eine Übung oder eine Änderung begonnen. Versuchen Sie es in 30 s erneut."
+        "{by} ha iniciado un simulacro o un cambio de ajustes. Reinténtelo dentro de 30 s.";
     was_interrupted(node)
         "The drill was interrupted, because {node} is not responding."
         "L’exercice a été interrompu, car {node} ne répond pas."

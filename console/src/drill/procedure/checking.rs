@@ -81,6 +81,7 @@ impl RunningDrill<'_> {
         });
         if end.is_err() {
             self.interrupted_at.get_or_insert(worked_at);
+            self.failed_on.push(node.to_owned());
         }
         end
     }
