@@ -1,7 +1,7 @@
 //! Takes over a FUSE session from a daemon that has died.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     ffi::OsStr,
     os::{fd::OwnedFd, unix::ffi::OsStrExt as _},
     path::{Path, PathBuf},
@@ -30,7 +30,11 @@ impl FuseSession {
         since_ns: u64,
     ) -> Result<Option<PathBuf>, Errno> {
         let mut children: HashMap<u64, Vec<_>> = HashMap::new();
-        for row in InodeTable::load(parts.table)?.2 {
+        let (_, nodes, names) = InodeTable::load(parts.table)?;
+        // The table also keeps nodes that the kernel has forgotten, or has never been told of.
+        let cached = nodes.iter().filter(|row| row.lookups > 0).map(|row| row.number);
+        let cached: HashSet<u64> = cached.chain([ROOT]).collect();
+        for row in names {
             children.entry(row.parent).or_default().push((row.child, row.name));
         }
         // A time in the future shows only that the clock was set back.
@@ -41,7 +45,7 @@ impl FuseSession {
             let about = rustix::fs::statat(&parts.directory, &path, AtFlags::SYMLINK_NOFOLLOW);
             let Ok(about) = about else { continue };
             let changed = Duration::new(about.st_ctime.max(0) as u64, about.st_ctime_nsec as u32);
-            if changed > since && Some(changed) <= now() {
+            if cached.contains(&node) && changed > since && Some(changed) <= now() {
                 return Ok(Some(path));
             }
             let entries = children.remove(&node).into_iter().flatten();

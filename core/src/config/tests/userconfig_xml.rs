@@ -94,8 +94,8 @@ fn times_out_of_range_are_errors_and_short_timeouts_are_warnings() {
     );
     has(&errors(&heart("pulse=\"0\"")), "pulse=\"0\" is out of range");
     has(
-        &errors(&heart("pulse=\"1.5s\"")),
-        "pulse=\"1.5s\" is not a time (expected: a whole number of",
+        &errors(&heart("pulse=\"1,5s\"")),
+        "pulse=\"1,5s\" is not a time (expected: a whole number of",
     );
     has(
         &errors(&mirror("<rfs sendtimeout=\"500ms\"><replicated dir=\"/d\"/></rfs>")),
