@@ -50,6 +50,8 @@ $env:SERVICES, $env:DIRECTORIES = 'pg', $PWD
 function my_pg_ctl.exe { 'pg_ctl (PostgreSQL) 17.2' }
 Expect fails postgresql/confcheck '*pg_ctl register*'
 $Registry.pg = @{ ImagePath = "`"my_pg_ctl.exe`" runservice -N `"pg`" -D `"$PWD`" -w" }
+Expect fails postgresql/confcheck '*after 60 s: add -t 270*'
+$Registry.pg.ImagePath += ' -t 300'
 Expect passes postgresql/confcheck '*same: PostgreSQL version = 17'
 Set-Content postgresql.conf '#full_page_writes = off', "fsync = 'off'"
 Expect fails postgresql/confcheck '*fsync is off*'

@@ -9,6 +9,14 @@ if ($command -cnotmatch '^"?(?<program>[^"]+pg_ctl\.exe)"? .*-D "(?<data>[^"]+)"
     exit $Refusals
 }
 $program, $data = $Matches.program, $Matches.data
+# After its own time limit, pg_ctl reports the service as stopped and leaves the server running.
+# Source: PostgreSQL, pgwin32_ServiceMain in src/bin/pg_ctl/pg_ctl.c.
+$needed = if ($env:SERVICE_LIMIT_S) { [int] $env:SERVICE_LIMIT_S } else { 270 }
+$limit = if ($command -cmatch ' -t (\d{1,9})( |$)') { [int] $Matches[1] } else { 60 }
+if ($limit -lt $needed) {
+    Deny-Node ("$service gives up a crash recovery after $limit s: add -t $needed to its " +
+        "ImagePath under HKLM\SYSTEM\CurrentControlSet\Services")
+}
 Assert-Replicated 'the data directory' $data
 Assert-SharedAccount $service
 Write-Same 'PostgreSQL version' ((& $program --version) -replace '^\D*(\d+).*', '$1')
