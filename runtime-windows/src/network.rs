@@ -118,3 +118,23 @@ impl NetworkSnapshot {
         nic.map(|nic| nic.index).ok_or_else(|| io::Error::other(missing()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{net::UdpSocket, os::windows::io::AsRawSocket as _};
+
+    use windows_sys::Win32::Foundation::{GetHandleInformation, HANDLE_FLAG_INHERIT};
+
+    #[test]
+    fn a_script_cannot_inherit_the_duplicate_of_a_socket() -> std::io::Result<()> {
+        let socket = UdpSocket::bind("127.0.0.1:0")?;
+        let copy: UdpSocket = havre_runtime::network::sockets::duplicate((&socket).into())?;
+        let mut flags = u32::MAX;
+        // SAFETY: the socket is open, and `flags` may be written.
+        crate::win32::check(unsafe {
+            GetHandleInformation(copy.as_raw_socket() as _, &mut flags)
+        })?;
+        assert_eq!(flags & HANDLE_FLAG_INHERIT, 0);
+        Ok(())
+    }
+}

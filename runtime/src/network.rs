@@ -4,10 +4,12 @@
 //! - `expiry` warns before this node's certificate expires.
 //! - [`redacted`] wraps secrets so that they are never printed.
 //! - [`seal`] encrypts and authenticates datagrams, and rejects replays and cloned machines.
+//! - [`sockets`] duplicates a socket safely.
 //! - [`transport`] provides the sockets: UDP for datagrams and TLS over TCP for streams.
 
 pub mod cluster;
 pub(crate) mod expiry;
 pub mod redacted;
 pub mod seal;
+pub mod sockets;
 pub mod transport;

@@ -121,7 +121,7 @@ impl DiskAdoption<'_> {
         (self.report)("mounting the disk again, and comparing".into());
         let compared = disks.attach();
         let compared =
-            compared.and_then(|()| copy::compare(dir, &self.place.data(), &survey, self.report));
+            compared.and_then(|_| copy::compare(dir, &self.place.data(), &survey, self.report));
         compared.and(disks.detach(DismountKind::Orderly))?;
         volume.send_command_and_wait(VolumeRequest::Close { clean: true })?;
         drop(volume);

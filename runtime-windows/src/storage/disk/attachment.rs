@@ -64,13 +64,15 @@ impl DiskAttachment {
         self.host.is_logged_in(&self.target).map(drop)
     }
 
-    /// Attaches and mounts disks that already hold data.
-    pub(crate) fn attach(&self) -> Result<()> {
-        let _lock = self.turn();
+    /// Attaches and mounts disks that already hold data, and returns them.
+    pub(crate) fn attach(&self) -> Result<Vec<SessionDisk>> {
+        let (_lock, mut disks) = (self.turn(), Vec::new());
         self.log_in()?;
         for (place, lun) in self.places.iter().zip(0..) {
             let named = || format!("the disk of {}", place.dir.display());
-            self.online(lun).and_then(|disk| self.mount(&disk, place)).with_context(named)?;
+            let disk = self.online(lun).with_context(named)?;
+            self.mount(&disk, place).with_context(named)?;
+            disks.push(disk);
             let data = place.data();
             self.retry_unless_fenced(|| Ok(fs::metadata(&data)?)).with_context(|| {
                 format!(
@@ -80,7 +82,7 @@ impl DiskAttachment {
             })?;
             place.check(&data)?;
         }
-        Ok(())
+        Ok(disks)
     }
 
     /// Attaches, formats and mounts blank disks.

@@ -43,6 +43,9 @@ pub(crate) trait DiskHost: Send + Sync {
 
     fn set_online(&self, disk: &SessionDisk) -> Result<()>;
     fn set_offline(&self, disk: &SessionDisk) -> Result<()>;
+    /// Makes Windows pass flushes on to the disk. Returns `true` if that had been turned off, which
+    /// an administrator can do in Device Manager.
+    fn restore_flushes(&self, disk: &SessionDisk) -> Result<bool>;
     /// Returns the disk's partition. It appears some time after the disk has gone online.
     fn partition(&self, disk: &SessionDisk) -> Result<Option<DiskPartition>>;
     /// Partitions and formats a disk. Fails if the disk has a different serial number or already

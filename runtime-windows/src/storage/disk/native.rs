@@ -44,6 +44,9 @@ const WAIT_LIMIT: Duration = Duration::from_secs(40);
 /// This access mode is enough to query a device, and does not cause a file system to be mounted.
 const NO_ACCESS: u32 = 0;
 const FULL_ACCESS: u32 = GENERIC_READ | GENERIC_WRITE;
+/// The functions 0x38 and 0x39 of a disk, which windows-sys lacks. Source: Windows SDK, ntdddisk.h.
+const IOCTL_DISK_GET_CACHE_SETTING: u32 = 0x7_40e0;
+const IOCTL_DISK_SET_CACHE_SETTING: u32 = 0x7_c0e4;
 
 pub(crate) struct NativeDisks;
 
@@ -76,6 +79,19 @@ impl DiskHost for NativeDisks {
 
     fn set_offline(&self, disk: &SessionDisk) -> Result<()> {
         set_attributes(disk, DISK_ATTRIBUTE_OFFLINE, DISK_ATTRIBUTE_OFFLINE)
+    }
+
+    /// Source: Windows-driver-samples, `DiskIoctlSetCacheSetting` in storage/class/disk/src/disk.c.
+    fn restore_flushes(&self, disk: &SessionDisk) -> Result<bool> {
+        // The fields of `DISK_CACHE_SETTING`. The last one is a byte, followed by padding.
+        let [size, state, is_power_protected]: [u32; 3] =
+            query(&device(&disk.device, GENERIC_READ)?, IOCTL_DISK_GET_CACHE_SETTING)?;
+        let was_off = is_power_protected & 0xff != 0;
+        if was_off {
+            let device = device(&disk.device, FULL_ACCESS)?;
+            send_control(&device, IOCTL_DISK_SET_CACHE_SETTING, &[size, state, 0])?;
+        }
+        Ok(was_off)
     }
 
     fn partition(&self, disk: &SessionDisk) -> Result<Option<DiskPartition>> {

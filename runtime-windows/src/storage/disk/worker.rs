@@ -13,7 +13,10 @@ use anyhow::{Context as _, Result};
 use havre_core::effect::VolumeEvent;
 use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
-use super::attachment::{DiskAttachment, DismountKind};
+use super::{
+    attachment::{DiskAttachment, DismountKind},
+    host::SessionDisk,
+};
 
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 /// A disk counts as lost if it is missing in this many successive checks. One miss is not enough,
@@ -42,7 +45,8 @@ impl MountWorker {
         events: UnboundedSender<VolumeEvent>,
     ) -> io::Result<Self> {
         let (sender, commands) = channel();
-        let thread = MountThread { disks, events, misses: None };
+        let thread =
+            MountThread { disks, events, misses: None, attached: Vec::new(), flush_failure: None };
         std::thread::Builder::new()
             .name("havre-mount".into())
             .spawn(move || thread.run(&commands))?;
@@ -64,6 +68,9 @@ struct MountThread {
     /// The number of successive checks that did not find a disk. `None` while no disk should be
     /// mounted.
     misses: Option<u32>,
+    attached: Vec<SessionDisk>,
+    /// The last reported reason why the setting for flushes could not be checked.
+    flush_failure: Option<String>,
 }
 
 impl MountThread {
@@ -86,7 +93,11 @@ impl MountThread {
                 let mut new = self.disks.places.iter().filter(|place| !place.is_ready(host));
                 new.try_for_each(|place| place.claim().and_then(|_claim| place.take(host, &warn)))
             }
-            MountJob::Attach => self.disks.attach().inspect(|()| self.misses = Some(0)),
+            MountJob::Attach => {
+                (self.attached, self.misses) = (self.disks.attach()?, Some(0));
+                self.keep_flushes();
+                Ok(())
+            }
             MountJob::Extend => self.disks.extend().inspect_err(|error| {
                 warn(format!(
                     "cannot extend a file system to the full size of its disk: \
@@ -100,9 +111,34 @@ impl MountThread {
         }
     }
 
+    /// Turns flushes on again if somebody has turned them off. Without them, Windows confirms
+    /// commits that the secondary may not have.
+    fn keep_flushes(&mut self) {
+        for disk in &self.attached {
+            let text = match self.disks.host.restore_flushes(disk) {
+                Ok(false) => continue,
+                Ok(true) => "write-cache buffer flushing was turned off for a replicated disk, so \
+                    a failover could have lost commits; Havre has turned it on again"
+                    .to_owned(),
+                Err(error) => {
+                    let text = format!(
+                        "cannot check that Windows flushes a replicated disk: {error:#}; see the \
+                        disk's policies in Device Manager"
+                    );
+                    if self.flush_failure.replace(text.clone()).as_ref() == Some(&text) {
+                        continue;
+                    }
+                    text
+                }
+            };
+            let _ = self.events.send(VolumeEvent::Warning(text));
+        }
+    }
+
     /// Reports a failure if a disk stays missing. If a disk was set offline or its session was
     /// logged out, the primary cannot serve and must hand over to the other node.
     fn watch(&mut self) {
+        self.keep_flushes();
         let gone = self.disks.places.iter().find(|place| !place.data().exists());
         self.misses = self.misses.map(|misses| if gone.is_some() { misses + 1 } else { 0 });
         if let (Some(place), Some(MISSES_MAX)) = (gone, self.misses) {

@@ -43,6 +43,8 @@ unsafe impl DriverAnswer for [u8] {}
 // SAFETY: the type holds only numbers.
 unsafe impl<const N: usize> DriverAnswer for [u64; N] {}
 // SAFETY: the type holds only numbers.
+unsafe impl<const N: usize> DriverAnswer for [u32; N] {}
+// SAFETY: the type holds only numbers.
 unsafe impl DriverAnswer for STORAGE_DEVICE_NUMBER {}
 // SAFETY: the type holds only numbers.
 unsafe impl DriverAnswer for VOLUME_DISK_EXTENTS {}

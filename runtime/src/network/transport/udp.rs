@@ -380,7 +380,13 @@ impl NetworkSocket {
     fn try_receive(&self) -> Option<Datagram> {
         let socket = self.socket.borrow();
         let mut room = self.room.borrow_mut();
-        let (length, from) = socket.as_ref()?.direct.recv_from(&mut room).ok()?;
+        // Windows reports that an earlier datagram has met a closed port as an error of the next
+        // read. Datagrams may still be waiting behind that error.
+        let socket = &socket.as_ref()?.direct;
+        let reads = (0..SOCKET_ERRORS_MAX).map(|_| socket.recv_from(&mut room));
+        let is_empty = |it: &io::Error| it.kind() == io::ErrorKind::WouldBlock;
+        let (length, from) =
+            reads.take_while(|read| !read.as_ref().is_err_and(is_empty)).find_map(Result::ok)?;
         Some(Datagram { link: self.id, from, bytes: room[..length].to_vec() })
     }
 }
@@ -389,7 +395,7 @@ impl NetworkSocket {
 fn bind(local: SocketAddr) -> Result<Option<Socket>, UdpError> {
     let opened = plain(local).and_then(|direct| {
         direct.set_nonblocking(true)?;
-        let waking = UdpSocket::from_std(direct.try_clone()?)?;
+        let waking = UdpSocket::from_std(crate::network::sockets::duplicate((&direct).into())?)?;
         Ok(Socket { local, waking, direct })
     });
     match opened {

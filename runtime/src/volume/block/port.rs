@@ -65,7 +65,7 @@ impl IscsiPort {
     /// Returns the listening socket, so that this node can serve the disks. The keeper holds the
     /// socket until [`withdraw`](Self::withdraw) is called, even if this daemon exits.
     pub(super) fn serve(&mut self) -> Result<TcpListener> {
-        let listener = self.open()?.try_clone()?;
+        let listener: TcpListener = crate::network::sockets::duplicate(self.open()?.into())?;
         self.keeper.iter().for_each(|keeper| keeper.keep(&listener));
         Ok(listener)
     }

@@ -253,6 +253,20 @@ fn a_lost_disk_a_missing_file_and_a_dead_initiator_are_reported() -> Result<()> 
 }
 
 #[test]
+fn flushes_are_turned_on_before_the_application_starts_and_whenever_they_are_turned_off()
+-> Result<()> {
+    run(TestSite::adopted()?, async |site, daemon| {
+        let warnings = || daemon.events.borrow().matches("turned it on again").count();
+        site.host.state().skips_flushes = true;
+        daemon.command(SERVE).await?;
+        assert!(!site.host.state().skips_flushes);
+        site.host.state().skips_flushes = true;
+        until(|| warnings() == 2 && !site.host.state().skips_flushes).await;
+        daemon.command(CLOSE).await
+    })
+}
+
+#[test]
 fn whole_disks_need_nothing_of_windows() -> Result<()> {
     run(TestSite::adopted()?, async |site, _| {
         let daemon = TestDaemon::start(site, |it| it.rfs.disk.kind = ReplicatedKind::Block)?;

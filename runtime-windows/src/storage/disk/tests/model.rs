@@ -40,6 +40,7 @@ pub(super) struct ModelState {
     pub(super) late: u32,
     pub(super) session: Option<DiskAccess>,
     pub(super) is_dirty: bool,
+    pub(super) skips_flushes: bool,
     /// The number and the end offset of the file system, while the disk is online. Both are zero on
     /// a blank disk.
     table: Option<[u64; 2]>,
@@ -157,6 +158,11 @@ impl DiskHost for ModelHost {
         let mut state = self.call("set_offline")?;
         (state.table, state.is_in_use) = (None, false);
         Ok(())
+    }
+
+    // This is not recorded as a call, because the worker makes it at any time.
+    fn restore_flushes(&self, _: &SessionDisk) -> Result<bool> {
+        Ok(std::mem::take(&mut self.state().skips_flushes))
     }
 
     fn partition(&self, _: &SessionDisk) -> Result<Option<DiskPartition>> {
