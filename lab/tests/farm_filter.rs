@@ -1,5 +1,5 @@
-//! Tests the farm's XDP packet filter in the kernel, with three machines and a client. A farm
-//! hashes its clients into buckets, and each bucket has one owner node. The tests check which node
+//! Tests the farm's packet filter, in the kernel and in user mode, with three machines and a
+//! client. A farm hashes its clients into buckets, and each bucket has one owner node. The tests check which node
 //! replies to which client when buckets move, nodes fail and daemons restart. They need root.
 
 use std::{
@@ -10,21 +10,25 @@ use std::{
 };
 
 use havre_core::{
-    config::module::InterfaceKind, filter::FilterTable, members::BucketSet, status::VirtualIp,
+    config::module::InterfaceKind,
+    filter::{FilterEvent, FilterTable},
+    members::BucketSet,
+    status::VirtualIp,
 };
 use havre_lab::machines::{Lab, farm::clients::echoes};
 use havre_linux::{
     daemon::clock,
     network::{
+        filter::FilterChoice,
         interface,
         netlink::{Netlink, NetlinkFamily},
         xdp::{
-            AttachMode, FilterError, InterfaceFilter, bpffs,
+            FilterError, InterfaceFilter, bpffs,
             reader::{self, FilterMapReader},
         },
     },
 };
-use havre_runtime::system::vip::AddressSet;
+use havre_runtime::system::{filter::binding::AttachMode, vip::AddressSet};
 
 use crate::{farm_support::*, need};
 
@@ -157,10 +161,19 @@ fn connections(farm: &FilterFarm, count: usize) -> Vec<EchoConnection> {
 
 #[test]
 fn connections_stay_when_their_buckets_move_and_new_ones_follow() {
+    move_buckets(FilterChoice::Automatic);
+}
+
+#[test]
+fn connections_stay_when_their_buckets_move_in_user_mode() {
+    move_buckets(FilterChoice::User);
+}
+
+fn move_buckets(choice: FilterChoice) {
     need::root();
     for kind in [invisible(), InterfaceKind::VmacDirected] {
         let two = |bucket: u8| (Some(bucket % 2), 0);
-        let mut farm = FilterFarm::start(kind, &two);
+        let mut farm = FilterFarm::start_with(choice, kind, &two);
         let mut old = connections(&farm, 120);
         let before: Vec<u8> =
             old.iter_mut().map(|c| c.ask().expect("the connection works")).collect();
@@ -279,6 +292,78 @@ fn no_packet_is_lost_while_the_daemon_of_a_node_restarts() {
     }
 }
 
+fn shell(farm: &FilterFarm, node: usize, script: &str) -> String {
+    let run = || Command::new("sh").args(["-ec", script]).output();
+    let output = farm.lab.machine(node).in_network(run).expect("sh is installed");
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+#[test]
+fn only_the_owner_replies_in_user_mode_despite_a_strict_reverse_path_filter() {
+    need::root();
+    need::programs(&["ip", "tc"]);
+    for kind in [invisible(), InterfaceKind::VmacDirected] {
+        let mut farm = FilterFarm::start_with(FilterChoice::User, kind, &by_third);
+        shell(&farm, 1, "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
+        assert_eq!(farm.node(0).filters.modes()[0].1, Some(AttachMode::User));
+        compare(&farm, &by_third);
+        farm.kill(0);
+        let left = shell(&farm, 0, "ip link; tc filter show dev net0 ingress");
+        assert!(!left.contains("havre-f") && !left.contains("u32"), "cleared: {left}");
+    }
+}
+
+/// The daemon restarts three times, and each daemon finds the filter of the one before it.
+#[test]
+fn a_filter_moves_to_user_mode_and_back_without_breaking_connections() {
+    need::root();
+    need::programs(&["ip", "tc"]);
+    let mut farm = FilterFarm::start(InterfaceKind::VmacDirected, &|_| (Some(0), 0));
+    let mut open_connections = connections(&farm, 20);
+    // The buckets have moved, so the filter must know the connections from before its start.
+    let moved = |_| (Some(1), 1);
+    farm.set_all(&moved);
+    for choice in [FilterChoice::User, FilterChoice::User, FilterChoice::Automatic] {
+        farm.choice = choice;
+        farm.restart_filters(0);
+        farm.set(0, &moved).expect("the filter is replaced");
+        for connection in &mut open_connections {
+            assert_eq!(connection.ask().expect("nothing was broken"), 0);
+        }
+        let links = shell(&farm, 0, "ip link");
+        let in_user_mode = choice == FilterChoice::User;
+        assert_eq!(
+            (links.contains("havre-f"), links.contains("xdp")),
+            (in_user_mode, !in_user_mode)
+        );
+    }
+}
+
+#[test]
+fn a_refused_xdp_program_gives_way_to_user_mode_whose_removal_is_reported() {
+    need::root();
+    need::programs(&["tc"]);
+    let farm = FilterFarm::start(InterfaceKind::VmacDirected, &by_third);
+    let node = farm.node(0);
+    let set = farm.lab.machine(0).enter(|| {
+        node.filters.clear(MODULE).map_err(io::Error::other)?;
+        // No BPF file system can be mounted on a file.
+        std::fs::remove_dir(bpffs::place(&node.state))?;
+        std::fs::write(bpffs::place(&node.state), "")?;
+        Ok(node.filters.set(MODULE, farm.table(0, &by_third), node.filters.ticket(MODULE)))
+    });
+    set.expect("the machine is on").expect("the filter can be set");
+    assert_eq!(node.filters.modes()[0].1, Some(AttachMode::User));
+    shell(&farm, 0, "tc qdisc delete dev net0 clsact");
+    let begun = Instant::now();
+    let wanted = FilterEvent::Failed { error: "the packet filter on net0 was taken away".into() };
+    while !node.events.lock().expect("never poisoned").contains(&wanted) {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the removal goes unnoticed");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
 #[test]
 fn connections_in_the_buckets_of_other_nodes_are_reported() {
     need::root();
@@ -287,7 +372,6 @@ fn connections_in_the_buckets_of_other_nodes_are_reported() {
     farm.set_all(&|_| (Some(1), 1));
     let end = Instant::now() + Duration::from_secs(60);
     loop {
-        use havre_core::filter::FilterEvent;
         let event = farm.node(0).events.lock().expect("never poisoned").last().cloned();
         if let Some(FilterEvent::Connections { established, foreign, .. }) = &event
             && *established == 30

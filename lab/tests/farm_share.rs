@@ -18,6 +18,8 @@ use havre_lab::machines::farm::{
 };
 use havre_linux::process::open_files;
 
+use havre_linux::network::filter::FilterChoice;
+
 use crate::{need, support::program};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -189,11 +191,23 @@ fn xdp_of(farm: &LaboratoryFarm, node: usize) -> String {
 
 #[test]
 fn each_client_is_answered_by_the_node_that_explain_names_through_death_and_return() {
+    share_invisibly(FilterChoice::Automatic);
+}
+
+#[test]
+#[ignore = "soak: an ordinary test moves a directed address in user mode"]
+fn each_client_is_answered_by_one_node_in_user_mode() {
+    share_invisibly(FilterChoice::User);
+}
+
+fn share_invisibly(choice: FilterChoice) {
     let (mut farm, _directory) = farm(Some("vmac_invisible"));
+    farm.cluster.filter_choice = Some(choice);
     farm.start_all().expect("three nodes share");
     // The filter must use generic XDP mode. In native mode, a veth interface loses the filter's
     // changes to a frame's Ethernet address.
-    assert!(xdp_of(&farm, 0).contains(" xdpgeneric "), "{}", xdp_of(&farm, 0));
+    let link = xdp_of(&farm, 0);
+    assert_eq!(link.contains(" xdpgeneric "), choice == FilterChoice::Automatic, "{link}");
     let clients = add_clients(&farm);
     let before = owners(&farm, 0, &clients);
     compare(&farm, &clients, &before, "three nodes");
@@ -281,11 +295,22 @@ fn wait_standing(crowd: &Crowd, count: usize) {
 
 #[test]
 fn a_directed_address_resolves_to_the_leader_and_moves_when_the_leader_fails() {
+    move_directed_address(FilterChoice::Automatic);
+}
+
+#[test]
+fn a_directed_address_moves_in_user_mode() {
+    move_directed_address(FilterChoice::User);
+}
+
+fn move_directed_address(choice: FilterChoice) {
     let (mut farm, _directory) = farm(Some("vmac_directed"));
+    farm.cluster.filter_choice = Some(choice);
     farm.start_all().expect("three nodes share");
     for node in 0..3 {
         let text = xdp_of(&farm, node);
-        assert!(text.contains(" xdp "), "in the driver on node{}: {text}", node + 1);
+        let in_driver = choice == FilterChoice::Automatic;
+        assert_eq!(text.contains(" xdp "), in_driver, "node{}: {text}", node + 1);
     }
     let clients = add_clients(&farm);
     let before = owners(&farm, 0, &clients);

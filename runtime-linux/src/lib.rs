@@ -33,7 +33,7 @@
 //! | Resume a mount after a restart of the daemon | `fuse/resume.rs` | `resume` |
 //! | Detect writes that bypass replication | `storage/volume/out_of_band_writers.rs` | `run` |
 //! | Add a virtual IP | `network/vip.rs` | `carry_out` |
-//! | Update the packet filter of a farm | `network/xdp/filters.rs` | `set` |
+//! | Attach the packet filter of a farm | `network/filter.rs` | `attach` |
 //! | Run a module's script | `process/script.rs` | `run` |
 //! | Fence a module whose daemon hangs | `process/watchdog.rs` | `remove_addresses`, `end` |
 

@@ -5,11 +5,14 @@
 //! - `ip_helper`: the real network, through Windows' IP Helper library.
 //! - `connections`: lists listening sockets and resets TCP connections.
 //! - `ping`: sends ICMP echo requests.
+//! - `farm` and `xdp`: the packet filter that lets a farm share an address.
 
 pub(crate) mod connections;
+pub(crate) mod farm;
 mod ip_helper;
 pub(crate) mod ping;
 pub(crate) mod vip;
+pub(crate) mod xdp;
 
 use std::{cmp::Reverse, io, net::IpAddr};
 

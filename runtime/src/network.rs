@@ -1,5 +1,8 @@
-//! Secure communication between the members of a cluster (the nodes and the witness).
+//! Secure communication between the members of a cluster (the nodes and the witness), and the
+//! frames that virtual IP addresses need.
 //!
+//! - [`arp`] and [`nd`] build and parse the frames that probe for an address or announce it.
+//! - [`checksum`] computes the Internet checksum.
 //! - [`cluster`] creates and installs a member's identity: its keys and certificates.
 //! - `expiry` warns before this node's certificate expires.
 //! - [`redacted`] wraps secrets so that they are never printed.
@@ -7,8 +10,11 @@
 //! - [`sockets`] duplicates a socket safely.
 //! - [`transport`] provides the sockets: UDP for datagrams and TLS over TCP for streams.
 
+pub mod arp;
+pub mod checksum;
 pub mod cluster;
 pub(crate) mod expiry;
+pub mod nd;
 pub mod redacted;
 pub mod seal;
 pub mod sockets;

@@ -1,7 +1,7 @@
 //! Access to the operating system. This code is shared by Linux and Windows. The system-specific
 //! implementations are in `runtime-linux` and `runtime-windows`.
 //!
-//! - [`filter`] reads the counters of the farms' packet filters.
+//! - [`filter`] manages the farms' packet filters, and runs them in user mode where necessary.
 //! - [`host`] has the paths, program names and commands that differ between the two systems.
 //! - [`plain`] safely reads files whose paths come from a user.
 //! - [`probe`] runs the tests of a module's checkers.

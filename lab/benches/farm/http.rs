@@ -15,6 +15,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use havre_lab::machines::farm::{FarmSpec, LaboratoryFarm, WebServer, crowd};
+use havre_linux::network::filter::FilterChoice;
 use tokio::{runtime, task::JoinSet};
 
 use crate::{is_installed, median};
@@ -103,13 +104,14 @@ struct WebBenchmark {
 }
 
 impl WebBenchmark {
-    fn new(interface: &'static str, program: &Path) -> Result<Self> {
+    fn new(interface: &'static str, choice: FilterChoice, program: &Path) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let spec = FarmSpec {
             others: vec![BALANCER.to_owned()],
             ..FarmSpec::of(2, Some(interface), &WebServer::choose(program))
         };
         let mut farm = LaboratoryFarm::build(directory.path(), program, spec)?;
+        farm.cluster.filter_choice = Some(choice);
         farm.start_all()?;
         let clients = farm.add_clients(CLIENTS)?.into_iter().map(IpAddr::from).collect();
         let balancer = farm.cluster.machine_named(BALANCER).context("built with it")?;
@@ -208,10 +210,31 @@ fn ask(clients: &[IpAddr], to: SocketAddr, keep: bool, until: Instant) -> Result
     })
 }
 
+/// Compares the filter in user mode with the XDP program, and prints the table.
+pub(crate) fn print_user_mode(rounds: usize, program: &Path) -> Result<()> {
+    println!("| requests per second | XDP | user mode | ratio |\n|---|---|---|---|");
+    for interface in ["vmac_directed", "vmac_invisible"] {
+        let site = |choice| WebBenchmark::new(interface, choice, program);
+        let sites = [site(FilterChoice::Automatic)?, site(FilterChoice::User)?];
+        sites.iter().try_for_each(|site| site.wait(BalancerKind::Farm))?;
+        for (keep, connections) in [(true, "connections kept"), (false, "a new one each time")] {
+            let mut figures = [const { Vec::new() }; 2];
+            for _ in 0..rounds {
+                for (site, figures) in sites.iter().zip(&mut figures) {
+                    figures.push(site.measure(BalancerKind::Farm, keep)?);
+                }
+            }
+            let [xdp, user] = figures.map(median);
+            println!("| {interface}, {connections} | {xdp:.0} | {user:.0} | {:.2} |", user / xdp);
+        }
+    }
+    Ok(())
+}
+
 /// Runs the measurement and prints its tables.
 pub(crate) fn print(rounds: usize, program: &Path) -> Result<()> {
     for interface in ["vmac_directed", "vmac_invisible"] {
-        let site = WebBenchmark::new(interface, program)?;
+        let site = WebBenchmark::new(interface, FilterChoice::Automatic, program)?;
         let kinds: Vec<BalancerKind> =
             BALANCER_KINDS.into_iter().filter(|kind| kind.is_possible()).collect();
         for kind in &kinds {

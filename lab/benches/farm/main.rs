@@ -7,6 +7,7 @@
 //! | `cable` | packets per second over a veth pair, compared with nftables, xt_cluster and others |
 //! | `switch` | the time to replace a filter table |
 //! | `http` | requests per second of two web servers, as a farm and behind HAProxy and nginx |
+//! | `user` | requests per second with the filter in user mode, beside the XDP program |
 //! | `death` | how long the clients of a failed node are without service |
 //! | `hogs` | whether live nodes are declared lost while all CPUs are busy for a minute |
 //!
@@ -28,7 +29,7 @@ use anyhow::Result;
 use havre_lab::machines::Lab;
 use havre_linux::network::xdp::bpffs;
 
-const PARTS: [&str; 6] = ["program", "cable", "switch", "http", "death", "hogs"];
+const PARTS: [&str; 7] = ["program", "cable", "switch", "http", "user", "death", "hogs"];
 
 fn main() -> Result<()> {
     let arguments: Vec<String> =
@@ -59,6 +60,9 @@ fn main() -> Result<()> {
         }
         if wanted("http") {
             http::print(rounds, program)?;
+        }
+        if wanted("user") {
+            http::print_user_mode(rounds, program)?;
         }
         if wanted("death") {
             death::print(rounds, program)?;

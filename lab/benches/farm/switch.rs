@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result};
 use havre_core::{
     config::module::{InterfaceKind, RuleConfig, RuleFilter, RuleProtocol},
     filter::{FilterBucket, FilterGroup, FilterInterface, FilterMember, FilterRule, FilterTable},
@@ -13,7 +13,11 @@ use havre_core::{
     status::VirtualIp,
 };
 use havre_lab::machines::cable::Cable;
-use havre_linux::network::xdp::filters::{FilterEventSink, PacketFilters};
+use havre_linux::network::{
+    filter::{FilterChoice, LinuxFilters},
+    vip::NodeAddresses,
+};
+use havre_runtime::system::filter::filters::{FilterEventSink, PacketFilters};
 
 use crate::subject::{DIRECTED, PORT};
 
@@ -80,18 +84,23 @@ pub(crate) fn print(rounds: usize) -> Result<()> {
     println!("|---|---|---|---|");
     for (nodes, groups) in [(3, 1), (32, 16)] {
         let mut times = cable.at(0, || -> Result<_> {
-            let filters = PacketFilters::start(directory.path(), FilterEventSink::new(|_, _| ()))?;
+            let system = LinuxFilters::new(
+                directory.path(),
+                FilterChoice::Automatic,
+                NodeAddresses::default(),
+            );
+            let filters = PacketFilters::start(system, FilterEventSink::new(|_, _| ()))?;
             let mut set = |number| -> Result<Duration> {
                 let (table, ticket) = (table(number, nodes, groups), filters.ticket(MODULE));
                 let begun = Instant::now();
-                filters.set(MODULE, table, ticket).map_err(|error| anyhow!(error))?;
+                filters.set(MODULE, table, ticket)?;
                 Ok(begun.elapsed())
             };
             // The first change is not measured, because it also loads the XDP program.
             set(0)?;
             let count = CHANGES * u64::try_from(rounds)?;
             let times: Vec<Duration> = (1..=count).map(&mut set).collect::<Result<_>>()?;
-            filters.clear(MODULE).map_err(|error| anyhow!(error))?;
+            filters.clear(MODULE)?;
             Ok(times)
         })?;
         times.sort();

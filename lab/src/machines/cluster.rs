@@ -18,6 +18,7 @@ use havre_core::{
     effect::ModuleCommand,
     status::{ModuleStatus, Phase, State},
 };
+use havre_linux::network::filter::FilterChoice;
 use havre_linux::process::script;
 use havre_runtime::{
     api::{NodeSnapshot, client::AdminClient, command::word_of},
@@ -75,6 +76,8 @@ pub struct Cluster {
     /// them.
     state_on: Option<PathBuf>,
     daemons: Vec<Option<Child>>,
+    /// Where the daemons run their packet filters. With `None`, they inherit the choice.
+    pub filter_choice: Option<FilterChoice>,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -128,7 +131,7 @@ impl Cluster {
         let members = spec.nodes.len() + usize::from(spec.witness);
         let daemons = (0..members).map(|_| None).collect();
         let programs = vec![program.to_owned(); members];
-        Ok(Self { lab, programs, spec, state_on, daemons, runtime })
+        Ok(Self { lab, programs, spec, state_on, daemons, filter_choice: None, runtime })
     }
 
     /// Makes the nodes and the witness members of the cluster, and installs the modules.
@@ -271,6 +274,7 @@ impl Cluster {
         let mut command = Command::new(self.program(number));
         command.arg("--state-dir").arg(self.own_state_dir(number));
         command.arg(if Some(number) == self.witness() { "witness" } else { "daemon" });
+        command.envs(self.filter_choice.map(|choice| (FilterChoice::VARIABLE, choice.name())));
         command.stdin(Stdio::null()).stdout(trace.try_clone()?).stderr(trace);
         self.daemons[number] = Some(self.machine(number).spawn(&mut command)?);
         Ok(())

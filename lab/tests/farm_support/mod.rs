@@ -28,11 +28,12 @@ use havre_core::{
 };
 use havre_lab::machines::Lab;
 use havre_linux::network::{
+    filter::{FilterChoice, LinuxFilters},
     interface::{self, InterfaceAddress},
     netlink::{Netlink, NetlinkFamily},
-    vip::{SharedHolders, VipSettings, VirtualAddresses},
-    xdp::filters::{FilterEventSink, PacketFilters},
+    vip::{NodeAddresses, SharedHolders, VipSettings, VirtualAddresses},
 };
+use havre_runtime::system::filter::filters::{FilterEventSink, PacketFilters};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     net::{AddressFamily, SocketType, sockopt},
@@ -67,6 +68,7 @@ pub(crate) struct FilterFarm {
     pub(crate) lab: Lab,
     pub(crate) nodes: Vec<Option<FilterNode>>,
     pub(crate) kind: InterfaceKind,
+    pub(crate) choice: FilterChoice,
     number: u64,
     _directory: tempfile::TempDir,
 }
@@ -106,6 +108,10 @@ impl FilterFarm {
     /// Builds the farm. Every node gets the virtual IP addresses, runs the echo servers, and
     /// filters by `map`.
     pub(crate) fn start(kind: InterfaceKind, map: &BucketMap) -> Self {
+        Self::start_with(FilterChoice::Automatic, kind, map)
+    }
+
+    pub(crate) fn start_with(choice: FilterChoice, kind: InterfaceKind, map: &BucketMap) -> Self {
         // This process holds both ends of hundreds of connections.
         havre_linux::process::open_files::raise();
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -126,7 +132,8 @@ impl FilterFarm {
                 }
             }
         });
-        let mut farm = Self { lab, nodes: Vec::new(), kind, number: 0, _directory: directory };
+        let mut farm =
+            Self { lab, nodes: Vec::new(), kind, choice, number: 0, _directory: directory };
         for number in 0..NODES {
             let node = farm.new_node(number);
             farm.nodes.push(Some(node));
@@ -150,7 +157,8 @@ impl FilterFarm {
                 let sink = FilterEventSink::new(move |_, event| {
                     received.lock().expect("never poisoned").push(event)
                 });
-                let filters = Arc::new(PacketFilters::start(&state, sink)?);
+                let system = LinuxFilters::new(&state, self.choice, NodeAddresses::default());
+                let filters = Arc::new(PacketFilters::start(system, sink)?);
                 let known = Arc::clone(&filters);
                 let settings = VipSettings { tcp_reset: true, ..VipSettings::default() };
                 let addresses = VirtualAddresses::start(settings)?
@@ -220,7 +228,7 @@ impl FilterFarm {
             let done = node.filters.set(MODULE, table, ticket);
             Ok(done.map(|()| begun.elapsed()))
         });
-        done.expect("the machine is on").map_err(|error| error.to_string())
+        done.expect("the machine is on").map_err(|error| format!("{error:#}"))
     }
 
     /// Installs a bucket map on every running node.
@@ -300,10 +308,10 @@ impl FilterFarm {
         node.addresses = machine
             .enter(|| VirtualAddresses::start(VipSettings::default()))
             .expect("the machine is on");
-        let state = node.state.clone();
+        let system = LinuxFilters::new(&node.state, self.choice, NodeAddresses::default());
         node.filters = Arc::new(
             machine
-                .enter(|| PacketFilters::start(&state, FilterEventSink::new(|_, _| ())))
+                .enter(|| PacketFilters::start(system, FilterEventSink::new(|_, _| ())))
                 .expect("the machine is on"),
         );
     }

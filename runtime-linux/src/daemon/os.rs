@@ -9,13 +9,13 @@ use havre_core::{
     time::Instant,
 };
 use havre_runtime::{
-    node::{
-        daemon::DaemonContext,
-        server::{ServerSystem, on_a_thread},
-    },
+    node::{daemon::DaemonContext, server::ServerSystem},
     packages::InstalledModule,
     system::{
-        filter::FilterReader,
+        filter::{
+            FilterReader,
+            filters::{FilterEventSink, PacketFilters},
+        },
         script::{ScriptLineSink, ScriptPlace},
         store::create_private_dir,
     },
@@ -24,11 +24,11 @@ use havre_runtime::{
 use crate::{
     daemon::clock::{self, BootTimer},
     network::{
+        filter::{FilterChoice, LinuxFilters},
         vip::{
             AddressKeeping, AddressPermission, NodeAddresses, SharedHolders, VipSettings,
             VirtualAddresses,
         },
-        xdp::filters::{FilterEventSink, PacketFilters},
     },
     process::{
         probe::{self, LinuxProbes},
@@ -57,9 +57,10 @@ impl ServerSystem for LinuxSystem {
         let inbox = context.inbox.clone();
         let event_sink =
             FilterEventSink::new(move |module, event| inbox.filter_event(module, event));
-        let filters = PacketFilters::start(&context.state_dir, event_sink)?;
+        let filters =
+            LinuxFilters::new(&context.state_dir, FilterChoice::from_environment()?, home.clone());
         Ok(Self {
-            filters: Arc::new(filters.at_home(home.clone())),
+            filters: Arc::new(PacketFilters::start(filters, event_sink)?),
             keeping: AddressKeeping::start(home)?,
             output: OutputReader::start()?,
             alarm: BootTimer::new()?,
@@ -101,26 +102,14 @@ impl ServerSystem for LinuxSystem {
         request: FilterRequest,
         addresses: Option<&VirtualAddresses>,
     ) -> anyhow::Result<()> {
-        let filters = Arc::clone(&self.filters);
-        if let FilterRequest::Clear = request {
-            filters.void(module);
-            return Ok(on_a_thread(move || filters.clear(module)).await?);
+        if let (FilterRequest::Set(table), Some(addresses)) = (&request, addresses) {
+            keep_silent(addresses, table);
         }
-        let ticket = filters.ticket(module);
-        let done = match request {
-            FilterRequest::Set(table) => {
-                addresses.into_iter().for_each(|addresses| keep_silent(addresses, &table));
-                on_a_thread(move || filters.set(module, *table, ticket)).await
-            }
-            FilterRequest::Extend { until } => filters.extend(module, until, ticket),
-            FilterRequest::Clear => unreachable!("answered above"),
-        };
-        Ok(done?)
+        self.filters.request(module, request).await
     }
 
     fn filters(&self) -> FilterReader {
-        let filters = Arc::clone(&self.filters);
-        FilterReader::new(move |module| Ok(filters.status(module)?))
+        self.filters.reader()
     }
 
     fn reboot() -> io::Result<()> {

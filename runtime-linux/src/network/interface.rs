@@ -7,11 +7,14 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
+use havre_runtime::system::filter::binding::LinkNeighbour;
+
 use crate::network::netlink::{
     CREATE, EXCLUSIVE, Netlink, NetlinkBody, REPLACE, attributes, u32_at,
 };
 
 const NEW_LINK: u16 = 16;
+const DELETE_LINK: u16 = 17;
 const GET_LINK: u16 = 18;
 const NEW_ADDRESS: u16 = 20;
 const DELETE_ADDRESS: u16 = 21;
@@ -106,19 +109,25 @@ pub fn interface(netlink: &mut Netlink, index: u32) -> io::Result<Option<Interfa
     Ok(interfaces(netlink)?.into_iter().find(|interface| interface.index == index))
 }
 
+/// Gives an interface an Ethernet address, and enables the interface.
+pub(crate) fn bring_up(netlink: &mut Netlink, index: u32, mac: [u8; 6]) -> io::Result<()> {
+    netlink.command(NEW_LINK, 0, &link_body(index, UP).attribute(LINK_ADDRESS, &mac))
+}
+
+/// Deletes a virtual interface.
+pub(crate) fn delete(netlink: &mut Netlink, index: u32) -> io::Result<()> {
+    netlink.command(DELETE_LINK, 0, &link_body(index, 0))
+}
+
+/// Builds a `struct ifinfomsg` that sets `flags`.
+fn link_body(index: u32, flags: u32) -> NetlinkBody {
+    NetlinkBody::new([0, index, flags, flags].map(u32::to_ne_bytes).as_flattened())
+}
+
 pub fn addresses(netlink: &mut Netlink) -> io::Result<Vec<InterfaceAddress>> {
     netlink.dump(GET_ADDRESS, &NetlinkBody::new(&[0; 8]), |kind, body| {
         (kind == NEW_ADDRESS).then(|| parse_address(body)).flatten()
     })
-}
-
-/// An entry of the kernel's neighbour table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LinkNeighbour {
-    /// The index of the interface through which the neighbour is reached.
-    pub index: u32,
-    pub addr: IpAddr,
-    pub mac: [u8; 6],
 }
 
 /// Reads the kernel's neighbour table.

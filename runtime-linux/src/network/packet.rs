@@ -18,18 +18,6 @@ pub const ETHERTYPE_ARP: u16 = 0x0806;
 /// EtherType of IPv6.
 pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 
-/// Computes the Internet checksum (RFC 1071) over `parts`, starting from `sum`. Every part except
-/// the last must have an even length.
-pub fn checksum(mut sum: u32, parts: &[&[u8]]) -> u16 {
-    for pair in parts.iter().flat_map(|part| part.chunks(2)) {
-        sum += u32::from(u16::from_be_bytes([pair[0], pair.get(1).copied().unwrap_or(0)]));
-    }
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !u16::try_from(sum).expect("the carry was folded in")
-}
-
 /// A socket that sends and receives whole frames of one type on one interface.
 #[derive(Debug)]
 pub struct PacketSocket {

@@ -21,7 +21,7 @@ use rustix::{
     },
 };
 
-use crate::network::packet::checksum;
+use havre_runtime::network::checksum::checksum;
 
 /// The interval at which an unanswered request is repeated.
 const REPEAT: Duration = Duration::from_millis(250);

@@ -12,6 +12,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use havre_runtime::system::filter::binding::TcpConnection;
+
 use crate::network::netlink::{Netlink, NetlinkBody, NetlinkFamily};
 
 const BY_FAMILY: u16 = 20;
@@ -50,16 +52,6 @@ pub fn reset_connections(address: IpAddr) -> io::Result<u32> {
         }
     }
     Ok(count)
-}
-
-/// A TCP connection of this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TcpConnection {
-    pub local_port: u16,
-    /// Address of the other end.
-    pub peer: IpAddr,
-    /// Port of the other end.
-    pub peer_port: u16,
 }
 
 /// Returns the connections whose local address is `address`, including those that are still being

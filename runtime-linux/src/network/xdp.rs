@@ -7,16 +7,13 @@
 //! the filter does no harm. Its table expires automatically (`DEADLINES`), and the kernel removes
 //! virtual IPs that are not renewed (`vip`).
 //!
-//! `havre_ebpf` contains the filter's logic, and `xdp::plan` builds its tables.
+//! `havre_ebpf` contains the filter's logic, and `havre_runtime::system::filter` builds its
+//! tables.
 //!
 //! Sources: bpf(2); Linux 6.1 `kernel/bpf/syscall.c`, `net/core/dev.c` (`dev_xdp_attach`).
 
 pub mod bpffs;
 pub mod capability;
-pub mod filters;
-mod keeper;
-pub mod plan;
-mod presence;
 pub mod reader;
 
 use std::{
@@ -34,10 +31,10 @@ use aya::{
     },
 };
 use havre_ebpf::{
-    builder::TableOverflow,
     counters::{COUNTERS_TOTAL, Counter},
     layout::{InterfaceTable, NO_DEADLINE, TABLES, map},
 };
+use havre_runtime::system::filter::binding::AttachMode;
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -106,13 +103,6 @@ pub enum FilterError {
         /// The kernel's error, including the verifier's log.
         error: String,
     },
-    /// The configuration is larger than a filter can hold.
-    #[error("the packet filter on {interface}: {}", .overflow.text())]
-    TooLarge {
-        interface: String,
-        /// The limit that is exceeded.
-        overflow: TableOverflow,
-    },
     /// A map cannot be read or written.
     #[error("cannot access the packet filter's {map} on {interface}: {error}")]
     Map {
@@ -122,46 +112,12 @@ pub enum FilterError {
         /// The kernel's error.
         error: String,
     },
-    #[error("the packet filter was removed while it was being installed")]
-    Cancelled,
-    #[error("too many modules with packet filters")]
-    TooManyModules,
-    #[error("there is no packet filter whose deadline could be extended")]
-    NotSet,
-    #[error("cannot install a packet filter on an interface that has no virtual address")]
-    NoAddress,
-    #[error(
-        "{interface} is not an Ethernet interface: name an Ethernet interface for the virtual \
-         address in <interface>"
-    )]
-    NotEthernet { interface: String },
-    /// No interface can take the virtual address.
-    #[error(transparent)]
-    Address(#[from] super::vip::VipError),
-    /// A system call failed. `context` describes the operation.
-    #[error("{context}: {error}")]
-    System { context: String, error: io::Error },
 }
 
-/// How the program is attached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AttachMode {
-    /// In the driver, before the kernel processes the frame.
-    Native,
-    /// In the kernel's generic receive path, which works with any driver but is slower.
-    Generic,
-    /// An earlier daemon attached the program, and its mode was kept.
-    Inherited,
-}
-
-impl AttachMode {
-    /// Returns the name that is shown to users.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Native => "native",
-            Self::Generic => "generic",
-            Self::Inherited => "inherited",
-        }
+impl FilterError {
+    /// Returns whether the kernel cannot run the program, so that only a filter in user mode helps.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Unsupported { .. } | Self::NoFileSystem { .. } | Self::Refused { .. })
     }
 }
 
@@ -413,7 +369,7 @@ fn drop_without_detaching(
 }
 
 /// Removes the pins of a filter. Closing the last reference to its link detaches the filter.
-fn remove_pins(dir: &Path) -> io::Result<()> {
+pub(super) fn remove_pins(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,

@@ -1,17 +1,19 @@
-//! Uses Windows' table of TCP connections to find where a process listens, and to reset all
-//! connections to a local address.
+//! Uses Windows' table of TCP connections to find where a process listens, and to list or
+//! reset the connections to a local address.
 
 use std::{
     io,
     net::{IpAddr, SocketAddr},
 };
 
+use havre_runtime::system::filter::binding::TcpConnection;
 use windows_sys::Win32::{
     Foundation::ERROR_INSUFFICIENT_BUFFER,
     NetworkManagement::IpHelper::{
-        GetExtendedTcpTable, MIB_TCP_STATE_DELETE_TCB, MIB_TCP6ROW_OWNER_PID, MIB_TCPROW_LH,
-        MIB_TCPROW_LH_0, MIB_TCPROW_OWNER_PID, SetTcpEntry, TCP_TABLE_CLASS,
-        TCP_TABLE_OWNER_PID_CONNECTIONS, TCP_TABLE_OWNER_PID_LISTENER,
+        GetExtendedTcpTable, MIB_TCP_STATE_DELETE_TCB, MIB_TCP_STATE_SYN_SENT,
+        MIB_TCP_STATE_TIME_WAIT, MIB_TCP6ROW_OWNER_PID, MIB_TCPROW_LH, MIB_TCPROW_LH_0,
+        MIB_TCPROW_OWNER_PID, SetTcpEntry, TCP_TABLE_CLASS, TCP_TABLE_OWNER_PID_CONNECTIONS,
+        TCP_TABLE_OWNER_PID_LISTENER,
     },
     Networking::WinSock::{ADDRESS_FAMILY, AF_INET, AF_INET6},
 };
@@ -58,6 +60,33 @@ pub(crate) fn listening(pid: u32) -> Vec<SocketAddr> {
     own.map(|(_, addr, port)| SocketAddr::new(addr, u16::from_be(port as u16))).collect()
 }
 
+/// Returns the connections to a local address, including those that are being opened or closed.
+pub(super) fn of(addr: IpAddr) -> io::Result<Vec<TcpConnection>> {
+    // Each port is in network byte order in the lower 16 bits (Microsoft Learn,
+    // "MIB_TCPROW_OWNER_PID").
+    let live = |state: u32, local: IpAddr, peer: IpAddr, ports: [u32; 2]| {
+        let [local_port, peer_port] = ports.map(|port| u16::from_be(port as u16));
+        let open = (MIB_TCP_STATE_SYN_SENT..MIB_TCP_STATE_TIME_WAIT).contains(&state.cast_signed());
+        (open && local == addr).then_some(TcpConnection { local_port, peer, peer_port })
+    };
+    let v4 = |r: MIB_TCPROW_OWNER_PID| {
+        let [local, peer] = [r.dwLocalAddr, r.dwRemoteAddr].map(|ip| ip.to_ne_bytes().into());
+        live(r.dwState, local, peer, [r.dwLocalPort, r.dwRemotePort])
+    };
+    let v6 = |r: MIB_TCP6ROW_OWNER_PID| {
+        let [local, peer] = [r.ucLocalAddr, r.ucRemoteAddr].map(IpAddr::from);
+        live(r.dwState, local, peer, [r.dwLocalPort, r.dwRemotePort])
+    };
+    Ok(match addr {
+        IpAddr::V4(_) => {
+            table(TCP_TABLE_OWNER_PID_CONNECTIONS)?.into_iter().filter_map(v4).collect()
+        }
+        IpAddr::V6(_) => {
+            table(TCP_TABLE_OWNER_PID_CONNECTIONS)?.into_iter().filter_map(v6).collect()
+        }
+    })
+}
+
 /// Resets all TCP connections of a local address. Windows supports this only for IPv4.
 pub(super) fn reset(addr: IpAddr) -> io::Result<()> {
     let IpAddr::V4(addr) = addr else { return Err(io::ErrorKind::Unsupported.into()) };
@@ -81,6 +110,18 @@ pub(super) fn reset(addr: IpAddr) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_connection_is_listed_with_both_ports() -> io::Result<()> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+        let server = listener.local_addr()?;
+        let client = std::net::TcpStream::connect(server)?;
+        let (peer, peer_port) = (server.ip(), client.local_addr()?.port());
+        let wanted = TcpConnection { local_port: server.port(), peer, peer_port };
+        assert!(of(server.ip())?.contains(&wanted));
+        assert_eq!(of([192, 0, 2, 1].into())?, []);
+        Ok(())
+    }
 
     #[test]
     fn a_process_is_seen_where_it_listens() {

@@ -1,5 +1,20 @@
-//! The counters of the farms' packet filters, which are read from the operating system for each
-//! status request. They are not part of `core`, because no decision depends on them.
+//! The packet filters, which decide which clients of a farm this node accepts.
+//!
+//! - [`binding`] defines what the filters need from an operating system.
+//! - [`filters`] gives each network interface its filter, and `keeper` watches over them.
+//! - [`plan`] merges the tables of all modules on an interface.
+//! - [`user`] is the filter in user mode. `flows` and [`offload`] serve it.
+//!
+//! This file has the filters' counters, which are read for each status request. They are not part
+//! of `core`, because no decision depends on them.
+
+pub mod binding;
+pub mod filters;
+mod flows;
+mod keeper;
+pub mod offload;
+pub mod plan;
+pub mod user;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -11,8 +26,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FilterStatus {
     pub interface: String,
-    /// How the filter is attached: `native` (in the driver), `generic` (in the kernel) or
-    /// `inherited` (by an earlier daemon). It is absent if the filter is not attached.
+    /// How the filter is attached: `native` (in the driver), `generic` (in the kernel),
+    /// `inherited` (by an earlier daemon) or `user` (in the daemon). It is absent if the filter is
+    /// not attached.
     pub mode: Option<String>,
     pub groups: Vec<GroupPackets>,
 }

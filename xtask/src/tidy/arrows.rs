@@ -11,11 +11,11 @@ use super::SourceFile;
 const CRATES: [(&str, &str); 12] = [
     ("core", ""),
     ("replication", "core"),
-    ("runtime", "core replication"),
+    ("runtime", "core replication ebpf"),
     ("sim", "core replication runtime"),
     ("console", "core runtime"),
     ("runtime-linux", "core replication runtime console ebpf"),
-    ("runtime-windows", "core runtime console"),
+    ("runtime-windows", "core runtime console ebpf"),
     ("lab", "core runtime linux ebpf sim"),
     // The system tests of `lab` are declared in `cli`, and need `replication`, `ebpf` and `sim`.
     ("cli", "core runtime console linux windows lab replication ebpf sim"),

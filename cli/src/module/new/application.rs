@@ -65,10 +65,10 @@ impl OwnApplication {
         if self.farm { ServiceMode::Farm } else { ServiceMode::Mirror }
     }
 
-    /// Returns whether the module has a virtual IP address. A farm on Windows has none, because a
-    /// load balancer holds its address.
+    /// Returns whether the module has a virtual IP address. A farm on Windows has one only on
+    /// request, because it needs a driver for it.
     pub(super) const fn has_address(&self) -> bool {
-        !self.farm || cfg!(unix)
+        !self.farm || cfg!(unix) || self.address.is_some()
     }
 
     pub(super) const fn can_start(&self) -> bool {
@@ -122,10 +122,11 @@ impl OwnApplication {
         while self.farm && self.ports.is_empty() {
             several(&mut self.ports, "TCP port that the nodes share", port)?;
         }
-        if !self.has_address() {
-            return Ok(());
-        }
-        optional(&mut self.address, "Virtual IP address (Enter: set it at installation)", address)
+        let question = match self.has_address() {
+            true => "Virtual IP address (Enter: set it at installation)",
+            false => "Virtual IP address, which needs XDP for Windows (Enter: use a load balancer)",
+        };
+        optional(&mut self.address, question, address)
     }
 
     fn ask_how_it_is_checked(&mut self) -> Result<()> {

@@ -115,7 +115,7 @@ fn add_checkers(text: &mut String, own: &OwnApplication) {
 }
 
 /// Inserts `lines` before the last line that contains `tag`.
-fn insert(text: &mut String, tag: &str, lines: &str) {
+pub(super) fn insert(text: &mut String, tag: &str, lines: &str) {
     let at = text.rfind(tag).and_then(|at| text[..at].rfind('\n'));
     text.insert_str(at.expect("the generic modules have this tag"), &format!("\n{lines}"));
 }

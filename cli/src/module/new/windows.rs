@@ -6,7 +6,26 @@ use havre_runtime::{
     system::host::quoted,
 };
 
-use super::{OwnApplication, configuration, files::userconfig};
+use super::{
+    OwnApplication, configuration,
+    files::{insert, userconfig},
+};
+
+/// What the generic farm lacks, because it works behind a load balancer.
+const SHARED_ADDRESS: &str = r#"    <vip>
+      <interface_list>
+        <interface arpreroute="on">
+          <virtual_interface type="vmac_directed">
+            <virtual_addr addr="%VIRTUAL_IP%" where="alias"/>
+          </virtual_interface>
+        </interface>
+      </interface_list>
+      <loadbalancing_list>
+        <group name="web">
+          <rule port="80" proto="tcp" filter="on_addr"/>
+        </group>
+      </loadbalancing_list>
+    </vip>"#;
 
 pub(super) fn adapted(mut package: Package, name: &str, own: &OwnApplication) -> Result<Package> {
     ensure!(
@@ -15,14 +34,12 @@ pub(super) fn adapted(mut package: Package, name: &str, own: &OwnApplication) ->
          and write its start_prim.cmd and stop_prim.cmd"
     );
     ensure!(own.write.is_none(), "--write and --read are for `havre lab try`, which needs Linux");
-    ensure!(
-        own.has_address() || own.address.is_none(),
-        "a farm on Windows has no virtual IP address: leave out --address, and use a load balancer"
-    );
-    let mut texts = vec![
-        (CONFIGURATION, userconfig(&configuration(&package), own)?),
-        ("README.md", readme(name, own)),
-    ];
+    let mut generic = configuration(&package).to_string();
+    if own.farm && own.has_address() {
+        insert(&mut generic, "<check>", SHARED_ADDRESS);
+    }
+    let mut texts =
+        vec![(CONFIGURATION, userconfig(&generic, own)?), ("README.md", readme(name, own))];
     if let Some(command) = &own.check {
         // Switch to UTF-8 for a non-ASCII command, because cmd.exe reads a script in the current
         // code page.

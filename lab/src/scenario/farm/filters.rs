@@ -1,4 +1,4 @@
-//! Reads the packet filters of a farm's nodes directly from the kernel.
+//! Reads the packet filters of a farm's nodes without asking their daemons.
 
 use std::{
     collections::BTreeMap,
@@ -11,6 +11,7 @@ use havre_core::members::BucketSet;
 use havre_linux::{
     daemon::clock,
     network::{
+        filter::user::PublishedShare,
         interface,
         netlink::{Netlink, NetlinkFamily},
         xdp::{
@@ -42,6 +43,8 @@ struct ObservedFilter {
     interface: u32,
     state_dir: PathBuf,
     attached: Option<(u64, FilterMapReader)>,
+    /// The filter in user mode, which exists only if none is attached in the kernel.
+    published: Option<PublishedShare>,
 }
 
 impl FilterObserver {
@@ -57,7 +60,9 @@ impl FilterObserver {
 
     /// Returns whether a filter is attached on a node.
     pub(super) fn is_attached(&self, host: HostId) -> bool {
-        self.nodes.iter().any(|filter| filter.host == host && filter.attached.is_some())
+        self.nodes.iter().any(|filter| {
+            filter.host == host && (filter.attached.is_some() || filter.published.is_some())
+        })
     }
 
     /// Reads all filters. Returns the nodes whose buckets have changed.
@@ -97,13 +102,21 @@ impl ObservedFilter {
         let found = all.into_iter().find(|interface| interface.name == "net0");
         let interface = found.context("the node has no interface net0")?.index;
         let state_dir = stage.cluster.state_dir(number);
-        Ok(Self { host, interface, state_dir, attached: None })
+        Ok(Self { host, interface, state_dir, attached: None, published: None })
+    }
+
+    fn read_published(&mut self, stage: &ScenarioCluster) -> BucketSet {
+        let daemon = stage.cluster.daemon_pid(stage.node(self.host));
+        let found = self.published.take().or_else(|| PublishedShare::find(daemon?, self.interface));
+        let own = found.as_ref().and_then(|published| published.own(clock::now()));
+        self.published = own.and(found);
+        own.unwrap_or(BucketSet::EMPTY)
     }
 
     fn read(&mut self, stage: &ScenarioCluster) -> Result<BucketSet> {
         let machine = stage.cluster.lab().machine(stage.node(self.host));
         let Some(first) = machine.first_process() else {
-            self.attached = None;
+            (self.attached, self.published) = (None, None);
             return Ok(BucketSet::EMPTY);
         };
         // The BPF file system with the pinned maps is mounted only in the machine's mount
@@ -115,7 +128,7 @@ impl ObservedFilter {
         let place = seen_from(&reader::place(&bpffs::place(&self.state_dir), self.interface));
         let Some(attachment) = reader::attachment(&place) else {
             self.attached = None;
-            return Ok(BucketSet::EMPTY);
+            return Ok(self.read_published(stage));
         };
         if self.attached.as_ref().is_none_or(|(known, _)| *known != attachment) {
             // The filter's pinned objects are removed one at a time. If the maps are already gone,

@@ -102,9 +102,9 @@ pub static FEATURES: [KernelFeature; 15] = [
     },
     KernelFeature {
         name: "XDP",
-        needed_by: NeededBy::Others,
+        needed_by: NeededBy::None,
         probe: probes::xdp,
-        consequence: "a farm cannot share a virtual IP address",
+        consequence: "the packet filter of a farm runs in the daemon, which is slower",
         remedy: "install Linux 5.9 or newer, with CONFIG_BPF_SYSCALL",
     },
     KernelFeature {

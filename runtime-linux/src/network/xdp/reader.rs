@@ -12,7 +12,7 @@ use havre_core::{
     members::{BucketSet, buckets},
     time::Instant,
 };
-use havre_ebpf::layout::{LAYOUT_VERSION, NO_DEADLINE, NOBODY, OWNER, USED, map};
+use havre_ebpf::layout::{InterfaceTable, LAYOUT_VERSION, NO_DEADLINE, NOBODY, OWNER, USED, map};
 
 use super::{RawTable, chain};
 
@@ -44,6 +44,17 @@ pub fn attachment(place: &Path) -> Option<u64> {
     Some(fs::metadata(place.join("link")).ok()?.ino())
 }
 
+/// Returns the buckets of the first load-balancing group that this node owns, and the number of the
+/// module whose deadline applies to them.
+pub(in crate::network) fn own_share(table: &InterfaceTable) -> (BucketSet, u8) {
+    let owner = |bucket: &u8| {
+        let entry = table.owners[0][usize::from(*bucket)];
+        entry & NOBODY == 0 && u32::from(entry & OWNER) == table.own
+    };
+    let module = table.vips.iter().find(|v| v.flags & USED != 0).map_or(0, |v| v.module);
+    (buckets().filter(owner).collect(), module)
+}
+
 impl FilterMapReader {
     /// Opens the maps of an attached filter.
     ///
@@ -71,12 +82,7 @@ impl FilterMapReader {
         let number = self.active.get(&0, 0).map_err(other)?;
         if self.number != Some(number) {
             let RawTable(table) = self.tables.get(&number, 0).map_err(other)?;
-            let owner = |bucket: &u8| {
-                let entry = table.owners[0][usize::from(*bucket)];
-                entry & NOBODY == 0 && u32::from(entry & OWNER) == table.own
-            };
-            self.own = buckets().filter(owner).collect();
-            self.module = table.vips.iter().find(|v| v.flags & USED != 0).map_or(0, |v| v.module);
+            (self.own, self.module) = own_share(&table);
             self.number = Some(number);
         }
         let until = self.deadlines.get(&u32::from(self.module), 0).map_err(other)?;

@@ -2,13 +2,11 @@
 
 use havre_core::config::{
     error::{Diagnostic, Severity},
-    module::{ModuleConfig, ServiceMode},
+    module::{InterfaceConfig, InterfaceKind, ModuleConfig},
 };
 
 use super::finding;
-use crate::{
-    api::health::HEALTH_PORT_DEFAULT, packages::fit::ConfigText, system::host::HostSystem,
-};
+use crate::{packages::fit::ConfigText, system::host::HostSystem};
 
 pub(super) fn check(
     source: ConfigText<'_>,
@@ -23,14 +21,11 @@ pub(super) fn check(
             found.push(finding(source, &path, Severity::Error, message, remedy));
         }
     }
-    let shares_address = config.service.mode == ServiceMode::Farm && !config.interfaces.is_empty();
-    if shares_address && system == HostSystem::Windows {
-        let message = "a farm on Windows cannot share a virtual IP address".to_owned();
-        let remedy = format!(
-            "remove <vip>, and give the address to a load balancer that asks each node for \
-             http://NODE:{HEALTH_PORT_DEFAULT}/var/modules/MODULE/ready.txt"
-        );
-        found.push(finding(source, "<vip", Severity::Error, message, &remedy));
+    let is_invisible = |nic: &InterfaceConfig| matches!(nic.kind, InterfaceKind::VmacInvisible(_));
+    if system == HostSystem::Windows && config.interfaces.iter().any(is_invisible) {
+        let message = "a farm on Windows cannot use a virtual MAC address".to_owned();
+        let remedy = "write type=\"vmac_directed\" in <virtual_interface>";
+        found.push(finding(source, "<virtual_interface", Severity::Error, message, remedy));
     }
     found
 }

@@ -62,16 +62,16 @@ fn a_path_of_the_other_system_is_an_error_at_its_place() {
 }
 
 #[test]
-fn a_farm_on_windows_is_sent_to_a_load_balancer() {
+fn a_farm_on_windows_shares_only_a_directed_address() {
     let farm = include_str!("../../../../modules/farm/conf/userconfig.xml")
         .replace("VIRTUAL_IP_TO_BE_DEFINED", "10.0.0.9")
         .replace("_TO_BE_DEFINED", "");
     assert_finds(Linux, &farm, "");
-    assert_finds(
-        Windows,
-        &farm,
-        "error: a farm on Windows cannot share a virtual IP address (remove <vip>",
-    );
+    assert_finds(Windows, &farm, "");
+    let invisible =
+        farm.replace("vmac_directed", "vmac_invisible").replace(" arpreroute=\"on\"", "");
+    assert_finds(Linux, &invisible, "");
+    assert_finds(Windows, &invisible, "error: a farm on Windows cannot use a virtual MAC address");
 }
 
 #[test]

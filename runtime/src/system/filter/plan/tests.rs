@@ -20,21 +20,26 @@ use proptest::prelude::*;
 
 use super::*;
 
-const OWN: EthernetAddress = [2, 0, 0, 0, 0, 1];
-const CLIENT: EthernetAddress = [2, 0, 0, 0, 0, 0x99];
+pub(crate) const OWN: EthernetAddress = [2, 0, 0, 0, 0, 1];
+pub(crate) const CLIENT: EthernetAddress = [2, 0, 0, 0, 0, 0x99];
 const VIRTUAL: EthernetAddress = [0x5a, 0xfe, 10, 0, 0, 100];
 
-fn ip(text: &str) -> IpAddr {
+pub(crate) fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
-fn rule(protocol: RuleProtocol, port: Option<u16>, filter: RuleFilter, group: u8) -> FilterRule {
+pub(crate) fn rule(
+    protocol: RuleProtocol,
+    port: Option<u16>,
+    filter: RuleFilter,
+    group: u8,
+) -> FilterRule {
     FilterRule { rule: RuleConfig { addr: None, port, protocol, filter }, group }
 }
 
 /// Builds a table for nodes 3, 5 and 9. `local` is the slot of this node. Bucket b belongs to slot
 /// b mod 3.
-fn table(local: u8, rules: Vec<FilterRule>, groups: usize) -> FilterTable {
+pub(crate) fn table(local: u8, rules: Vec<FilterRule>, groups: usize) -> FilterTable {
     let member = |node: u16| FilterMember {
         node: NodeId(node),
         name: format!("node{node}"),
@@ -60,13 +65,13 @@ fn table(local: u8, rules: Vec<FilterRule>, groups: usize) -> FilterTable {
     }
 }
 
-fn interface(kind: InterfaceKind, addresses: &[&str]) -> FilterInterface {
+pub(crate) fn interface(kind: InterfaceKind, addresses: &[&str]) -> FilterInterface {
     let vip =
         |addr: &&str| VirtualIp { addr: ip(addr), prefix: None, interface: None, shared: true };
     FilterInterface { name: None, kind, addresses: addresses.iter().map(vip).collect() }
 }
 
-fn macs() -> BTreeMap<NodeId, EthernetAddress> {
+pub(crate) fn macs() -> BTreeMap<NodeId, EthernetAddress> {
     [3, 5, 9].map(|node| (NodeId(node), [2, 0, 0, 0, 1, node.to_le_bytes()[0]])).into()
 }
 

@@ -5,14 +5,12 @@
 
 use std::net::Ipv6Addr;
 
-use crate::network::{
-    arp::EthernetAddress,
-    packet::{self, ETHERTYPE_IPV6},
-};
+use havre_ebpf::packet::{ICMPV6, IPV6};
+
+use crate::network::{arp::EthernetAddress, checksum};
 
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
-const ICMPV6: u8 = 58;
 const HEADERS: usize = 14 + 40;
 /// A packet that arrives with this hop limit cannot have been forwarded by a router.
 const HOP_LIMIT: u8 = 255;
@@ -56,7 +54,7 @@ fn packet(own: EthernetAddress, from: Ipv6Addr, to: Ipv6Addr, mut icmp: Vec<u8>)
     let mut frame = Vec::with_capacity(HEADERS + icmp.len());
     frame.extend_from_slice(&multicast_mac(to));
     frame.extend_from_slice(&own);
-    frame.extend_from_slice(&ETHERTYPE_IPV6.to_be_bytes());
+    frame.extend_from_slice(&IPV6.to_be_bytes());
     frame.extend_from_slice(&[0x60, 0, 0, 0]);
     frame.extend_from_slice(&length.to_be_bytes());
     frame.extend_from_slice(&[ICMPV6, HOP_LIMIT]);
@@ -70,7 +68,7 @@ fn packet(own: EthernetAddress, from: Ipv6Addr, to: Ipv6Addr, mut icmp: Vec<u8>)
 /// field must be zero.
 fn checksum(from: Ipv6Addr, to: Ipv6Addr, icmp: &[u8]) -> u16 {
     let length = u32::try_from(icmp.len()).expect("messages are short");
-    packet::checksum(u32::from(ICMPV6) + length, &[&from.octets(), &to.octets(), icmp])
+    checksum::checksum(u32::from(ICMPV6) + length, &[&from.octets(), &to.octets(), icmp])
 }
 
 /// If this frame shows that another host claims `address`, returns that host. A host claims the
@@ -78,8 +76,8 @@ fn checksum(from: Ipv6Addr, to: Ipv6Addr, icmp: &[u8]) -> u16 {
 /// Ethernet address wins.
 pub fn claimant(frame: &[u8], own: EthernetAddress, address: Ipv6Addr) -> Option<EthernetAddress> {
     let sender: EthernetAddress = frame.get(6..12)?.try_into().ok()?;
-    let is_icmp = frame.get(12..14)? == ETHERTYPE_IPV6.to_be_bytes()
-        && frame.get(20..22)? == [ICMPV6, HOP_LIMIT];
+    let is_icmp =
+        frame.get(12..14)? == IPV6.to_be_bytes() && frame.get(20..22)? == [ICMPV6, HOP_LIMIT];
     let source: [u8; 16] = frame.get(22..38)?.try_into().ok()?;
     let kind = *frame.get(HEADERS)?;
     let target: [u8; 16] = frame.get(HEADERS + 8..HEADERS + 24)?.try_into().ok()?;

@@ -2,7 +2,7 @@
 //! interface, and gives each interface's filter its table.
 //!
 //! Every change is made under one lock and takes a few milliseconds. The first change on an
-//! interface takes longer, because it loads the program. A cancellation
+//! interface takes longer, because it attaches the filter. A cancellation
 //! ([`void`](PacketFilters::void)) is recorded immediately, without that lock. A request that is
 //! still waiting for the lock then has no effect.
 
@@ -10,38 +10,27 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, io,
     net::IpAddr,
-    path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread::JoinHandle,
     time::Duration,
 };
 
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use havre_core::{
-    config::module::InterfaceKind,
-    filter::{FilterEvent, FilterInterface, FilterTable},
+    filter::{FilterEvent, FilterInterface, FilterRequest, FilterTable},
     ids::{ModuleId, NodeId},
     time::Instant,
 };
 use havre_ebpf::{counters::NO_GROUP, layout::MODULES_MAX};
-use havre_runtime::system::filter::{FilterStatus, GroupPackets};
 use tracing::{info, warn};
 
 use super::{
-    AttachMode, FilterError, InterfaceFilter, bpffs, capability,
+    FilterReader, FilterStatus, GroupPackets,
+    binding::{AttachMode, AttachedFilter, FilterPlace, FilterSystem},
     keeper::FilterKeeper,
-    plan::{ModuleShare, plan},
-    presence::InterfacePreparation,
-    remove_leftovers,
+    plan::{ModuleShare, plan, virtual_mac},
 };
-use crate::{
-    network::{
-        arp::EthernetAddress,
-        interface::Interface,
-        netlink::{Netlink, NetlinkFamily},
-        vip::{self, NodeAddresses},
-    },
-    process::waker::Waker,
-};
+use crate::{network::arp::EthernetAddress, node::server::on_a_thread};
 
 /// Receives the events of filters.
 #[derive(Clone)]
@@ -72,12 +61,10 @@ pub struct PacketFilters {
 
 /// The state that the daemon and the keeper thread share.
 pub(super) struct SharedFilters {
-    state_dir: PathBuf,
+    pub(super) system: Box<dyn FilterSystem>,
     state: Mutex<FiltersState>,
     /// The number of cancellations for each module so far.
     voids: Mutex<BTreeMap<ModuleId, u64>>,
-    home: Mutex<NodeAddresses>,
-    pub(super) waker: Waker,
     pub(super) tell: FilterEventSink,
 }
 
@@ -106,14 +93,13 @@ pub(super) struct PlacedTable {
 
 /// One interface with virtual IPs.
 pub(super) struct FilteredInterface {
-    pub(super) interface: Interface,
-    pub(super) filter: InterfaceFilter,
-    presence: InterfacePreparation,
+    pub(super) interface: FilterPlace,
+    pub(super) filter: Box<dyn AttachedFilter>,
     /// For each module, the number of its first load-balancing group in this interface's table.
     groups: BTreeMap<ModuleId, u8>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // The locked data is consistent between any two statements, so it stays usable after a panic.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -121,10 +107,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl SharedFilters {
     pub(super) fn state(&self) -> MutexGuard<'_, FiltersState> {
         lock(&self.state)
-    }
-
-    pub(super) fn home(&self) -> NodeAddresses {
-        lock(&self.home).clone()
     }
 
     fn ticket(&self, module: ModuleId) -> FilterTicket {
@@ -137,14 +119,12 @@ impl PacketFilters {
     /// the first request for its module.
     ///
     /// # Errors
-    /// Fails if the keeper thread or a descriptor cannot be created.
-    pub fn start(state_dir: &Path, tell: FilterEventSink) -> io::Result<Self> {
+    /// Fails if the keeper thread cannot be started.
+    pub fn start(system: impl FilterSystem, tell: FilterEventSink) -> io::Result<Self> {
         let shared = Arc::new(SharedFilters {
-            state_dir: state_dir.to_owned(),
+            system: Box::new(system),
             state: Mutex::default(),
             voids: Mutex::default(),
-            home: Mutex::default(),
-            waker: Waker::new()?,
             tell,
         });
         let keeper = FilterKeeper::new(Arc::clone(&shared));
@@ -154,11 +134,27 @@ impl PacketFilters {
         Ok(Self { shared, keeper: Some(keeper) })
     }
 
-    /// Sets the addresses of all nodes, including this one.
-    #[must_use]
-    pub fn at_home(self, home: NodeAddresses) -> Self {
-        *lock(&self.shared.home) = home;
-        self
+    /// Carries out a request of a module.
+    ///
+    /// # Errors
+    /// The error gives the cause and the remedy.
+    pub async fn request(self: &Arc<Self>, module: ModuleId, request: FilterRequest) -> Result<()> {
+        let (filters, ticket) = (Arc::clone(self), self.ticket(module));
+        match request {
+            FilterRequest::Set(table) => {
+                on_a_thread(move || filters.set(module, *table, ticket)).await
+            }
+            FilterRequest::Extend { until } => self.extend(module, until, ticket),
+            FilterRequest::Clear => {
+                self.void(module);
+                on_a_thread(move || filters.clear(module)).await
+            }
+        }
+    }
+
+    pub fn reader(self: &Arc<Self>) -> FilterReader {
+        let filters = Arc::clone(self);
+        FilterReader::new(move |module| filters.status(module))
     }
 
     /// Returns a ticket, which lets [`void`](Self::void) cancel a request. Get the ticket when the
@@ -176,24 +172,20 @@ impl PacketFilters {
     ///
     /// # Errors
     /// The error gives the cause and the remedy. The previous table, if any, stays active.
-    pub fn set(
-        &self,
-        module: ModuleId,
-        table: FilterTable,
-        ticket: FilterTicket,
-    ) -> Result<(), FilterError> {
+    pub fn set(&self, module: ModuleId, table: FilterTable, ticket: FilterTicket) -> Result<()> {
         let places = self.places(&table)?;
         let mut state = self.shared.state();
-        if self.shared.ticket(module) != ticket {
-            return Err(FilterError::Cancelled);
-        }
+        ensure!(
+            self.shared.ticket(module) == ticket,
+            "the packet filter was removed while it was being installed"
+        );
         let number = match state.modules.get(&module) {
             Some(placed) => placed.number,
-            None => state.free_number().ok_or(FilterError::TooManyModules)?,
+            None => state.free_number().context("too many modules with packet filters")?,
         };
         let indices = places.iter().map(|interface| interface.index).collect();
         let before = state.modules.insert(module, PlacedTable { table, number, places: indices });
-        let opened = places.iter().try_for_each(|p| state.open(&self.shared.state_dir, p));
+        let opened = places.iter().try_for_each(|p| state.open(&*self.shared.system, p));
         if let Err(error) = opened.and_then(|()| state.apply_all()) {
             // Restore the previous table, both here and in the kernel.
             match before {
@@ -206,7 +198,7 @@ impl PacketFilters {
             return Err(error);
         }
         drop(state);
-        self.shared.waker.wake();
+        self.wake_keeper();
         Ok(())
     }
 
@@ -214,20 +206,16 @@ impl PacketFilters {
     ///
     /// # Errors
     /// Fails if no table is set, or if the kernel refuses the change.
-    pub fn extend(
-        &self,
-        module: ModuleId,
-        until: Instant,
-        ticket: FilterTicket,
-    ) -> Result<(), FilterError> {
+    pub fn extend(&self, module: ModuleId, until: Instant, ticket: FilterTicket) -> Result<()> {
         let mut state = self.shared.state();
         let state = &mut *state;
         let placed = state.modules.get_mut(&module).filter(|_| self.ticket(module) == ticket);
-        let placed = placed.ok_or(FilterError::NotSet)?;
+        let placed =
+            placed.context("there is no packet filter whose deadline could be extended")?;
         placed.table.until = Some(until);
         for index in &placed.places {
             let Some(nic) = state.interfaces.get_mut(index) else { continue };
-            nic.filter.set_deadline(placed.number, Some(until.as_nanos()))?;
+            nic.filter.extend(placed.number, until)?;
         }
         Ok(())
     }
@@ -237,21 +225,33 @@ impl PacketFilters {
     ///
     /// # Errors
     /// Fails if the kernel refuses a removal. All other removals are still made.
-    pub fn clear(&self, module: ModuleId) -> Result<(), FilterError> {
+    pub fn clear(&self, module: ModuleId) -> Result<()> {
         let mut state = self.shared.state();
         state.modules.remove(&module);
-        let mut done = state.apply_all();
+        let done = state.apply_all();
         if state.interfaces.is_empty() {
-            let place = bpffs::place(&self.shared.state_dir);
-            let removed = remove_leftovers(&place)
-                .and_then(|()| bpffs::unmount(&self.shared.state_dir))
-                .map_err(|error| FilterError::System {
-                    context: place.display().to_string(),
-                    error,
-                });
-            done = done.and(removed);
+            done.and(self.shared.system.remove_leftovers())
+        } else {
+            done
         }
-        done
+    }
+
+    /// Announces a farm's virtual IP address, if this node is the farm's leader. Returns whether
+    /// the address belongs to a farm.
+    pub fn announce(&self, addr: IpAddr) -> bool {
+        let state = self.shared.state();
+        for PlacedTable { table, places, .. } in state.modules.values() {
+            let has =
+                |interface: &FilterInterface| interface.addresses.iter().any(|a| a.addr == addr);
+            let Some(at) = table.interfaces.iter().position(has) else { continue };
+            if let Some(nic) = state.interfaces.get(&places[at])
+                && table.leader == Some(table.local)
+            {
+                nic.filter.announce(addr);
+            }
+            return true;
+        }
+        false
     }
 
     /// Returns whether an Ethernet address is virtual or belongs to a node of this farm. A host
@@ -267,7 +267,7 @@ impl PacketFilters {
     ///
     /// # Errors
     /// Fails if the counters cannot be read.
-    pub fn status(&self, module: ModuleId) -> Result<Vec<FilterStatus>, FilterError> {
+    pub fn status(&self, module: ModuleId) -> Result<Vec<FilterStatus>> {
         let state = self.shared.state();
         let Some(placed) = state.modules.get(&module) else { return Ok(Vec::new()) };
         let mut found = Vec::new();
@@ -284,7 +284,7 @@ impl PacketFilters {
             found.push(FilterStatus {
                 interface: nic.interface.name.clone(),
                 mode: nic.filter.mode().map(|mode| mode.name().to_owned()),
-                groups: groups.map(counted).collect::<Result<_, FilterError>>()?,
+                groups: groups.map(counted).collect::<Result<_>>()?,
             });
         }
         Ok(found)
@@ -298,32 +298,19 @@ impl PacketFilters {
     }
 
     /// Finds the network interface for each interface entry of a table.
-    fn places(&self, table: &FilterTable) -> Result<Vec<Interface>, FilterError> {
-        let system = |error| FilterError::System {
-            context: "the interfaces cannot be read".to_owned(),
-            error,
-        };
-        let mut netlink = Netlink::open(NetlinkFamily::Route).map_err(system)?;
-        let (home, mut found) = (self.shared.home(), Vec::new());
-        for interface in &table.interfaces {
-            let Some(first) = interface.addresses.first() else {
-                return Err(FilterError::NoAddress);
+    fn places(&self, table: &FilterTable) -> Result<Vec<FilterPlace>> {
+        let place = |interface: &FilterInterface| {
+            let Some(mut wanted) = interface.addresses.first().cloned() else {
+                bail!("cannot install a packet filter on an interface that has no virtual address");
             };
-            let mut wanted = first.clone();
             wanted.interface = interface.name.clone().or(wanted.interface);
-            let place = vip::interface_of(&mut netlink, &wanted, &home);
-            found.push(place?);
-        }
-        Ok(found)
+            self.shared.system.place_of(&wanted)
+        };
+        table.interfaces.iter().map(place).collect()
     }
-}
 
-/// Returns the interface's virtual Ethernet address, if it has one. Clients use this address to
-/// reach the virtual IPs.
-pub(super) fn virtual_mac(interface: &FilterInterface) -> Option<EthernetAddress> {
-    match interface.kind {
-        InterfaceKind::VmacInvisible(mac) => Some(mac.0),
-        InterfaceKind::VmacDirected | InterfaceKind::Real => None,
+    fn wake_keeper(&self) {
+        self.keeper.iter().for_each(|keeper| keeper.thread().unpark());
     }
 }
 
@@ -333,34 +320,20 @@ impl FiltersState {
         (0..MODULES_MAX).filter_map(|n| u8::try_from(n).ok()).find(|n| !taken.contains(n))
     }
 
-    fn open(&mut self, state_dir: &Path, interface: &Interface) -> Result<(), FilterError> {
+    fn open(&mut self, system: &dyn FilterSystem, interface: &FilterPlace) -> Result<()> {
         if let Some(nic) = self.interfaces.get_mut(&interface.index) {
             nic.interface = interface.clone();
             return Ok(());
         }
-        let missing = capability::missing();
-        if !missing.is_empty() {
-            let interface = interface.name.clone();
-            return Err(FilterError::Capability { interface, missing });
-        }
-        let dir = bpffs::mount(state_dir).map_err(|error| {
-            let dir = bpffs::place(state_dir);
-            FilterError::NoFileSystem { dir, error }
-        })?;
-        let filter = InterfaceFilter::open(&interface.name, interface.index, &dir)?;
-        let nic = FilteredInterface {
-            interface: interface.clone(),
-            filter,
-            presence: InterfacePreparation::default(),
-            groups: BTreeMap::new(),
-        };
+        let (filter, groups) = (system.open(interface)?, BTreeMap::new());
+        let nic = FilteredInterface { interface: interface.clone(), filter, groups };
         self.interfaces.insert(interface.index, nic);
         Ok(())
     }
 
     /// Updates every filter to match the modules' tables, and removes the filters that no module
     /// uses.
-    pub(super) fn apply_all(&mut self) -> Result<(), FilterError> {
+    pub(super) fn apply_all(&mut self) -> Result<()> {
         let mut done = Ok(());
         for index in self.interfaces.keys().copied().collect::<Vec<_>>() {
             let wanted = self.modules.values().any(|placed| placed.places.contains(&index));
@@ -371,87 +344,53 @@ impl FiltersState {
     }
 
     /// Updates the filter of one interface to match its modules' tables.
-    pub(super) fn apply(&mut self, index: u32) -> Result<(), FilterError> {
+    pub(super) fn apply(&mut self, index: u32) -> Result<()> {
         let nic = self.interfaces.get_mut(&index).expect("asked for a known interface");
         let name = &nic.interface.name;
-        let own = nic.interface.mac;
-        let own = own.ok_or_else(|| FilterError::NotEthernet { interface: name.clone() })?;
+        let Some(own) = nic.interface.mac else {
+            bail!(
+                "{name} is not an Ethernet interface: name an Ethernet interface for the virtual \
+                 address in <interface>"
+            );
+        };
         let (mut shares, mut owners) = (Vec::new(), Vec::new());
-        let (mut macs, mut addresses) = (BTreeSet::new(), Vec::new());
         for (module, placed) in &self.modules {
             for (interface, place) in placed.table.interfaces.iter().zip(&placed.places) {
-                if *place != index {
-                    continue;
+                if *place == index {
+                    shares.push(ModuleShare {
+                        table: &placed.table,
+                        interface,
+                        number: placed.number,
+                    });
+                    owners.push(*module);
                 }
-                shares.push(ModuleShare { table: &placed.table, interface, number: placed.number });
-                owners.push(*module);
-                macs.extend(virtual_mac(interface));
-                addresses.extend(interface.addresses.iter().filter_map(|a| match a.addr {
-                    IpAddr::V6(addr) => Some(addr),
-                    IpAddr::V4(_) => None,
-                }));
             }
         }
         let known = self.macs.range((index, NodeId(0))..=(index, NodeId(u16::MAX)));
         let known = known.map(|((_, node), mac)| (*node, *mac)).collect();
         let plan = plan(&shares, own, &known)
-            .map_err(|overflow| FilterError::TooLarge { interface: name.clone(), overflow })?;
-        if nic.interface.is_veth && !macs.is_empty() {
-            // In native mode, a veth treats a frame as addressed to another host even after the
-            // filter has written this host's Ethernet address into it (Linux 6.1
-            // `drivers/net/veth.c` calls `eth_type_trans` twice).
-            nic.filter.prefer_generic();
-        }
-        for share in &shares {
-            let until = share.table.until.map(Instant::as_nanos);
-            nic.filter.set_deadline(share.number, until)?;
-        }
-        let before = nic.filter.mode();
-        nic.filter.set(&plan.table)?;
-        if nic.interface.is_veth
-            && before.is_none()
-            && nic.filter.mode() == Some(AttachMode::Native)
-        {
-            // Linux 6.1 `drivers/net/veth.c`: `veth_xdp_xmit` needs the peer's NAPI.
-            warn!(
-                interface = name,
-                "on a veth, the frames that the filter sends back (ARP replies, packets for other \
-                 nodes) are lost unless the other end has an XDP program or GRO"
-            );
-        }
+            .map_err(|overflow| anyhow!("the packet filter on {name}: {}", overflow.text()))?;
+        nic.filter.set(&nic.interface, &plan)?;
         nic.groups = owners.into_iter().zip(plan.groups).collect();
-        let present = nic.presence.set(&nic.interface, &macs, &addresses);
-        present.map_err(|error| FilterError::System {
-            context: format!("{name} cannot receive packets for the virtual address"),
-            error,
-        })
+        Ok(())
     }
 
-    fn give_up(&mut self, index: u32) -> Result<(), FilterError> {
+    fn give_up(&mut self, index: u32) -> Result<()> {
         let Some(nic) = self.interfaces.remove(&index) else { return Ok(()) };
         self.macs.retain(|(place, _), _| *place != index);
-        let name = nic.interface.name.clone();
-        let ended = nic.presence.end(&nic.interface);
-        if let Err(error) = ended
-            && error.raw_os_error() != Some(libc::ENODEV)
-        {
-            warn!(interface = name, %error, "cannot remove the interface's virtual MAC address");
-        }
-        let detached = nic.filter.detach();
-        detached.map_err(|error| FilterError::System {
-            context: format!("cannot remove the packet filter from {name}"),
-            error,
-        })?;
+        let name = &nic.interface.name;
+        let detached = nic.filter.detach(&nic.interface);
+        detached.with_context(|| format!("cannot remove the packet filter from {name}"))?;
         info!(interface = name, "packet filter removed");
         Ok(())
     }
 }
 
 impl Drop for PacketFilters {
-    /// Stops the keeper thread. The filters stay active for the next daemon.
+    /// Stops the keeper thread. Filters in the kernel stay active for the next daemon.
     fn drop(&mut self) {
         self.shared.state().closing = true;
-        self.shared.waker.wake();
+        self.wake_keeper();
         if let Some(keeper) = self.keeper.take() {
             let _ = keeper.join();
         }

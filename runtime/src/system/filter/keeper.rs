@@ -6,6 +6,7 @@ use std::{
     io,
     net::IpAddr,
     sync::Arc,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -17,18 +18,13 @@ use havre_core::{
     ids::{ModuleId, NodeId},
     members::BucketSet,
 };
-use havre_runtime::network::transport::udp::literal;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tracing::{info, warn};
 
-use super::filters::{LOOK, SharedFilters};
-use crate::network::{
-    arp::{EthernetAddress, mac_text},
-    interface::{self, Interface, LinkNeighbour},
-    netlink::{Netlink, NetlinkFamily},
-    tcp_reset::{TcpConnection, connections_of},
-    vip::detect::{DuplicateDetection, claimant},
+use super::{
+    binding::{FilterPlace, FilterSystem, TcpConnection},
+    filters::{LOOK, SharedFilters},
 };
+use crate::network::{arp::mac_text, transport::udp::literal};
 
 /// How often a known Ethernet address is resolved again.
 const REFRESH: Duration = Duration::from_secs(10);
@@ -42,7 +38,7 @@ pub(super) struct FilterKeeper {
 
 /// A node whose Ethernet address must be resolved on an interface.
 struct NeighbourQuery {
-    interface: Interface,
+    interface: FilterPlace,
     node: NodeId,
     name: String,
     addrs: Vec<IpAddr>,
@@ -65,27 +61,19 @@ impl FilterKeeper {
     }
 
     fn sleep(&self) {
-        let limit = if self.shared.state().modules.is_empty() {
-            None
+        if self.shared.state().modules.is_empty() {
+            thread::park();
         } else {
-            let rest = self.look_at.saturating_duration_since(Instant::now());
-            Some(Timespec::try_from(rest).expect("at most a second"))
-        };
-        let mut fds = [PollFd::new(&self.shared.waker, PollFlags::IN)];
-        if let Err(error) = poll(&mut fds, limit.as_ref())
-            && error != rustix::io::Errno::INTR
-        {
-            warn!(%error, "the thread that maintains packet filters cannot poll");
-            std::thread::sleep(LOOK);
+            thread::park_timeout(self.look_at.saturating_duration_since(Instant::now()));
         }
-        self.shared.waker.reset();
     }
 
     /// Resolves the other nodes' Ethernet addresses if they are unknown, are old, or have changed.
     fn learn(&mut self) {
         let now = Instant::now();
         let queries = self.queries();
-        let neighbour_table = if queries.is_empty() { Vec::new() } else { neighbours() };
+        let system = &self.shared.system;
+        let neighbour_table = if queries.is_empty() { Vec::new() } else { system.neighbours() };
         for query in queries {
             let place = (query.interface.index, query.node);
             let known = self.shared.state().macs.get(&place).copied();
@@ -101,7 +89,8 @@ impl FilterKeeper {
                 continue;
             }
             self.asked.insert(place, now);
-            let Some(mac) = resolve(&query) else { continue };
+            let resolve = |addr: &IpAddr| system.resolve(&query.interface, *addr);
+            let Some(mac) = query.addrs.iter().find_map(resolve) else { continue };
             let mut state = self.shared.state();
             if !state.interfaces.contains_key(&place.0) {
                 continue;
@@ -117,7 +106,6 @@ impl FilterKeeper {
     }
 
     fn queries(&self) -> Vec<NeighbourQuery> {
-        let home = self.shared.home();
         let state = self.shared.state();
         let mut queries = Vec::new();
         for placed in state.modules.values() {
@@ -128,7 +116,7 @@ impl FilterKeeper {
                         continue;
                     }
                     // Do not resolve host names here, because DNS may be slow.
-                    let mut addrs = home.other(member.node);
+                    let mut addrs = self.shared.system.addresses_of(member.node);
                     let written = member.addrs.iter().filter_map(|addr| literal(addr));
                     let others: Vec<IpAddr> = written.filter(|a| !addrs.contains(a)).collect();
                     addrs.extend(others);
@@ -146,9 +134,7 @@ impl FilterKeeper {
 
     /// Checks the interfaces and the attached filters, and counts connections.
     fn check_filters(&self) {
-        let read =
-            Netlink::open(NetlinkFamily::Route).and_then(|mut n| interface::interfaces(&mut n));
-        let present = match read {
+        let present = match self.shared.system.places() {
             Ok(present) => present,
             Err(error) => return warn!(%error, "the interfaces cannot be read"),
         };
@@ -160,7 +146,7 @@ impl FilterKeeper {
         for (module, table) in tables {
             let event = match self.broken(module, &present) {
                 Some(error) => FilterEvent::Failed { error },
-                None => match count(&table) {
+                None => match count(&*self.shared.system, &table) {
                     Ok(event) => event,
                     Err(error) => {
                         warn!(%error, "connections cannot be counted");
@@ -174,7 +160,7 @@ impl FilterKeeper {
 
     /// Updates a filter if the Ethernet address of its interface has changed. A bond or a bridge
     /// may change its address at any time, and the filter uses that address in its replies.
-    fn take_over(&self, present: &[Interface]) {
+    fn take_over(&self, present: &[FilterPlace]) {
         let mut state = self.shared.state();
         for found in present {
             let Some(nic) = state.interfaces.get_mut(&found.index) else { continue };
@@ -191,43 +177,31 @@ impl FilterKeeper {
     }
 
     /// Returns why a module's filter no longer works, or `None` if it works.
-    fn broken(&self, module: ModuleId, present: &[Interface]) -> Option<String> {
+    fn broken(&self, module: ModuleId, present: &[FilterPlace]) -> Option<String> {
         let state = self.shared.state();
         let placed = state.modules.get(&module)?;
         for index in &placed.places {
             let nic = state.interfaces.get(index)?;
             let name = &nic.interface.name;
-            let Some(found) = present.iter().find(|i| i.index == *index) else {
+            if !present.iter().any(|found| found.index == *index) {
                 return Some(format!("the interface {name} is gone"));
-            };
-            if found.xdp.is_none() {
-                return Some(format!("the packet filter on {name} was taken away"));
+            }
+            if let Err(error) = nic.filter.check(&nic.interface) {
+                return Some(format!("{error:#}"));
             }
         }
         None
     }
 }
 
-fn neighbours() -> Vec<LinkNeighbour> {
-    let read = Netlink::open(NetlinkFamily::Route).and_then(|mut n| interface::neighbours(&mut n));
-    // An error is harmless, because the neighbour table is used only to trigger a query sooner.
-    read.unwrap_or_default()
-}
-
-/// Resolves a node's Ethernet address by probing each of its IP addresses in turn.
-fn resolve(query: &NeighbourQuery) -> Option<EthernetAddress> {
-    let answer = |addr: &IpAddr| claimant(&query.interface, *addr, DuplicateDetection::Thorough);
-    query.addrs.iter().find_map(|addr| answer(addr).ok().flatten())
-}
-
 /// Counts this node's connections. Also finds the buckets (shares of the clients) that have a
 /// connection here although another node owns them.
-fn count(table: &FilterTable) -> io::Result<FilterEvent> {
+fn count(system: &dyn FilterSystem, table: &FilterTable) -> io::Result<FilterEvent> {
     let mut foreign = vec![BucketSet::EMPTY; table.groups.len()];
     let mut established = 0;
     let addresses = table.interfaces.iter().flat_map(|interface| &interface.addresses);
     for addr in addresses.map(|a| a.addr) {
-        for connection in connections_of(addr)? {
+        for connection in system.connections(addr)? {
             established += 1;
             let Some((group, number)) = bucket_of(table, addr, &connection) else { continue };
             let line = table.groups.get(usize::from(group));

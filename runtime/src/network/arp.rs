@@ -4,7 +4,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::network::packet::ETHERTYPE_ARP;
+use havre_ebpf::packet::ARP;
 
 /// An Ethernet address.
 pub type EthernetAddress = [u8; 6];
@@ -41,7 +41,7 @@ fn frame(
     let mut bytes = [0; FRAME_BYTES];
     bytes[0..6].copy_from_slice(&BROADCAST);
     bytes[6..12].copy_from_slice(&sender);
-    bytes[12..14].copy_from_slice(&ETHERTYPE_ARP.to_be_bytes());
+    bytes[12..14].copy_from_slice(&ARP.to_be_bytes());
     // Hardware: Ethernet; protocol: IPv4; lengths 6 and 4.
     bytes[14..20].copy_from_slice(&[0, 1, 8, 0, 6, 4]);
     bytes[20..22].copy_from_slice(&operation.to_be_bytes());

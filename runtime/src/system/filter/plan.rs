@@ -15,6 +15,7 @@ use havre_core::{
     config::module::{InterfaceKind, RuleFilter, RuleProtocol},
     filter::{FilterInterface, FilterTable},
     ids::NodeId,
+    time::Instant,
 };
 use havre_ebpf::{
     builder::TableOverflow,
@@ -38,12 +39,31 @@ pub struct ModuleShare<'a> {
 }
 
 /// The table of an interface.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct InterfacePlan {
     /// The table in the form that the kernel reads.
     pub table: Box<InterfaceTable>,
     /// The number of each module's first group, in the order in which the modules were given.
     pub groups: Vec<u8>,
+    /// For each module, its number and the time after which it accepts no new connections.
+    pub deadlines: Vec<(u8, Option<Instant>)>,
+    /// The virtual IP addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The virtual Ethernet addresses, whose frames the interface must receive too.
+    pub virtual_macs: BTreeSet<EthernetAddress>,
+    /// This node's Ethernet address.
+    pub own: EthernetAddress,
+    /// The known Ethernet addresses of the other nodes.
+    pub members: BTreeSet<EthernetAddress>,
+}
+
+/// Returns the interface's virtual Ethernet address, if it has one. Clients use this address to
+/// reach the virtual IPs.
+pub(super) fn virtual_mac(interface: &FilterInterface) -> Option<EthernetAddress> {
+    match interface.kind {
+        InterfaceKind::VmacInvisible(mac) => Some(mac.0),
+        InterfaceKind::VmacDirected | InterfaceKind::Real => None,
+    }
 }
 
 pub fn words(addr: IpAddr) -> AddressWords {
@@ -114,7 +134,15 @@ pub fn plan(
     }
     table.set_vips(&vips)?;
     table.set_rules(&rules)?;
-    Ok(InterfacePlan { table, groups })
+    Ok(InterfacePlan {
+        table,
+        groups,
+        deadlines: shares.iter().map(|share| (share.number, share.table.until)).collect(),
+        addresses: shares.iter().flat_map(|s| &s.interface.addresses).map(|a| a.addr).collect(),
+        virtual_macs: shares.iter().filter_map(|share| virtual_mac(share.interface)).collect(),
+        own,
+        members: macs.values().copied().collect(),
+    })
 }
 
 fn set_buckets(
@@ -199,4 +227,4 @@ fn vip(
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

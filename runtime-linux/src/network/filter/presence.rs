@@ -16,16 +16,17 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    net::Ipv6Addr,
+    net::{IpAddr, Ipv6Addr},
     os::fd::OwnedFd,
 };
 
+use havre_runtime::system::filter::binding::FilterPlace;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
 use tracing::warn;
 
 use crate::network::{
     arp::EthernetAddress,
-    interface::{self, Interface},
+    interface,
     nd::solicited_node,
     netlink::{Netlink, NetlinkFamily},
 };
@@ -44,9 +45,9 @@ impl InterfacePreparation {
     /// Makes the interface receive frames for exactly these additional Ethernet and IPv6 addresses.
     pub(super) fn set(
         &mut self,
-        interface: &Interface,
+        interface: &FilterPlace,
         macs: &BTreeSet<EthernetAddress>,
-        addresses: &[Ipv6Addr],
+        addresses: &[IpAddr],
     ) -> io::Result<()> {
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
         // Record each address immediately, so that `end` removes it even if adding the next address
@@ -61,7 +62,11 @@ impl InterfacePreparation {
             interface::remove_unicast(&mut netlink, interface.index, mac)?;
             self.macs.remove(&mac);
         }
-        let wanted: BTreeSet<Ipv6Addr> = addresses.iter().map(|a| solicited_node(*a)).collect();
+        let group = |addr: &IpAddr| match addr {
+            IpAddr::V4(_) => None,
+            IpAddr::V6(addr) => Some(solicited_node(*addr)),
+        };
+        let wanted: BTreeSet<Ipv6Addr> = addresses.iter().filter_map(group).collect();
         self.groups.retain(|group, _| wanted.contains(group));
         for group in wanted {
             if let std::collections::btree_map::Entry::Vacant(entry) = self.groups.entry(group) {
@@ -75,7 +80,7 @@ impl InterfacePreparation {
     }
 
     /// Restores the interface's previous settings.
-    pub(super) fn end(self, interface: &Interface) -> io::Result<()> {
+    pub(super) fn end(self, interface: &FilterPlace) -> io::Result<()> {
         if let Some(before) = self.announced.filter(|value| !value.is_empty()) {
             // Ignore errors, because the interface may be gone.
             let _ = fs::write(announce_file(&interface.name), before);
