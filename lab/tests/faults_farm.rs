@@ -16,6 +16,7 @@ use havre_lab::machines::{
     cluster::{ClusterSpec, ModuleSpec},
 };
 use havre_linux::network::{
+    filter::FilterChoice,
     interface,
     netlink::{Netlink, NetlinkFamily},
     xdp::{InterfaceFilter, bpffs},
@@ -49,12 +50,16 @@ fn web(hosts: &str) -> ModuleSpec {
 }
 
 fn site() -> OperatedCluster {
+    site_with(web(""))
+}
+
+fn site_with(module: ModuleSpec) -> OperatedCluster {
     need::root();
     need::programs(&["curl", "ip"]);
     OperatedCluster::build(|_| ClusterSpec {
         nodes: vec!["node1".to_owned(), "node2".to_owned()],
         networks: 1,
-        modules: vec![web("")],
+        modules: vec![module],
         ..ClusterSpec::default()
     })
 }
@@ -124,6 +129,27 @@ fn a_node_that_cannot_filter_says_why_and_takes_nothing() {
     site.commands(0, "start -m web");
     wait_for_share(&site, 0, "256/256 100%");
     assert!(site.trace(0).contains("packet filter in generic mode"), "{}", site.trace(0));
+}
+
+#[test]
+fn a_node_that_loses_its_filter_finishes_its_stop_script_and_serves_again() {
+    need::programs(&["tc"]);
+    let stop = "#!/bin/sh\nsleep 3\nip address show net0 >\"$SAFEUSERVAR/stopped\"\n";
+    let scripts = vec![("stop_both".to_owned(), stop.to_owned())];
+    let mut site = site_with(ModuleSpec { scripts, ..web("") });
+    site.cluster.filter_choice = Some(FilterChoice::User);
+    site.start(0);
+    site.havre(0, "start -m web");
+    wait_for_share(&site, 0, "256/256 100%");
+    let note = site.cluster.state_dir(0).join("var/web/stopped");
+    let _ = std::fs::remove_file(&note);
+    site.shell(0, "tc qdisc delete dev net0 clsact");
+    site.says(0, "log -m web", &["the packet filter on net0 was taken away"]);
+    wait_for_share(&site, 0, "256/256 100%");
+    // The address is removed only after the stop script.
+    let seen = std::fs::read_to_string(note).expect("the stop script has run to its end");
+    assert!(seen.contains(&Lab::virtual_v4(0).to_string()), "{seen}");
+    assert!(site.shell(0, "tc filter show dev net0 ingress").contains("havre-f"));
 }
 
 #[test]

@@ -22,15 +22,18 @@ use havre_runtime::{
     },
 };
 use tracing::info;
-use windows_sys::Win32::NetworkManagement::IpHelper::{GetIfEntry2, MIB_IF_ROW2};
+use windows_sys::Win32::{
+    NetworkManagement::IpHelper::MIB_IPNET_ROW2, Networking::WinSock::NlnsProbe,
+};
 
 use super::{
     IpHelper, NetworkSnapshot, NetworkStack, NicAddress, connections,
+    ip_helper::{nic_row, socket_address},
     xdp::{self, XdpDiversion},
 };
 use crate::{
     daemon::clock,
-    win32::{from_wide, status},
+    win32::{self, from_wide},
 };
 
 /// The network of a Windows machine, as its packet filters see it.
@@ -39,12 +42,21 @@ pub(crate) struct WindowsFilters(pub(crate) Peers);
 
 /// Returns an interface and its MTU (Microsoft Learn, "MIB_IF_ROW2").
 pub(crate) fn interface(index: u32) -> io::Result<(FilterPlace, u32)> {
-    let mut row = MIB_IF_ROW2 { InterfaceIndex: index, ..Default::default() };
-    // SAFETY: the row is valid and identifies the interface. The call fills in the rest.
-    status(unsafe { GetIfEntry2(&mut row) })?;
+    let row = nic_row(index)?;
     let mac = row.PhysicalAddress.get(..row.PhysicalAddressLength as usize);
     let mac = mac.and_then(|bytes| bytes.try_into().ok());
     Ok((FilterPlace { index, name: from_wide(&row.Alias), mac }, row.Mtu))
+}
+
+/// Returns a host's Ethernet address from the neighbour table (Microsoft Learn, "GetIpNetEntry2").
+fn known_neighbour(nic: u32, addr: IpAddr) -> Option<EthernetAddress> {
+    type Get = extern "system" fn(&mut MIB_IPNET_ROW2) -> u32;
+    // SAFETY: `Get` is the signature of this function.
+    let get: Get = unsafe { win32::optional("iphlpapi.dll", c"GetIpNetEntry2") }.ok()?;
+    let mut row =
+        MIB_IPNET_ROW2 { Address: socket_address(addr), InterfaceIndex: nic, ..Default::default() };
+    let answered = get(&mut row) == 0 && row.State >= NlnsProbe && row.PhysicalAddressLength == 6;
+    row.PhysicalAddress.first_chunk().copied().filter(|_| answered)
 }
 
 impl FilterSystem for WindowsFilters {
@@ -67,6 +79,11 @@ impl FilterSystem for WindowsFilters {
     }
 
     fn resolve(&self, place: &FilterPlace, addr: IpAddr) -> Option<EthernetAddress> {
+        // A resolution deletes the host's entry first (Microsoft Learn, "ResolveIpNetEntry2"), so a
+        // lost reply would hold up the heartbeats. Those also keep the entry current.
+        if let Some(mac) = known_neighbour(place.index, addr) {
+            return Some(mac);
+        }
         let text = IpHelper.claimant(place.index, addr, DuplicateDetection::Thorough).ok()??;
         let bytes = text.split('-').map(|byte| u8::from_str_radix(byte, 16).ok());
         bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
@@ -89,7 +106,7 @@ struct RunningFilter {
 
 impl RunningFilter {
     fn start(place: &FilterPlace, plan: &InterfacePlan) -> io::Result<Self> {
-        let (links, mut diversion) = xdp::open(place.index, interface(place.index)?.1)?;
+        let (links, diversion) = xdp::open(place.index, interface(place.index)?.1)?;
         let filter = UserFilter::start(links, plan, clock::now, connections::of)?;
         diversion.divert(&plan.addresses)?;
         info!(interface = place.name, mode = "user", "packet filter attached");
@@ -97,6 +114,7 @@ impl RunningFilter {
     }
 
     fn set(&mut self, plan: &InterfacePlan) -> io::Result<()> {
+        self.filter.failure().map(io::Error::other).map_or(Ok(()), Err)?;
         self.filter.set(plan)?;
         if self.diverted != plan.addresses {
             self.diversion.divert(&plan.addresses)?;

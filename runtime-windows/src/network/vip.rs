@@ -34,6 +34,9 @@ const WAIT_LIMIT: Duration = Duration::from_secs(4);
 const RETRY: Duration = Duration::from_millis(50);
 /// The longest time between two checks of a held address.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
+/// How often the leader of a farm announces the shared address. The ARP requests of other nodes may
+/// have taught a client the Ethernet address of a node that has left since.
+const SHARED_PERIOD: Duration = Duration::from_secs(2);
 
 pub struct ModuleAddresses<N: NetworkStack>(Arc<SharedAddresses<N>>);
 
@@ -249,10 +252,14 @@ impl<N: NetworkStack> SharedAddresses<N> {
 
     /// Returns when the next announcement is due. Both the result and `passed` are measured from
     /// the first announcement.
-    fn announcement_after(&self, addr: IpAddr, passed: Duration) -> Duration {
-        let reroute = self.settings.reroute.get(&addr);
+    fn announcement_after(&self, vip: &VirtualIp, passed: Duration) -> Duration {
+        let reroute = self.settings.reroute.get(&vip.addr);
         let reroute = reroute.and_then(|r| Some(passed + r.interval).filter(|at| *at <= r.elapse));
-        let later = REPETITIONS.into_iter().chain(reroute).filter(|at| *at > passed);
+        let later = REPETITIONS
+            .into_iter()
+            .chain(reroute)
+            .chain(vip.shared.then_some(passed + SHARED_PERIOD))
+            .filter(|at| *at > passed);
         later.min().unwrap_or(Duration::MAX)
     }
 
@@ -263,6 +270,12 @@ impl<N: NetworkStack> SharedAddresses<N> {
         let Some(address) = network.find(vip.addr) else {
             return self.set(vip, command, DuplicateDetection::Thorough).map(|()| None);
         };
+        if vip.shared && address.standing == AddressStanding::Duplicate {
+            // Windows has seen the claim of a node that the filter did not know yet. The next check
+            // adds the address again.
+            let _locked = self.still_wanted(vip.addr, command)?;
+            return self.stack.remove(address).and(Err(in_use("Windows reports a conflict")));
+        }
         let works = address.standing == AddressStanding::Usable && network.has_link(address.nic);
         Ok((works && self.still_wanted(vip.addr, command).is_ok()).then_some(address))
     }
@@ -279,7 +292,7 @@ impl<N: NetworkStack> SharedAddresses<N> {
                     let Some(place) = place.filter(|_| first.elapsed() >= due) else {
                         return Ok(());
                     };
-                    due = self.announcement_after(vip.addr, first.elapsed());
+                    due = self.announcement_after(vip, first.elapsed());
                     self.stack.announce(place)
                 });
             let rest = announced.map_or(LOOK_PERIOD, |_| due.saturating_sub(first.elapsed()));

@@ -8,10 +8,10 @@ mod driver;
 mod ring;
 
 use std::{
-    io,
+    io, mem,
     net::{IpAddr, Ipv6Addr},
     os::windows::io::OwnedHandle,
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
 };
 
@@ -23,20 +23,26 @@ use havre_runtime::{
         user::{EXCHANGE_WAIT, FrameLink},
     },
 };
+use windows_sys::Win32::{Foundation::ERROR_NOT_FOUND, System::Registry::REG_OPTION_NON_VOLATILE};
 
 use self::{
-    driver::{FrameMatch, SocketNotice, SocketRole, XdpRule, XdpSocket},
+    driver::{FrameMatch, FrameRoute, SocketNotice, SocketRole, XdpRule, XdpSocket},
     ring::SocketBuffers,
 };
+use crate::win32::{is_code, registry::RegistryKey};
 
 const MISSING: &str = "a farm that shares an address needs XDP for Windows 1.3 or later, which is \
     not installed or not running: install it from github.com/microsoft/xdp-for-windows/releases, \
     or remove <vip> and use a load balancer";
+const UNBOUND: &str = "XDP for Windows is not bound to the interface: find it with \
+    Get-NetAdapterBinding, and turn it on with Enable-NetAdapterBinding";
+const DRIVER_SETTINGS: &str = r"SYSTEM\CurrentControlSet\Services\xdp\Parameters";
 /// Holds the longest frame that an interface can merge from TCP segments.
 const RECEIVE_CHUNK: u32 = 65_536 + 64;
 /// The receive buffers of all queues together (64 MiB), and the fewest and most for one queue.
 const RECEIVE_BUFFERS: (u32, u32, u32) = (1024, 64, 512);
-const SEND_BUFFERS: u32 = 256;
+const TRANSMIT_BUFFERS: u32 = 256;
+const DELIVER_BUFFERS: u32 = 2048;
 const QUEUES_MAX: u32 = 256;
 /// The number of frames that one exchange handles.
 const FRAMES_MAX: usize = 32;
@@ -50,6 +56,8 @@ struct BufferedSocket {
     socket: Arc<XdpSocket>,
     /// Whether frames have been queued since the driver was last woken.
     queued: bool,
+    /// Whether a frame has waited for a buffer since then.
+    waited: bool,
 }
 
 impl BufferedSocket {
@@ -57,12 +65,13 @@ impl BufferedSocket {
         let (socket, memory, [to, from]) = XdpSocket::open(queue, role, sizes)?;
         // SAFETY: the socket has these buffers and rings, and this value keeps it open.
         let buffers = unsafe { SocketBuffers::new(memory, sizes.1, to, from) };
-        Ok(Self { buffers, socket: Arc::new(socket), queued: false })
+        Ok(Self { buffers, socket: Arc::new(socket), queued: false, waited: false })
     }
 
     fn send(&mut self, frame: &[u8]) {
         self.queued = true;
-        if !self.buffers.send(frame) {
+        // Wait only once in an exchange, because a wait lasts for a whole tick of the timer.
+        if !self.buffers.send(frame) && !mem::replace(&mut self.waited, true) {
             // `flush` reports a socket that has failed.
             let _ = self.socket.notify(SocketNotice::StartSendingAndAwaitBuffers, SEND_WAIT);
             self.buffers.send(frame);
@@ -71,7 +80,8 @@ impl BufferedSocket {
 
     fn flush(&mut self) -> io::Result<()> {
         self.buffers.check()?;
-        if std::mem::take(&mut self.queued) {
+        self.waited = false;
+        if mem::take(&mut self.queued) {
             self.socket.notify(SocketNotice::StartSending, Duration::ZERO)?;
         }
         Ok(())
@@ -85,6 +95,7 @@ pub(crate) struct QueueLink {
     wire: BufferedSocket,
     stack: BufferedSocket,
     mtu: usize,
+    rules: Weak<Mutex<InterfaceRules>>,
 }
 
 impl FrameLink for QueueLink {
@@ -113,10 +124,29 @@ impl FrameLink for QueueLink {
     }
 }
 
+impl Drop for QueueLink {
+    /// If the link has failed, gives ARP back to Windows, so that the machine stays reachable.
+    fn drop(&mut self) {
+        let Some(rules) = self.rules.upgrade() else { return };
+        let mut rules = rules.lock().unwrap_or_else(PoisonError::into_inner);
+        rules.failed = true;
+        if rules.attach().is_err() {
+            rules.programs.clear();
+        }
+    }
+}
+
 /// The rules that divert an interface's frames to its links. Dropping this value removes them.
 #[derive(Debug)]
-pub(crate) struct XdpDiversion {
+pub(crate) struct XdpDiversion(Arc<Mutex<InterfaceRules>>);
+
+#[derive(Debug, Default)]
+struct InterfaceRules {
     nic: u32,
+    addresses: Vec<IpAddr>,
+    /// Whether a link has ended. The packets for the addresses are then dropped, because Windows
+    /// would reset the connections of other nodes.
+    failed: bool,
     programs: Vec<OwnedHandle>,
     receivers: Vec<Arc<XdpSocket>>,
 }
@@ -124,55 +154,63 @@ pub(crate) struct XdpDiversion {
 /// Opens a link for each receive queue of an interface. Nothing is diverted to them yet. Fails with
 /// `NotFound` if the driver is missing.
 pub(crate) fn open(nic: u32, mtu: u32) -> io::Result<(Vec<QueueLink>, XdpDiversion)> {
-    let missing = |error: io::Error| match error.kind() {
+    let explained = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => io::Error::new(error.kind(), MISSING),
+        _ if is_code(&error, ERROR_NOT_FOUND) => io::Error::other(UNBOUND),
         _ => error,
     };
     let mut queues = 0;
-    while queues < QUEUES_MAX && XdpSocket::has_queue(nic, queues).map_err(missing)? {
+    while queues < QUEUES_MAX && XdpSocket::has_queue(nic, queues).map_err(explained)? {
         queues += 1;
     }
+    // Windows may keep a delivered frame until the application reads it, and by default the driver
+    // lets a queue have only 32 frames under way (`src/xdplwf/send.c`, `GenericTxFrameCount`).
+    let settings = RegistryKey::create(DRIVER_SETTINGS, REG_OPTION_NON_VOLATILE)?;
+    settings.set_flags("GenericTxFrameCount", DELIVER_BUFFERS)?;
     let (total, fewest, most) = RECEIVE_BUFFERS;
     let receiving = ((total / queues.next_power_of_two()).clamp(fewest, most), RECEIVE_CHUNK);
     // The driver refuses a longer frame (`src/xdplwf/generic.c`, `NewMtu`).
-    let sending = (SEND_BUFFERS, mtu + ETHERNET as u32);
+    let longest = mtu + ETHERNET as u32;
+    let rules = Arc::new(Mutex::new(InterfaceRules { nic, ..InterfaceRules::default() }));
     let mut links = Vec::new();
     for queue in 0..queues {
         let open = |role, sizes| BufferedSocket::open((nic, queue), role, sizes);
-        let wire = open(SocketRole::Transmit, sending)?;
-        let stack = open(SocketRole::Deliver, sending)?;
+        let wire = open(SocketRole::Transmit, (TRANSMIT_BUFFERS, longest))?;
+        let stack = open(SocketRole::Deliver, (DELIVER_BUFFERS, longest))?;
         let mut receiver = open(SocketRole::Receive, receiving)?;
         receiver.buffers.refill();
-        links.push(QueueLink { receiver, wire, stack, mtu: mtu as usize });
+        let (mtu, rules) = (mtu as usize, Arc::downgrade(&rules));
+        links.push(QueueLink { receiver, wire, stack, mtu, rules });
     }
     let receivers = links.iter().map(|link| Arc::clone(&link.receiver.socket)).collect();
-    Ok((links, XdpDiversion { nic, programs: Vec::new(), receivers }))
+    rules.lock().unwrap_or_else(PoisonError::into_inner).receivers = receivers;
+    Ok((links, XdpDiversion(rules)))
 }
 
 impl XdpDiversion {
-    /// Diverts the frames for exactly these addresses. The old rules end only when the new rules
-    /// are in place.
-    pub(crate) fn divert(&mut self, addresses: &[IpAddr]) -> io::Result<()> {
+    /// Diverts the frames for exactly these addresses.
+    pub(crate) fn divert(&self, addresses: &[IpAddr]) -> io::Result<()> {
+        let mut rules = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        rules.addresses = addresses.to_vec();
+        rules.attach()
+    }
+}
+
+impl InterfaceRules {
+    /// Replaces the programs. The old ones end only when the new ones are in place.
+    fn attach(&mut self) -> io::Result<()> {
+        let dropped = |addr: &IpAddr| (FrameMatch::To(*addr), FrameRoute::Nowhere);
+        let routes = match self.failed {
+            true => self.addresses.iter().map(dropped).collect(),
+            false => routes(&self.addresses),
+        };
         let program = |(queue, receiver): (u32, &Arc<XdpSocket>)| {
-            let rule = |(frames, fate)| match fate {
-                FrameRoute::Filter => XdpRule::new(frames, Some(receiver)),
-                FrameRoute::Windows => XdpRule::new(frames, None),
-            };
-            driver::attach(
-                self.nic,
-                queue,
-                &Vec::from_iter(routes(addresses).into_iter().map(rule)),
-            )
+            let rules = routes.iter().map(|(frames, to)| XdpRule::new(*frames, *to, receiver));
+            driver::attach(self.nic, queue, &Vec::from_iter(rules))
         };
         self.programs = (0..).zip(&self.receivers).map(program).collect::<io::Result<_>>()?;
         Ok(())
     }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FrameRoute {
-    Filter,
-    Windows,
 }
 
 /// Returns the rules, of which the first that matches applies. The driver cannot match ARP

@@ -1,6 +1,6 @@
 //! Keeps the packet filter of a farm up to date, and handles the filter's reports.
 
-use super::{FarmModule, shares::FilterConditions};
+use super::{FarmModule, mode::FarmMode, shares::FilterConditions};
 use crate::{
     effect::{Effect, ModuleCommand},
     event::{Actor, EventKind},
@@ -77,6 +77,9 @@ impl FarmModule {
                     }
                 }
             }
+            // The filter repeats its report until the stop procedure has removed it. Those reports
+            // must not cut the stop script short.
+            FilterEvent::Failed { .. } if self.mode == FarmMode::Stopping => {}
             FilterEvent::Failed { error } => self.unfiltered(now, error, out),
         }
     }

@@ -147,7 +147,7 @@ fn a_named_interface_is_used_and_a_missing_one_is_reported() {
 #[test]
 fn arp_reroute_repeats_the_announcement_until_its_end() {
     let (_, addresses) = node(|| true);
-    let after = |seconds| addresses.0.announcement_after(vip().addr, Duration::from_secs(seconds));
+    let after = |seconds| addresses.0.announcement_after(&vip(), Duration::from_secs(seconds));
     assert_eq!([14, 70].map(after), [15, 75].map(Duration::from_secs));
     assert_eq!(after(96), Duration::MAX);
 }

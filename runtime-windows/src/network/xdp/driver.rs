@@ -129,9 +129,17 @@ pub(super) enum FrameMatch {
     Any,
 }
 
+/// `XDP_RULE_ACTION`: where a rule sends the frames that it matches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FrameRoute {
+    Nowhere = 0,
+    Windows = 1,
+    Filter = 2,
+}
+
 impl XdpRule {
-    /// Returns a rule that diverts frames to a socket, or passes them to Windows without one.
-    pub(super) fn new(frames: FrameMatch, socket: Option<&XdpSocket>) -> Self {
+    /// `socket` receives the frames that go to the filter.
+    pub(super) fn new(frames: FrameMatch, route: FrameRoute, socket: &XdpSocket) -> Self {
         let (mut mask, mut address) = ([0; 16], [0; 16]);
         // `XDP_MATCH_ALL`, `XDP_MATCH_IPV4_DST_MASK` and `XDP_MATCH_IPV6_DST_MASK`.
         let kind = match frames {
@@ -148,8 +156,8 @@ impl XdpRule {
                 4
             }
         };
-        // `XDP_PROGRAM_ACTION_PASS` and `XDP_PROGRAM_ACTION_REDIRECT`.
-        let (action, target) = socket.map_or((1, 0), |to| (2, to.handle.as_raw_handle() as usize));
+        let handle = socket.handle.as_raw_handle() as usize;
+        let (action, target) = (route as u32, if route == FrameRoute::Filter { handle } else { 0 });
         let (_align, _longer_patterns, _target_type) = Default::default();
         Self { kind, _align, mask, address, _longer_patterns, action, _target_type, target }
     }

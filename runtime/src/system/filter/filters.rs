@@ -144,6 +144,10 @@ impl PacketFilters {
             FilterRequest::Set(table) => {
                 on_a_thread(move || filters.set(module, *table, ticket)).await
             }
+            // The lock may be held for seconds while another module's filter is attached.
+            FilterRequest::Extend { until } if self.shared.state.try_lock().is_err() => {
+                on_a_thread(move || filters.extend(module, until, ticket)).await
+            }
             FilterRequest::Extend { until } => self.extend(module, until, ticket),
             FilterRequest::Clear => {
                 self.void(module);
