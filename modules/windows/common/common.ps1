@@ -1,4 +1,5 @@
-# Functions that the PowerShell scripts share. Written for Windows PowerShell 5.1.
+# Functions with which a script reports on this node and its paths. Written for Windows
+# PowerShell 5.1.
 $ErrorActionPreference = 'Stop'
 $ProgressPreference = 'SilentlyContinue'
 
@@ -6,8 +7,19 @@ $ProgressPreference = 'SilentlyContinue'
 $script:Refusals = 0
 
 function Deny-Node([string] $Reason) {
-    "refused: $Reason"
+    "error: $Reason"
     $script:Refusals++
+}
+
+# Refuses a setting with which the application confirms writes before they are on disk. Only warns
+# if ACCEPT_LOSS is yes.
+function Deny-Loss([string] $Risk, [string] $Remedy) {
+    if ($env:ACCEPT_LOSS -eq 'yes') {
+        "warning: ${Risk}: a failover may lose confirmed writes"
+    } else {
+        Deny-Node ("$Risk, so a failover would lose confirmed writes: $Remedy " +
+            '(or set ACCEPT_LOSS=yes)')
+    }
 }
 
 # Reports a value that must be equal on all nodes. Havre compares these lines.
@@ -15,13 +27,10 @@ function Write-Same([string] $What, [string] $Value) {
     "same: $What = $Value"
 }
 
-function Assert-Services {
-    & "${env:SAFE}havre.exe" application confcheck
-    if ($LASTEXITCODE -ne 0) { $script:Refusals++ }
-}
-
-function Get-FirstService {
-    ($env:SERVICES -split ',')[0].Trim()
+# Returns a short digest, with which nodes can compare data that must not appear in a log.
+function Get-Digest([byte[]] $Data) {
+    $hash = [Security.Cryptography.SHA256]::Create().ComputeHash($Data)
+    [BitConverter]::ToString($hash, 0, 8).Replace('-', '')
 }
 
 # Returns the values of a key under HKEY_LOCAL_MACHINE, or nothing if the key does not exist.
@@ -29,13 +38,33 @@ function Get-Key([string] $Path) {
     Get-ItemProperty -LiteralPath "HKLM:\$Path" -ErrorAction SilentlyContinue
 }
 
+# Returns the lines of a file, or nothing if the file does not exist. A replicated file exists only
+# on the primary.
+function Read-File([string] $Path) {
+    Get-Content -LiteralPath $Path -ErrorAction SilentlyContinue
+}
+
+# Returns a path that an application's settings give relative to the folder $Base, unless the path
+# is absolute.
+function Join-Relative([string] $Base, [string] $Path) {
+    if ($Path -match '^([a-z]:|[\\/])') { $Path } else { "$Base/$Path" }
+}
+
+# Returns a path in a form that can be compared: in lower case, without . and .., and with one
+# backslash after each name.
+function ConvertTo-PlainPath([string] $Path) {
+    $plain = "$Path\".ToLowerInvariant() -replace '^\\[\\?]\?\\' -replace '[\\/]+(\.[\\/]+)*', '\'
+    $detour = [regex] '\\[^\\]+\\\.\.\\'
+    while ($detour.IsMatch($plain)) { $plain = $detour.Replace($plain, '\', 1) }
+    $plain
+}
+
 # Returns whether the path is in DIRECTORIES, a list of paths separated by |. Compares only the
 # names, because only the primary has the files.
 function Test-Replicated([string] $Path) {
-    $inner = $Path.Replace('/', '\') + '\'
-    foreach ($directory in $env:DIRECTORIES.Split('|')) {
-        $outer = $directory.Replace('/', '\').TrimEnd('\') + '\'
-        if ($inner.StartsWith($outer, [StringComparison]::OrdinalIgnoreCase)) { return $true }
+    $inner = ConvertTo-PlainPath $Path
+    foreach ($directory in "$env:DIRECTORIES".Split('|') -ne '') {
+        if ($inner.StartsWith((ConvertTo-PlainPath $directory), 'Ordinal')) { return $true }
     }
     $false
 }
@@ -46,13 +75,12 @@ function Assert-Replicated([string] $What, [string] $Path) {
     }
 }
 
-# Refuses a service that runs as a local user. File permissions are stored as SIDs, and a local user
-# has a different SID on each node.
-function Assert-SharedAccount([string] $Service) {
-    $account = [string] (Get-Key "SYSTEM\CurrentControlSet\Services\$Service").ObjectName
-    if ($account.Split('\')[0] -in '.', $env:COMPUTERNAME) {
-        Deny-Node ("$Service runs as the local user $account, who has no rights on files of " +
-            'the other node. Use an account of a domain, or one of Windows itself')
+# Refuses the junctions and symbolic links in a folder that lead out of the replicated directories.
+function Assert-LinkReplicated([string] $Folder) {
+    foreach ($item in Get-ChildItem -LiteralPath $Folder -Force -ErrorAction SilentlyContinue) {
+        if ($item.LinkType -in 'Junction', 'SymbolicLink') {
+            $target = Join-Relative $Folder @($item.Target)[0]
+            Assert-Replicated "the target of the link $($item.FullName)" $target
+        }
     }
-    Write-Same "account of $Service" $account.ToLowerInvariant()
 }

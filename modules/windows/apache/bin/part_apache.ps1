@@ -1,0 +1,1 @@
+../../common/part_apache.ps1

@@ -1,0 +1,14 @@
+# Runs before a node accepts a configuration. Checks that the application can run on this node, and
+# that a failover would lose no confirmed write.
+. "$PSScriptRoot\services.ps1"
+
+$lines = @(
+    $findings = @(& "${env:SAFE}havre.exe" application confcheck)
+    if ($LASTEXITCODE -ne 0) { $script:Refusals++ }
+    $findings -replace '^(?!.*: warning: )', 'error: ' -replace '^(.*): warning: ', 'warning: $1: '
+    try { Invoke-Part Assert-Node (Get-ModuleService) } catch { Deny-Node $_ }
+)
+# The errors come last, because Havre shows only the last lines of a failed script.
+$lines -notlike 'error:*'
+$lines -like 'error:*'
+exit $Refusals

@@ -1,0 +1,92 @@
+# Firebird 3 or later. See services.ps1.
+$Title, $Pattern = 'Firebird 3 or later', '^firebird\.exe$'
+
+# Returns the settings of a file in Firebird's folder, as NAME=VALUE.
+function Read-Setting([object] $Service, [string] $File) {
+    @(Read-File "$($Service.Folder)/$File") -replace '#.*|"' -match '=' -replace '\s*=\s*', '=' |
+        ForEach-Object Trim
+}
+
+function Get-Setting([object] $Service, [string] $Name, [string] $Usual) {
+    $last = @(Read-Setting $Service firebird.conf) -like "$Name=?*" | Select-Object -Last 1
+    if ($last) { $last -replace '^\w+=' } else { $Usual }
+}
+
+# Checks the header page of a database, which can be read without a password. The layout is from
+# Firebird's ods.h: byte 0 is the page type (1), offset 18 is the format version with its highest
+# bit set, and offset 42 holds the flags (2 means "forced writes").
+function Assert-Header([string] $Path, [int] $Major) {
+    $page = [byte[]]::new(44)
+    try {
+        $stream = [IO.File]::Open($Path, 'Open', 'Read', 'ReadWrite, Delete')
+        try { $null = $stream.Read($page, 0, $page.Length) } finally { $stream.Dispose() }
+    } catch {
+        return "warning: $Path cannot be read: check with gstat -h that it has forced writes"
+    }
+    if ($page[0] -ne 1) { return }
+    $format = [BitConverter]::ToUInt16($page, 18) - 0x8000
+    $readable = @{ 3 = 12; 4 = 13; 5 = 13 }[$Major]
+    if (-not $readable) {
+        "warning: Firebird $Major is unknown: check with gstat -h that $Path has forced writes"
+    } elseif ($format -ne $readable) {
+        Deny-Node "Firebird $Major cannot open $Path (format $format): convert it with gbak"
+    } elseif (-not ($page[42] -band 2)) {
+        Deny-Loss "$Path has no forced writes" 'run gfix -write sync on it'
+    }
+}
+
+function Assert-Node([object] $Service) {
+    $banner = "$((Invoke-Program "$($Service.Folder)/isql.exe" '-z', '-q').Lines)"
+    if ($banner -notmatch '(\d+)\.\d+') { throw "Firebird's isql.exe does not run: $banner" }
+    $major = [int] $Matches[1]
+    Write-Same 'Firebird version' $Matches[0]
+    Assert-SharedAccount $Service
+    foreach ($guardian in Get-InstalledService | Where-Object File -EQ fbguard.exe) {
+        if (-not $guardian.StartsAtBoot) { continue }
+        Deny-Node ("$($guardian.Name) would start Firebird on both nodes: stop it, and set its " +
+            'startup type to Disabled')
+    }
+
+    $aliases = @(Read-Setting $Service databases.conf)
+    $digest = Get-Digest ([Text.Encoding]::UTF8.GetBytes("$aliases"))
+    Write-Same 'digest of databases.conf (copy the file)' $digest
+    $security = Get-Setting $Service SecurityDatabase "$($Service.Folder)/security$major.fdb"
+    if (-not (Test-Replicated $security)) {
+        Deny-Node ("the accounts in $security are not replicated: move the file into DIRECTORY, " +
+            'and name it in SecurityDatabase in firebird.conf')
+    }
+    # Paths that begin with a macro belong to Firebird's own samples.
+    $named = @($aliases -match '^[^=]*=([a-z]:|[\\/])' -replace '^[^=]*=')
+    foreach ($path in $named) { Assert-Replicated 'a database of databases.conf' $path }
+    # Other security databases are left out, because an upgrade leaves the old one behind.
+    $tops = "$env:DIRECTORIES".Split('|')
+    $found = Get-ChildItem -LiteralPath $tops -Recurse -File -ErrorAction SilentlyContinue |
+        Where-Object { $_.Name -like '*.[fg]db' -and $_.Name -notlike 'security?.fdb' } |
+        ForEach-Object FullName
+    $named + $security + $found | Where-Object { $_ -and (Test-Path -LiteralPath $_) } |
+        Sort-Object -Unique | ForEach-Object { Assert-Header $_ $major }
+
+    if ((Get-Setting $Service RemoteBindAddress) -match '^(127\.|localhost$|::1$)') {
+        'warning: only clients on this node can connect: empty RemoteBindAddress in firebird.conf'
+    }
+    if ((Get-Setting $Service DatabaseAccess Full) -eq 'Full') {
+        ('warning: clients may use databases that are not replicated: set DatabaseAccess = ' +
+            "Restrict $("$env:DIRECTORIES".Replace('|', ';')) in firebird.conf")
+    }
+}
+
+# Logs in with an account that does not exist. To reject the login, the server must read its
+# security database.
+function Assert-Answer([object] $Service) {
+    $address = (Get-Setting $Service RemoteBindAddress localhost) -replace '^.*:.*', '[$0]'
+    $place = "$address/$(Get-Setting $Service RemoteServicePort 3050):havre_checker"
+    $said = Invoke-Program "$($Service.Folder)/isql.exe" '-q', '-user', 'havre_checker',
+        '-password', 'none', $place
+    if ($null -eq $said.Code -or $said.Lines -match 'Unable to complete network request') {
+        throw "Firebird does not answer: $($said.Lines)"
+    }
+}
+
+function Complete-Start([object] $Service) {
+    Wait-Answer $Service ${function:Assert-Answer}
+}

@@ -1,0 +1,128 @@
+# MariaDB or MySQL. See services.ps1.
+$Title, $Pattern = 'MariaDB or MySQL', '^(mysqld|mariadbd)\.exe$'
+
+# Returns the server's options by name, with its Product and Version. A service also reads the
+# group that has its name (MySQL's manual, "Starting MySQL as a Windows Service"), which
+# `mysqld --print-defaults` would leave out.
+function Get-Server([object] $Service) {
+    $banner = "$((Invoke-Program $Service.Program '--no-defaults', '--version').Lines)"
+    if ($banner -notmatch ' Ver (\d+\.\d+)') { throw "$($Service.Program) does not run: $banner" }
+    $server = @{ Version = $Matches[1]; Product = 'MySQL' }
+    $groups = 'mysqld', 'server', "mysqld-$($server.Version)"
+    if ($banner -match 'MariaDB') { $server.Product, $groups = 'MariaDB', @('--mysqld') }
+    if ($Service.Name -ne 'MySQL') { $groups += $Service.Name }
+    # Since version 8, MySQL enables the binary log by default.
+    $server.HasLog = $server.Product -eq 'MySQL' -and [version] $server.Version -ge '8.0'
+
+    $file = @($Service.Arguments -like '--defaults-file=*')
+    $path = "$file" -replace '^[^=]*='
+    # MariaDB's installer puts my.ini into the data directory, which only the primary has.
+    $server.IsShared = $path -and (Test-Replicated $path)
+    $server.IsAbsent = $server.IsShared -and -not (Test-Path -LiteralPath $path)
+    if ($server.IsAbsent) { return $server }
+    $said = Invoke-Program "$($Service.Folder)/my_print_defaults.exe" ($file + $groups)
+    if ($said.Code -ne 0) { throw "correct the server's settings: $($said.Lines -notlike '--*')" }
+    foreach ($option in $said.Lines + $Service.Arguments) {
+        if ($option -notmatch '^--(?:loose[-_])?([\w-]+)(=.*)?$') { continue }
+        $name, $value = $Matches[1].Replace('-', '_'), "$($Matches[2])"
+        if ($name -match '^(skip_|disable_)?log_bin$') { $server.HasLog = $name -eq 'log_bin' }
+        $server["--$name"] = if ($value) { $value.Substring(1) } else { 'on' }
+    }
+    $server
+}
+
+function Get-Setting([hashtable] $Server, [string] $Name, [string] $Usual) {
+    if ($Server.ContainsKey("--$Name")) { $Server["--$Name"] } else { $Usual }
+}
+
+function Assert-Place([hashtable] $Server, [string] $Data) {
+    Assert-Replicated datadir $Data
+    if (-not (Test-Replicated $Data)) { return }
+    foreach ($name in 'innodb_data_home_dir', 'innodb_log_group_home_dir', 'innodb_undo_directory',
+        'innodb_doublewrite_dir', 'aria_log_dir_path', 'log_bin', 'log_bin_index', 'relay_log') {
+        Assert-Replicated $name (Join-Relative $Data (Get-Setting $Server $name '.'))
+    }
+    Assert-LinkReplicated $Data
+    $links = Get-ChildItem -LiteralPath $Data -Filter *.isl -Recurse -ErrorAction SilentlyContinue
+    foreach ($link in $links) {
+        Assert-Replicated 'a table made with DATA DIRECTORY' "$(Read-File $link.FullName)"
+    }
+    if ($Server.HasLog -and (Get-Setting $Server log_bin) -eq 'on' -and
+        -not "$(Get-Setting $Server log_basename)$(Get-Setting $Server pid_file)") {
+        Deny-Node 'the binary log would have another name on each node: set log_bin = binlog'
+    }
+}
+
+# With a binary log, InnoDB does not sync a commit, because recovery replays the commit from that
+# log. Only MariaDB can be configured to sync the commit anyway.
+# Source: MariaDB, "Binary Log Group Commit and InnoDB Flushing Performance".
+function Assert-Durability([hashtable] $Server) {
+    $isMariaDb = $Server.Product -eq 'MariaDB'
+    $flush = Get-Setting $Server innodb_flush_log_at_trx_commit 1
+    $syncsTwice = $isMariaDb -and $flush -eq '3'
+    if ($flush -ne '1' -and -not $syncsTwice) {
+        Deny-Loss "innodb_flush_log_at_trx_commit is $flush" 'set it to 1 in my.ini'
+    }
+    if ((Get-Setting $Server innodb_flush_method) -in 'nosync', 'littlesync') {
+        Deny-Loss 'innodb_flush_method leaves out the flush' 'remove it from my.ini'
+    }
+    if ((Get-Setting $Server default_storage_engine) -in 'myisam', 'memory', 'heap') {
+        Deny-Loss 'new tables use a storage engine that does not sync' (
+            'set default_storage_engine = InnoDB in my.ini')
+    }
+    $period = Get-Setting $Server sync_binlog ([int] -not $isMariaDb)
+    if (-not $Server.HasLog -or $period -eq '1') { return }
+    if ($syncsTwice) {
+        'warning: a failover may lose the end of the binary log: set sync_binlog = 1'
+    } else {
+        Deny-Loss "the binary log is on and sync_binlog is $period" 'set sync_binlog = 1 in my.ini'
+    }
+}
+
+function Assert-Node([object] $Service) {
+    $server = Get-Server $Service
+    Write-Same 'version of the server' "$($server.Product) $($server.Version)"
+    Assert-SharedAccount $Service
+    if ($server.IsAbsent) { return 'my.ini is replicated: it is checked on the node that has it' }
+
+    # These options determine how the data files are found and read.
+    if (-not $server.IsShared) {
+        foreach ($name in 'datadir', 'log_bin', 'lower_case_table_names', 'innodb_page_size') {
+            Write-Same "$name in my.ini" (Get-Setting $server $name).ToLowerInvariant()
+        }
+    }
+    $base = Get-Setting $server basedir "$($Service.Folder)/.."
+    $data = Join-Relative $base (Get-Setting $server datadir data)
+    Assert-Place $server $data
+    # The values that MySQL's SET PERSIST has stored override the option files.
+    $persisted = "$(Read-File "$data/mysqld-auto.cnf")"
+    foreach ($found in [regex]::Matches($persisted, '"(\w+)"\s*:\s*\{\s*"Value"\s*:\s*"([^"]*)"')) {
+        $server["--$($found.Groups[1].Value)"] = $found.Groups[2].Value
+    }
+    Assert-Durability $server
+    if ((Get-Setting $server skip_networking) -in 'on', '1', 'true') {
+        Deny-Node 'no client can connect: remove skip_networking from my.ini'
+    } elseif ((Get-Setting $server bind_address) -match '^(127\.[\d.]+|localhost|::1)$') {
+        'warning: only clients on this node can connect: remove bind-address from my.ini'
+    }
+}
+
+# A refused login is a response, so the checker needs no password. The client's option files are
+# ignored, because they may name another server.
+function Assert-Answer([object] $Service) {
+    # A mistake in my.ini must not restart a running server, because it would not start again.
+    try { $server = Get-Server $Service } catch { return "warning: $_" }
+    $address = (Get-Setting $server bind_address).Split(',')[0]
+    if ($address -in '', '*', '0.0.0.0', '::') { $address = '127.0.0.1' }
+    $admin = "$($Service.Folder)/mariadb-admin.exe"
+    if (-not (Test-Path -LiteralPath $admin)) { $admin = "$($Service.Folder)/mysqladmin.exe" }
+    $said = Invoke-Program $admin '--no-defaults', '--protocol=TCP', "--host=$address",
+        "--port=$(Get-Setting $server port 3306)", '--user=havre_checker', 'ping'
+    if ($null -eq $said.Code -or $said.Lines -match "Can't connect|Lost connection") {
+        throw "$($server.Product) does not answer: $($said.Lines)"
+    }
+}
+
+function Complete-Start([object] $Service) {
+    Wait-Answer $Service ${function:Assert-Answer}
+}

@@ -1,0 +1,104 @@
+# An instance of Oracle Database, and its listener. See services.ps1.
+# Source: Oracle, "Database Administrator's Reference for Microsoft Windows".
+$Title, $Pattern = 'Oracle Database (OracleServiceSID)', '^oracle\.exe$'
+$LoginRemedy = 'add NT AUTHORITY\SYSTEM to the group ORA_DBA, and set ' +
+    'SQLNET.AUTHENTICATION_SERVICES = (NTS) in sqlnet.ora'
+
+function Get-Sid([object] $Service) {
+    $Service.Name -replace '^OracleService'
+}
+
+# Runs statements as SYSDBA. Returns the result of Invoke-Program, and in Rows the text of the lines
+# that begin with "row:".
+function Invoke-Sql([object] $Service, [string[]] $Statements, [int] $LimitS = $AnswerLimitS) {
+    $env:ORACLE_SID, $env:ORACLE_HOME = (Get-Sid $Service), ($Service.Folder -replace '[\\/]bin$')
+    # The first line is empty, because Windows PowerShell may put a byte order mark before it.
+    $lines = @('', 'SET PAGESIZE 0 LINESIZE 1000 FEEDBACK OFF') + $Statements + 'EXIT'
+    $said = Invoke-Program "$($Service.Folder)/sqlplus.exe" '-S', '-L', '/ as sysdba' $lines $LimitS
+    $said.Rows = @($said.Lines -clike 'row:*' -replace '^row:' | ForEach-Object Trim)
+    # "invalid username/password" and "insufficient privileges"
+    $said.IsRefused = [bool] ($said.Lines -match 'ORA-010(17|31)')
+    $said
+}
+
+# Queries one column. $From is what follows FROM.
+function Read-Column([object] $Service, [string] $Column, [string] $From) {
+    Invoke-Sql $Service "SELECT 'row:' || $Column FROM $From;"
+}
+
+function Get-Listener {
+    Get-ModuleService | Where-Object { $_.File -match '^tnslsnr(\.exe)?$' }
+}
+
+function Assert-Database([object] $Service) {
+    $files = Read-Column $Service name ('(SELECT name FROM v$datafile UNION SELECT name FROM ' +
+        'v$controlfile UNION SELECT member FROM v$logfile UNION SELECT value FROM v$parameter ' +
+        "WHERE name IN ('spfile', 'db_recovery_file_dest')) WHERE name IS NOT NULL")
+    if ($files.IsRefused) { return Deny-Node "Havre cannot log in as SYSDBA: $LoginRemedy" }
+    if (-not $files.Rows) { return "warning: the files cannot be checked: $($files.Lines)" }
+    if ($files.Rows -like '+*') {
+        return Deny-Node 'Havre cannot replicate ASM: move the database into files'
+    }
+    foreach ($file in $files.Rows) { Assert-Replicated 'a file of the database' $file }
+    $modes = Read-Column $Service value "v`$parameter WHERE name IN ('commit_wait', 'commit_write')"
+    if ($modes.Rows -match 'nowait') {
+        Deny-Loss 'COMMIT_WAIT or COMMIT_WRITE is NOWAIT' 'set it to WAIT with ALTER SYSTEM'
+    }
+    # Source: Oracle, "Planning the Block Size of Redo Log Files".
+    if ((Read-Column $Service blocksize 'v$log').Rows -ne '4096') {
+        'warning: the blocks of the redo logs are smaller than the 4096 bytes of a disk sector'
+    }
+}
+
+function Assert-Node([object] $Service) {
+    # The last version number includes the release update.
+    $banner = "$((Invoke-Program "$($Service.Folder)/sqlplus.exe" '-V').Lines)"
+    Write-Same 'Oracle version' ($banner -replace '^.* (\d+\.\d+)\.\d+.*', '$1')
+    Write-Same "Oracle's programs" $Service.Folder.ToLowerInvariant()
+    Assert-SharedAccount $Service
+    if (-not (Get-Listener)) {
+        Deny-Node 'SERVICES names no listener: add the service whose name contains TNSListener'
+    }
+    # The file oracle.key names the registry key of the Oracle home.
+    $key = "$(Read-File "$($Service.Folder)/oracle.key")".Trim()
+    $name = "ORA_$(Get-Sid $Service)_AUTOSTART"
+    if ($key -and (Get-Key $key).$name -eq 'false') {
+        Deny-Node "$($Service.Name) would not open the database: set $name to TRUE in HKLM\$key"
+    }
+    if ($Service.IsRunning) {
+        Assert-Database $Service
+    } else {
+        "$($Service.Name) does not run here: its files and settings are checked where it does"
+    }
+}
+
+function Complete-Start([object] $Service) {
+    Wait-Answer $Service {
+        $status = Read-Column $Service status 'v$instance'
+        if ($status.IsRefused) { return "warning: Havre cannot log in as SYSDBA: $LoginRemedy" }
+        if ($status.Rows -contains 'OPEN') { return }
+        # After a crash during an online backup, the database stays closed until the backup ends.
+        if ($status.Rows -contains 'MOUNTED' -and
+            (Read-Column $Service status 'v$backup').Rows -contains 'ACTIVE') {
+            'ends the online backup that was under way: that backup is of no use'
+            $statements = 'ALTER DATABASE END BACKUP;', 'ALTER DATABASE OPEN;'
+            $null = Invoke-Sql $Service $statements $ServiceLimitS
+        }
+        throw "$(Get-Sid $Service) does not open ($($status.Lines)): see its alert log"
+    }
+}
+
+function Assert-Answer([object] $Service) {
+    # ORA-01034 means "not available". Other errors, such as too many sessions, are responses.
+    $status = Read-Column $Service status 'v$instance'
+    if ($null -eq $status.Code -or $status.Lines -match 'ORA-01034') {
+        throw "$(Get-Sid $Service) does not answer: $($status.Lines)"
+    }
+    foreach ($listener in Get-Listener | Select-Object -First 1) {
+        # The name of the service ends with that of the listener, unless that is the default.
+        $name = $listener.Name -replace '^.*?TNSListener' -replace '^$', 'LISTENER'
+        if ($null -eq (Invoke-Program "$($listener.Folder)/lsnrctl.exe" 'status', $name).Code) {
+            throw "the listener $name does not answer"
+        }
+    }
+}

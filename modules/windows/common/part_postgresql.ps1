@@ -1,0 +1,102 @@
+# PostgreSQL, as a service that was made by `pg_ctl register`. See services.ps1.
+# Source: PostgreSQL, pgwin32_CommandLine and pgwin32_ServiceMain in src/bin/pg_ctl/pg_ctl.c.
+$Title, $Pattern = 'PostgreSQL', '^pg_ctl\.exe$'
+
+# Returns the argument that follows an option in the service's command.
+function Get-Option([object] $Service, [string] $Option) {
+    $place = [array]::LastIndexOf($Service.Arguments, $Option)
+    if ($place -ge 0) { $Service.Arguments[$place + 1] }
+}
+
+# Returns the settings of a file and of the files that it includes, as NAME=VALUE.
+function Read-Setting([string] $Path, [int] $Depth = 0) {
+    foreach ($line in Read-File $Path) {
+        if ($line -notmatch "^\s*(\w+)[\s=]*(?:'([^']*)'|([^\s#]*))") { continue }
+        $name, $value = $Matches[1], "$($Matches[2])$($Matches[3])"
+        if ($name -notlike 'include*') {
+            "$name=$value"
+        } elseif ($Depth -lt 10) {
+            $files = Join-Relative ($Path -replace '[\\/][^\\/]*$') $value
+            if ($name -eq 'include_dir') {
+                $files = Get-ChildItem -LiteralPath $files -ErrorAction SilentlyContinue |
+                    Where-Object Name -Like *.conf | Sort-Object Name | ForEach-Object FullName
+            }
+            foreach ($file in $files) { Read-Setting $file ($Depth + 1) }
+        }
+    }
+}
+
+function Assert-Node([object] $Service) {
+    $data = Get-Option $Service '-D'
+    if (-not $data) {
+        return Deny-Node "$($Service.Name) names no data directory: make it with pg_ctl register -D"
+    }
+    # After its own time limit, pg_ctl reports the service as stopped and leaves the server running.
+    $limit = (Get-Option $Service '-t') -as [int]
+    if (-not $limit) { $limit = 60 }
+    if ($limit -lt $ServiceLimitS) {
+        Deny-Node ("$($Service.Name) gives up a crash recovery after $limit s: add -t " +
+            "$ServiceLimitS to its ImagePath under HKLM\SYSTEM\CurrentControlSet\Services")
+    }
+    Assert-SharedAccount $Service
+    $banner = "$((Invoke-Program $Service.Program '--version').Lines)"
+    Write-Same 'PostgreSQL version' ($banner -replace '^\D*(9\.\d+|\d+).*', '$1')
+
+    # The last value of a setting wins, and the command's options come after the files.
+    $options = "$(Get-Option $Service '-o')"
+    $settings = @(
+        Read-Setting "$data/postgresql.conf"
+        Read-Setting "$data/postgresql.auto.conf"
+        -split $options -creplace '^-F$', 'fsync=off' -creplace '^-[-c]' -replace '-(?=.*=)', '_'
+    )
+    foreach ($name in 'fsync', 'synchronous_commit', 'full_page_writes') {
+        if (($settings -like "$name=*" | Select-Object -Last 1) -match '=(off?|f\w*|no?|0)$') {
+            Deny-Loss "$name is off" "set $name = on in postgresql.conf"
+        }
+    }
+    Assert-Replicated 'the data directory' $data
+    $settings -like 'data_directory=*' | Select-Object -Last 1 |
+        ForEach-Object { Assert-Replicated data_directory ($_ -replace '^\w+=') }
+    Assert-LinkReplicated $data
+    Assert-LinkReplicated "$data/pg_tblspc"
+}
+
+function Assert-Answer([object] $Service) {
+    # Lines 4 and 6 hold the server's port and its first address (src/include/utils/pidfile.h).
+    $lock = @(Read-File "$(Get-Option $Service '-D')/postmaster.pid")
+    # Old versions have no pg_isready.
+    $program = "$($Service.Folder)/pg_isready.exe"
+    if ($lock.Count -lt 6 -or -not (Test-Path -LiteralPath $program)) { return }
+    $address = $lock[5].Trim() -replace '^(\*|0\.0\.0\.0|::|)$', 'localhost'
+    $port = $lock[3].Trim()
+    $said = Invoke-Program $program '-h', $address, '-p', $port, '-U', 'postgres', '-t', '0'
+    # The code is 1 during a recovery, and 0 even if the login would be refused.
+    if ($said.Code -in $null, 2) { throw "PostgreSQL does not answer: $($said.Lines)" }
+}
+
+# Kills the server if it has outlived its service. pg_ctl reports "stopped" after a shutdown of
+# 60 s, whatever -t says. The server would then lose its disk while it runs, and keep the port.
+function Complete-Stop([object] $Service) {
+    $data = ConvertTo-PlainPath (Get-Option $Service '-D')
+    $program = ConvertTo-PlainPath "$($Service.Folder)/postgres.exe"
+    $clock = [Diagnostics.Stopwatch]::StartNew()
+    while (Get-Process -Name postgres -ErrorAction SilentlyContinue) {
+        $all = @(Get-CimInstance Win32_Process -Filter "Name='postgres.exe'")
+        # Only the server's first process names the directory. Its children are found in the next
+        # round, as the children that have no server.
+        $left = @($all | Where-Object {
+            if ($_.CommandLine -cmatch ' -D "([^"]+)"') {
+                return (ConvertTo-PlainPath $Matches[1]) -eq $data
+            }
+            $_.CommandLine -match ' "?--fork' -and $_.ParentProcessId -notin $all.ProcessId -and
+                (ConvertTo-PlainPath $_.ExecutablePath) -eq $program
+        } | ForEach-Object ProcessId)
+        if (-not $left) { return }
+        if ($clock.Elapsed.TotalSeconds -ge $AnswerLimitS) {
+            throw "postgres.exe cannot be killed (PID $left): restart this node"
+        }
+        "$($Service.Name): kills postgres.exe (PID $left), which has outlived the service"
+        Stop-Process -Id $left -Force -ErrorAction SilentlyContinue
+        Start-Sleep -Milliseconds 200
+    }
+}

@@ -1,0 +1,8 @@
+# Runs before the module starts. Ensures that no part of the application runs on this node.
+. "$PSScriptRoot\services.ps1"
+
+& "${env:SAFE}havre.exe" application stop
+& "${env:SAFE}havre.exe" application kill
+$code = $LASTEXITCODE
+Invoke-Part Complete-Stop (Get-ModuleService)
+exit $code

@@ -1,0 +1,15 @@
+# The start_prim of a mirror, or the start_both of a farm. Starts the SERVICES in order, each when
+# the previous one is ready.
+. "$PSScriptRoot\services.ps1"
+
+try {
+    foreach ($name in Split-List $env:SERVICES) {
+        & "${env:SAFE}havre.exe" application start "--services=$name"
+        if ($LASTEXITCODE -ne 0) { exit 1 }
+        Invoke-Part Complete-Start (Get-InstalledService $name)
+    }
+} catch {
+    "$_"
+    exit 1
+}
+exit 0

@@ -1,0 +1,1 @@
+../../common/part_mariadb.ps1

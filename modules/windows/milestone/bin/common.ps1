@@ -1,0 +1,1 @@
+../../common/common.ps1

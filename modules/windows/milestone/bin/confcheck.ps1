@@ -1,0 +1,1 @@
+../../common/confcheck.ps1

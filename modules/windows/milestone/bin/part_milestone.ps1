@@ -1,0 +1,1 @@
+../../common/part_milestone.ps1

@@ -1,0 +1,40 @@
+<!DOCTYPE safe>
+<!-- The management server of Milestone XProtect with its SQL Server on a pair of nodes. -->
+<safe>
+  <!-- The services, in start order. -->
+  <macro name="SERVICES" value="W3SVC,MSSQLSERVER,Milestone XProtect Management Server,Milestone XProtect Log Server,MilestoneEventServerService,Milestone XProtect Data Collector Server"/>
+  <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
+  <!-- Holds the data and log files of all databases except tempdb. -->
+  <macro name="DIRECTORY" value="C:\Program Files\Microsoft SQL Server\MSSQL16.MSSQLSERVER\MSSQL\DATA"/>
+  <!-- The application pools of IIS that must run. -->
+  <macro name="APP_POOLS" value="VideoOS Management Server AppPool,VideoOS IDP AppPool,VideoOS Classic AppPool"/>
+  <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
+  <macro name="ACCEPT_LOSS" value="no"/>
+  <service mode="mirror" boot="auto" onstartfailure="stop">
+    <heart pulse="500" timeout="5000">
+      <heartbeat name="default" ident="flow"/>
+    </heart>
+    <vip>
+      <interface_list>
+        <interface arpreroute="on">
+          <real_interface>
+            <virtual_addr addr="%VIRTUAL_IP%" where="one_side_alias"/>
+          </real_interface>
+        </interface>
+      </interface_list>
+    </vip>
+    <rfs verify="30d">
+      <replicated dir="%DIRECTORY%" mode="read_only"/>
+    </rfs>
+    <check>
+      <custom ident="services" when="prim" exec="check_services.cmd" action="restart" interval="5"/>
+      <custom ident="answer" when="prim" exec="check_answer.ps1" action="restart" interval="10"/>
+    </check>
+    <user>
+      <var name="SERVICES" value="%SERVICES%"/>
+      <var name="DIRECTORIES" value="%DIRECTORY%"/>
+      <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>
+      <var name="APP_POOLS" value="%APP_POOLS%"/>
+    </user>
+  </service>
+</safe>
