@@ -41,6 +41,13 @@ crate::words::words! {
         "Un serveur exécute la base de données ; chaque modification est répliquée sur l’autre."
         "Ein Server betreibt die Datenbank; jede Änderung wird auf den anderen repliziert."
         "Un servidor ejecuta la base de datos y cada cambio se replica en el otro.";
+    about_video_server()
+        "One server runs the management services, and their database is replicated to the other."
+        "Un serveur exécute les services de gestion ; leur base de données est répliquée sur \
+         l’autre."
+        "Ein Server betreibt die Verwaltungsdienste; ihre Datenbank wird auf den anderen \
+         repliziert."
+        "Un servidor ejecuta los servicios de gestión y su base de datos se replica en el otro.";
     web_site() "Website" "Site web" "Website" "Sitio web";
     about_web_site()
         "nginx serves one folder, which is replicated between the two servers."

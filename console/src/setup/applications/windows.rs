@@ -17,18 +17,23 @@ use crate::setup::{
 /// Lists the files of a template. Shared scripts are taken from `common`, because a checkout on
 /// Windows may have no symbolic links.
 macro_rules! template {
-    ($module:literal as $role:literal, own [$($own:literal),*], shared [$($shared:literal),*]) => {
+    ($module:literal as $role:literal) => {
+        template!($module as $role in ".cmd": "confcheck.cmd", "prestart.cmd")
+    };
+    ($module:literal as $role:literal, parts [$($part:literal),*]) => {
+        template!($module as $role in ".ps1": "check_answer.ps1", "common.ps1", "confcheck.ps1",
+            "prestart.ps1", "services.ps1", $(concat!("part_", $part, ".ps1")),*)
+    };
+    ($module:literal as $role:literal in $ending:literal: $($shared:expr),*) => {
         &[
             (CONFIGURATION, template!($module, "/conf/userconfig.xml")),
-            (concat!("bin/start_", $role, ".cmd"), template!("common/start_services.cmd")),
-            (concat!("bin/stop_", $role, ".cmd"), template!("common/stop_services.cmd")),
-            ("bin/prestart.cmd", template!("common/prestart.cmd")),
+            (concat!("bin/start_", $role, $ending), template!("common/start_services", $ending)),
+            (concat!("bin/stop_", $role, $ending), template!("common/stop_services", $ending)),
             ("bin/check_services.cmd", template!("common/check_services.cmd")),
-            $((concat!("bin/", $own), template!($module, "/bin/", $own)),)*
             $((concat!("bin/", $shared), template!("common/", $shared)),)*
         ]
     };
-    ($($part:literal),*) => {
+    ($($part:expr),*) => {
         include_str!(concat!("../../../../modules/windows/", $($part),*))
     };
 }
@@ -40,7 +45,7 @@ const ANY_SERVICE: KnownApplication = KnownApplication {
     title: words::windows_service,
     about: words::about_windows_service,
     mode: ServiceMode::Mirror,
-    template: template!("mirror" as "prim", own [], shared ["confcheck.cmd"]),
+    template: template!("mirror" as "prim"),
     questions: &[ADDRESS, SERVICES, ("FOLDERS", AnswerKind::Folders, "")],
     adapt: with_folders,
     find: || None,
@@ -53,50 +58,101 @@ const ANY_FARM: KnownApplication = KnownApplication {
     title: words::web_farm,
     about: words::about_balanced_farm,
     mode: ServiceMode::Farm,
-    template: template!("farm" as "both", own [], shared ["confcheck.cmd"]),
+    template: template!("farm" as "both"),
     questions: &[SERVICES],
     adapt: |text, _| text,
     ..ANY_SERVICE
 };
 
+const SQL_SERVER: KnownApplication = KnownApplication {
+    key: "sqlserver",
+    title: |_| "Microsoft SQL Server".to_owned(),
+    about: words::about_database,
+    template: template!("sqlserver" as "prim", parts ["sqlserver"]),
+    questions: &[ADDRESS, SERVICES, FOLDER],
+    adapt: |text, _| text,
+    find: || sql_server(&folder("ProgramFiles")?),
+    ..ANY_SERVICE
+};
+
+/// The services of XProtect's management server, as in SafeKit's `milestone.safe`.
+const XPROTECT: &str = "W3SVC,MSSQLSERVER,Milestone XProtect Management Server,Milestone XProtect \
+                        Log Server,MilestoneEventServerService,Milestone XProtect Data Collector \
+                        Server";
+
 pub(super) const ON_WINDOWS: &[KnownApplication] = &[
-    KnownApplication {
-        key: "sqlserver",
-        title: |_| "Microsoft SQL Server".to_owned(),
-        about: words::about_database,
-        template: template!(
-            "sqlserver" as "prim", own ["check_answer.ps1", "confcheck.ps1"], shared ["common.ps1"]
-        ),
-        questions: &[ADDRESS, SERVICES, FOLDER],
-        adapt: |text, _| text,
-        find: || sql_server(&folder("ProgramFiles")?),
-        ..ANY_SERVICE
-    },
+    SQL_SERVER,
     KnownApplication {
         key: "postgresql",
         title: |_| "PostgreSQL".to_owned(),
-        about: words::about_database,
-        template: template!("postgresql" as "prim", own ["confcheck.ps1"], shared ["common.ps1"]),
+        template: template!("postgresql" as "prim", parts ["postgresql"]),
         questions: &[ADDRESS, SERVICES, FOLDER, ("PORT", AnswerKind::Port, "5432")],
-        adapt: |text, _| text,
         find: || postgresql(&folder("ProgramFiles")?),
-        ..ANY_SERVICE
+        ..SQL_SERVER
+    },
+    KnownApplication {
+        key: "mariadb",
+        title: |_| "MariaDB, MySQL".to_owned(),
+        template: template!("mariadb" as "prim", parts ["mariadb"]),
+        find: || mariadb(&folder("ProgramFiles")?).or_else(|| mysql(&folder("ProgramData")?)),
+        ..SQL_SERVER
+    },
+    KnownApplication {
+        key: "firebird",
+        title: |_| "Firebird".to_owned(),
+        template: template!("firebird" as "prim", parts ["firebird"]),
+        questions: &[ADDRESS, services("FirebirdServerDefaultInstance"), FOLDER],
+        find: || folder("ProgramFiles")?.join("Firebird").exists().then(SetupValues::new),
+        ..SQL_SERVER
+    },
+    KnownApplication {
+        key: "oracle",
+        title: |_| "Oracle Database".to_owned(),
+        template: template!("oracle" as "prim", parts ["oracle"]),
+        find: || None,
+        ..SQL_SERVER
+    },
+    KnownApplication {
+        key: "milestone",
+        title: |_| "Milestone XProtect".to_owned(),
+        about: words::about_video_server,
+        template: template!("milestone" as "prim", parts ["iis", "milestone", "sqlserver"]),
+        questions: &[ADDRESS, services(XPROTECT), FOLDER],
+        find: || xprotect(&folder("ProgramFiles")?),
+        ..SQL_SERVER
+    },
+    KnownApplication {
+        key: "hanwha",
+        title: |_| "Hanwha Wisenet SSM".to_owned(),
+        about: words::about_video_server,
+        template: template!("hanwha" as "prim", parts ["hanwha", "postgresql"]),
+        find: || None,
+        ..SQL_SERVER
     },
     KnownApplication {
         key: "iis",
         title: |_| "IIS".to_owned(),
-        template: template!(
-            "iis" as "both", own ["check_answer.ps1", "confcheck.ps1"], shared ["common.ps1"]
-        ),
-        questions: &[(SERVICES.0, AnswerKind::Services, "W3SVC"), ("PORT", AnswerKind::Port, "80")],
+        template: template!("iis" as "both", parts ["iis"]),
+        questions: &[services("W3SVC"), ("PORT", AnswerKind::Port, "80")],
         find: || {
             folder("SystemRoot")?.join("System32/inetsrv/w3wp.exe").exists().then(SetupValues::new)
         },
         ..ANY_FARM
     },
+    KnownApplication {
+        key: "apache",
+        title: |_| "Apache".to_owned(),
+        template: template!("apache" as "both", parts ["apache"]),
+        questions: &[services("Apache2.4"), ("PORT", AnswerKind::Port, "80")],
+        ..ANY_FARM
+    },
     ANY_FARM,
     ANY_SERVICE,
 ];
+
+const fn services(usual: &'static str) -> (&'static str, AnswerKind, &'static str) {
+    (SERVICES.0, SERVICES.1, usual)
+}
 
 fn folder(variable: &str) -> Option<PathBuf> {
     env::var_os(variable).map(PathBuf::from)
@@ -118,6 +174,36 @@ fn postgresql(programs: &Path) -> Option<SetupValues> {
     })
 }
 
+fn mariadb(programs: &Path) -> Option<SetupValues> {
+    latest(programs, &["data"], |name| {
+        Some((series(name.strip_prefix("MariaDB ")?)?, "MariaDB".to_owned()))
+    })
+}
+
+/// Suggests the folder above MySQL's data directory, because that folder also holds `my.ini`.
+fn mysql(program_data: &Path) -> Option<SetupValues> {
+    latest(&program_data.join("MySQL"), &[], |name| {
+        let version = name.strip_prefix("MySQL Server ")?;
+        Some((series(version)?, format!("MySQL{}", version.replace('.', ""))))
+    })
+}
+
+/// Converts a release series such as `10.11` to a number that sorts in the same way.
+fn series(version: &str) -> Option<u32> {
+    let (major, minor) = version.split_once('.')?;
+    Some(u32::from(major.parse::<u8>().ok()?) << 8 | u32::from(minor.parse::<u8>().ok()?))
+}
+
+fn xprotect(programs: &Path) -> Option<SetupValues> {
+    programs.join("Milestone/XProtect Management Server").is_dir().then(|| {
+        let mut values = sql_server(programs).unwrap_or_default();
+        if let Some(services) = values.get_mut(SERVICES.0) {
+            *services = XPROTECT.replace("MSSQLSERVER", services);
+        }
+        values
+    })
+}
+
 /// Finds the latest installation in `top` that has a data folder. `read` takes the name of an
 /// installation's folder, and returns the version and the service name.
 fn latest(
@@ -126,7 +212,7 @@ fn latest(
     read: fn(&str) -> Option<(u32, String)>,
 ) -> Option<SetupValues> {
     let found = fs::read_dir(top).ok()?.flatten().filter_map(|entry| {
-        let data = entry.path().join(PathBuf::from_iter(data));
+        let data = data.iter().fold(entry.path(), |path, name| path.join(name));
         read(entry.file_name().to_str()?).zip(data.is_dir().then_some(data))
     });
     let ((_, service), data) = found.max()?;
@@ -149,5 +235,34 @@ mod tests {
         assert_eq!(service(sql_server, &instance("MSSQL16.SHOP")), "MSSQL$SHOP");
         assert_eq!(service(postgresql, "PostgreSQL/16/data"), "postgresql-x64-16");
         assert_eq!(service(postgresql, "PostgreSQL/17/bin"), "postgresql-x64-16");
+        assert_eq!(service(mariadb, "MariaDB 10.11/data"), "MariaDB");
+        assert_eq!(service(mysql, "MySQL/MySQL Server 8.4"), "MySQL84");
+        assert_eq!(service(mysql, "MySQL/MySQL Server 5.7"), "MySQL84");
+        let services = service(xprotect, "Milestone/XProtect Management Server");
+        assert!(services.starts_with("W3SVC,MSSQL$SHOP,Milestone XProtect Man"), "{services}");
+    }
+
+    #[test]
+    fn each_question_fills_a_macro_and_no_placeholder_is_left() {
+        for known in ON_WINDOWS.iter().filter(|known| known.key != ANY_SERVICE.key) {
+            let text = known.template[0].1;
+            let macros = havre_runtime::packages::fill::macros(text);
+            for (name, _, usual) in known.questions {
+                let (_, value) = macros.iter().find(|(it, _)| it == name).expect(known.key);
+                assert!(
+                    usual.is_empty() || *usual == &text[value.clone()],
+                    "{}: {name}",
+                    known.key
+                );
+            }
+            for (name, value) in macros {
+                let is_asked = known.questions.iter().any(|question| question.0 == name);
+                assert!(
+                    is_asked || !text[value].contains("TO_BE_DEFINED"),
+                    "{}: {name}",
+                    known.key
+                );
+            }
+        }
     }
 }
