@@ -2,7 +2,7 @@
 //! configurations, and runs their PowerShell scripts with stubs for the registry and the
 //! applications.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 
 use havre_runtime::packages::archive::{CONFIGURATION, Package};
 
@@ -13,9 +13,14 @@ const MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/windows")
 #[test]
 fn each_module_passes_config_check_without_a_warning_once_it_is_filled_in() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
-    for name in ["farm", "hyperv", "iis", "mirror", "postgresql", "sqlserver"] {
-        let folder = scratch.path().join(name);
-        let package = Package::of_folder(&Path::new(MODULES).join(name)).expect("a module");
+    let entries =
+        fs::read_dir(MODULES).expect("the modules").map(|it| it.expect("an entry").path());
+    let modules: Vec<_> = entries.filter(|it| it.is_dir() && !it.ends_with("common")).collect();
+    assert!(modules.len() >= 12, "{modules:?}");
+    for module in modules {
+        let name = module.file_name().expect("a folder").to_string_lossy();
+        let folder = scratch.path().join(&*name);
+        let package = Package::of_folder(&module).expect("a module");
         package.write_into(&folder).expect("writes");
         let filled = String::from_utf8_lossy(&package.files[CONFIGURATION].bytes)
             .replace("VIRTUAL_IP_TO_BE_DEFINED", "192.0.2.9")
@@ -38,10 +43,25 @@ fn each_module_passes_config_check_without_a_warning_once_it_is_filled_in() {
 #[test]
 fn the_powershell_scripts_accept_good_nodes_and_name_each_fault() {
     need::programs(&["pwsh"]);
+    run_cases("cases.ps1");
+}
+
+#[test]
+#[ignore = "soak: starts, suspends and kills four servers"]
+fn the_powershell_scripts_understand_the_linux_builds_of_their_applications() {
+    need::root();
+    need::programs(&["pwsh", "psql", "mariadbd", "firebird", "isql-fb", "apache2"]);
+    run_cases("linux_builds.ps1");
+}
+
+#[track_caller]
+fn run_cases(file: &str) {
     let scratch = tempfile::tempdir().expect("a temporary directory");
-    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/tests/windows_modules/cases.ps1");
+    // PostgreSQL's server runs as its own user.
+    fs::set_permissions(&scratch, fs::Permissions::from_mode(0o755)).expect("the folder is ours");
+    let cases = format!("{}/tests/windows_modules/{file}", env!("CARGO_MANIFEST_DIR"));
     let done = Command::new("pwsh")
-        .args(["-NoProfile", "-NonInteractive", "-File", cases, MODULES])
+        .args(["-NoProfile", "-NonInteractive", "-File", &cases, MODULES])
         .envs([("POWERSHELL_TELEMETRY_OPTOUT", "1"), ("POWERSHELL_UPDATECHECK", "Off")])
         .current_dir(scratch.path())
         .output()

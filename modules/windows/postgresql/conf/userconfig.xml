@@ -6,6 +6,8 @@
   <macro name="SERVICES" value="postgresql-x64-%VERSION%"/>
   <macro name="DIRECTORY" value="C:\Program Files\PostgreSQL\%VERSION%\data"/>
   <macro name="PORT" value="5432"/>
+  <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
+  <macro name="ACCEPT_LOSS" value="no"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
@@ -24,6 +26,7 @@
     </rfs>
     <check>
       <custom ident="services" when="prim" exec="check_services.cmd" action="restart" interval="5"/>
+      <custom ident="answer" when="prim" exec="check_answer.ps1" action="restart" interval="10"/>
       <tcp ident="postgresql" when="prim" action="restart">
         <to addr="%VIRTUAL_IP%" port="%PORT%" interval="10" timeout="5"/>
       </tcp>
@@ -31,6 +34,7 @@
     <user>
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="DIRECTORIES" value="%DIRECTORY%"/>
+      <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>
     </user>
   </service>
 </safe>

@@ -4,7 +4,10 @@
   <!-- List the instance's service first, for example MSSQLSERVER,SQLSERVERAGENT or MSSQL$NAME. -->
   <macro name="SERVICES" value="MSSQLSERVER"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
+  <!-- Holds the data and log files of all databases except tempdb. -->
   <macro name="DIRECTORY" value="C:\Program Files\Microsoft SQL Server\MSSQL16.MSSQLSERVER\MSSQL\DATA"/>
+  <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
+  <macro name="ACCEPT_LOSS" value="no"/>
   <service mode="mirror" boot="auto" onstartfailure="stop">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
@@ -28,6 +31,7 @@
     <user>
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="DIRECTORIES" value="%DIRECTORY%"/>
+      <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>
     </user>
   </service>
 </safe>

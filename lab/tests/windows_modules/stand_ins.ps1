@@ -1,0 +1,86 @@
+# Stand-ins for the Windows commands that the modules' scripts call, and the means to test a script.
+$ErrorActionPreference = 'Stop'
+$env:SAFE, $env:COMPUTERNAME, $env:SystemRoot, $env:ProgramData = '', 'NODE1', $PWD, $PWD
+$env:SERVICE_LIMIT_S, $env:ANSWER_LIMIT_S, $env:ACCEPT_LOSS = '', '', ''
+$global:Loss = '*would lose confirmed writes*'
+
+# Runs MODULE/SCRIPT, and compares the outcome and the whole output with what is expected.
+function Expect([string] $Outcome, [string] $Script, [string] $Pattern) {
+    $global:LASTEXITCODE = 0
+    $printed = try { & "$Modules/$($Script.Replace('/', '/bin/')).ps1" @args }
+    catch { "$_"; $global:LASTEXITCODE = 1 }
+    $was = if ($LASTEXITCODE) { 'fails' } else { 'passes' }
+    if ($was -ne $Outcome -or "$printed" -notlike $Pattern) {
+        $caller = (Get-PSCallStack)[1].Location
+        throw "${caller}: $Script $was, with the output: $printed"
+    }
+}
+
+# The registry's keys, by the last name of their paths.
+$global:Registry = @{}
+function Get-ItemProperty($LiteralPath) { [pscustomobject] $Registry[$LiteralPath.Split('\')[-1]] }
+
+$global:Installed = [ordered] @{}
+function Get-Service { $Installed.Values }
+function Add-Service([string] $Name, [string] $Command, [string] $Account = 'LocalSystem') {
+    $Installed[$Name] = @{ Name = $Name; DisplayName = "The $Name"; Status = 'Stopped' }
+    $Registry[$Name] = @{ ImagePath = $Command; ObjectName = $Account }
+}
+
+# `havre application STEP`. It cannot stop the service "stuck".
+function havre.exe($Command, $Step, $Option) {
+    $global:LASTEXITCODE = 0
+    foreach ($name in ($Option ?? $env:SERVICES) -replace '^--services=' -split '\s*,\s*') {
+        $service = $Installed.Values | Where-Object { $name -in $_.Name, $_.DisplayName }
+        if (-not $service -or "$Step $name" -eq 'stop stuck') {
+            $global:LASTEXITCODE = 1
+            "${name}: cannot $Step"
+        } elseif ($Step -ne 'confcheck') {
+            $service.Status = if ($Step -eq 'start') { 'Running' } else { 'Stopped' }
+            "$Step $name"
+        }
+    }
+}
+
+# Writes a shell script that stands in for one of an application's programs.
+function Add-Program([string] $Path, [string] $Script) {
+    $file = New-Item -Force $Path -Value "#!/bin/sh`n$Script`n"
+    [IO.File]::SetUnixFileMode($file.FullName, 'UserRead, UserWrite, UserExecute')
+}
+
+# SQL Server's client. $Sql.Rows has the rows for each query that contains the key.
+$global:Sql = @{ Fault = 0; Rows = @{} }
+class SqlFault : Exception { [int] $Number }
+class SqlConnection {
+    [string] $CommandText
+    [int] $CommandTimeout
+    [Collections.IEnumerator] $Rows
+    Open() { if ($global:Sql.Fault) { throw [SqlFault] @{ Number = $global:Sql.Fault } } }
+    [object] CreateCommand() { return $this }
+    [object] ExecuteReader() {
+        $keys = @($global:Sql.Rows.Keys).Where({ $this.CommandText.Contains($_) })
+        $this.Rows = @($keys | ForEach-Object { $global:Sql.Rows[$_] }).GetEnumerator()
+        return $this
+    }
+    [bool] Read() { return $this.Rows.MoveNext() }
+    [object] GetValue([int] $Column) { return $this.Rows.Current }
+    Dispose() {}
+}
+function New-Object { [SqlConnection]::new() }
+
+# The processes named postgres.exe.
+$global:Processes = @()
+function Get-Process { $Processes }
+function Get-CimInstance { $Processes }
+function Stop-Process($Id) {
+    $global:Processes = @($Processes | Where-Object { $_.ProcessId -notin $Id -or $_.IsStuck })
+}
+
+# The states of IIS's application pools.
+$global:Pools = @{}
+function Get-WebAppPoolState($Name) { @{ Value = $Pools[$Name] } }
+function Restart-WebAppPool($Name) { "recycled $Name" }
+function Start-WebAppPool($Name) {
+    if ($Pools[$Name] -ne 'Stopped') { throw "it is $($Pools[$Name])" }
+    $Pools[$Name] = 'Started'
+}

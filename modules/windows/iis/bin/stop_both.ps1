@@ -1,0 +1,1 @@
+../../common/stop_services.ps1

@@ -1,0 +1,1 @@
+../../common/part_postgresql.ps1

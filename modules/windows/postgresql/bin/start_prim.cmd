@@ -1,1 +1,0 @@
-../../common/start_services.cmd

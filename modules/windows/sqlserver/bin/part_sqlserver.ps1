@@ -1,0 +1,1 @@
+../../common/part_sqlserver.ps1

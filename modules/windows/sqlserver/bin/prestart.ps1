@@ -1,0 +1,1 @@
+../../common/prestart.ps1

@@ -1,0 +1,1 @@
+../../common/services.ps1

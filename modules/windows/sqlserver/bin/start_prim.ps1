@@ -1,0 +1,1 @@
+../../common/start_services.ps1
