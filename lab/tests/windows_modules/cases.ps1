@@ -2,6 +2,16 @@
 param([string] $Modules)
 . "$PSScriptRoot/stand_ins.ps1"
 
+# Windows PowerShell 5.1 lacks these operators, and reads a file without a byte order mark as ANSI.
+$newer = 'AndAnd', 'OrOr', 'QuestionMark', 'QuestionQuestion', 'QuestionQuestionEquals',
+    'QuestionDot', 'QuestionLBracket'
+foreach ($file in Get-ChildItem $Modules -Recurse -Filter *.ps1 | Where-Object LinkType -EQ $null) {
+    $text, $tokens, $errors = (Get-Content $file -Raw), $null, $null
+    $null = [Management.Automation.Language.Parser]::ParseInput($text, [ref] $tokens, [ref] $errors)
+    $faults = @($errors) + $tokens.Where({ "$($_.Kind)" -in $newer })
+    if ($faults -or $text -cmatch '[^\x00-\x7f]') { throw "$file does not suit version 5.1: $faults" }
+}
+
 foreach ($cases in 'databases', 'servers') { & "$PSScriptRoot/$cases.ps1" }
 
 # Hyper-V

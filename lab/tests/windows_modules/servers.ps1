@@ -64,8 +64,10 @@ Expect passes milestone/start_prim 'start W3SVC *VideoOS IDP: started start MSSQ
 Expect passes milestone/check_answer ''
 $Sql.Fault = -2
 Expect fails milestone/check_answer '*SHOP does not answer*'
-$Pools['VideoOS IDP'] = 'Stopping'
-Expect fails milestone/start_prim '*the application pool VideoOS IDP does not start: it is Stopping'
+$Pools['VideoOS IDP'], $env:SERVICE_LIMIT_S = 'Stopping', 0
+Expect fails milestone/start_prim '*the pool VideoOS IDP does not start: it is Stopping'
+$Pools['VideoOS IDP'], $env:SERVICE_LIMIT_S, $Sql.Fault = 'Starting', '', 0
+Expect passes milestone/start_prim '*start The manager'
 
 # Hanwha SSM
 $env:SERVICES, $env:DIRECTORIES = 'core,ssmdb', "$PWD/ssm"

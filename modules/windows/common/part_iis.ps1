@@ -25,25 +25,29 @@ function Assert-Node {
 
 # The worker processes belong to the service WAS, so a restart of W3SVC neither starts a pool that
 # IIS has disabled after repeated failures, nor replaces a worker that hangs.
-# Sources: Microsoft, "Introduction to IIS Architectures", "Adding Application Pools <add>" and the
-# cmdlets of WebAdministration.
-function Complete-Start {
+# Sources: Microsoft, "Introduction to IIS Architectures" and the cmdlets of WebAdministration.
+function Resume-Pool([string] $Name) {
+    $state = (Get-WebAppPoolState -Name $Name).Value
+    if ($state -eq 'Started') {
+        try { Restart-WebAppPool -Name $Name } catch { "warning: $Name is not recycled: $_" }
+    } elseif ($state -ne 'Starting') {
+        try { Start-WebAppPool -Name $Name } catch { throw "the pool $Name does not start: $_" }
+        "${Name}: started"
+    }
+}
+
+function Complete-Start([object] $Service) {
     $settings, $needed = (Read-Configuration), @(Split-List $env:APP_POOLS)
+    # Source: Microsoft, "Adding Application Pools <add>".
     $usual = $settings.SelectSingleNode('applicationPools/applicationPoolDefaults/@autoStart').Value
     foreach ($pool in $settings.SelectNodes('applicationPools/add')) {
         $name, $autoStart = $pool.GetAttribute('name'), $pool.GetAttribute('autoStart')
         if (-not $autoStart) { $autoStart = $usual }
         if ($autoStart -eq 'false' -and $name -notin $needed) { continue }
-        try {
-            if ((Get-WebAppPoolState -Name $name).Value -eq 'Started') {
-                Restart-WebAppPool -Name $name
-            } else {
-                Start-WebAppPool -Name $name
-                "${name}: started"
-            }
-        } catch {
-            if ($name -in $needed) { throw "the application pool $name does not start: $_" }
-            "warning: the application pool $name does not start: $_"
+        if ($name -in $needed) {
+            Wait-Answer $Service { Resume-Pool $name }
+        } else {
+            try { Resume-Pool $name } catch { "warning: $_" }
         }
     }
 }
