@@ -59,7 +59,7 @@ fn run_cases(file: &str) {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     // PostgreSQL's server runs as its own user.
     fs::set_permissions(&scratch, fs::Permissions::from_mode(0o755)).expect("the folder is ours");
-    let cases = format!("{}/tests/windows_modules/{file}", env!("CARGO_MANIFEST_DIR"));
+    let cases = format!("{}/../lab/tests/windows_modules/{file}", env!("CARGO_MANIFEST_DIR"));
     let done = Command::new("pwsh")
         .args(["-NoProfile", "-NonInteractive", "-File", &cases, MODULES])
         .envs([("POWERSHELL_TELEMETRY_OPTOUT", "1"), ("POWERSHELL_UPDATECHECK", "Off")])
