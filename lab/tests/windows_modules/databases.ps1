@@ -175,6 +175,10 @@ $env:SAID = 'Your user name and password are not defined'
 Expect passes firebird/start_prim 'start fb'
 $env:SAID = 'Unable to complete network request'
 Expect fails firebird/check_answer '*request `[::1`]/3050:havre_checker'
+Set-Content $bin/firebird.conf 'RemoteBindAddress = 0.0.0.0'
+Expect fails firebird/check_answer '*request 127.0.0.1/3050:havre_checker'
+Set-Content $bin/firebird.conf 'RemoteBindAddress = ::'
+Expect fails firebird/check_answer '*request `[::1`]/3050:havre_checker'
 
 # Oracle. The stand-in of SQL*Plus answers each query with the file that is named after its view.
 $bin = "$PWD/dbhome_1/bin"

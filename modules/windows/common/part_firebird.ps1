@@ -78,7 +78,10 @@ function Assert-Node([object] $Service) {
 # Logs in with an account that does not exist. To reject the login, the server must read its
 # security database.
 function Assert-Answer([object] $Service) {
-    $address = (Get-Setting $Service RemoteBindAddress localhost) -replace '^.*:.*', '[$0]'
+    # Unlike Linux, Windows cannot connect to the address that means "all addresses".
+    $address = Get-Setting $Service RemoteBindAddress localhost
+    $address = $address -replace '^0\.0\.0\.0$', '127.0.0.1' -replace '^[0:]+$', '::1'
+    $address = $address -replace '^.*:.*', '[$0]'
     $place = "$address/$(Get-Setting $Service RemoteServicePort 3050):havre_checker"
     $said = Invoke-Program "$($Service.Folder)/isql.exe" '-q', '-user', 'havre_checker',
         '-password', 'none', $place
