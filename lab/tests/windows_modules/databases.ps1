@@ -117,6 +117,8 @@ foreach ($case in @(
         '11.4.2-MariaDB|--datadir=D:/other|*datadir is not replicated*',
         '11.4.2-MariaDB|--skip-networking|*no client can connect*',
         '8.4.1||',
+        "8.4.1|--innodb_directories=$data/sales;|",
+        "8.4.1|--innodb_directories=$data/sales;E:/t|*innodb_directories is not replicated: E:/t*",
         "8.4.1|--sync_binlog=0|$Loss",
         '8.4.1|--sync_binlog=0 --disable-log-bin|',
         '5.7.44|--sync_binlog=0|',
