@@ -30,7 +30,10 @@ Expect fails sqlserver/confcheck '*local user*not replicated: D:\SQL data\m.mdf*
 $Sql.Rows, $env:SERVICE_LIMIT_S = @{ RECOVERING = 'sales' }, 0
 Expect passes sqlserver/start_prim 'start MSSQL$SHOP warning: still recovering: sales start SQLAgent*'
 $Sql.Rows, $env:SERVICE_LIMIT_S = @{}, ''
-foreach ($fault in 0, 18456) { $Sql.Fault = $fault; Expect passes sqlserver/check_answer '' }
+foreach ($fault in 0, 18456, 18470, 17892, 4064) {
+    $Sql.Fault = $fault
+    Expect passes sqlserver/check_answer ''
+}
 $Sql.Fault = -2
 Expect fails sqlserver/check_answer '(local)\SHOP does not answer*'
 $Sql.Fault = 0

@@ -18,9 +18,10 @@ function Invoke-Sql([object] $Service, [string] $Query) {
         $rows = $command.ExecuteReader()
         while ($rows.Read()) { [string] $rows.GetValue(0) }
     } catch {
-        # These errors are responses: login refused, upgrade in progress, single-user mode.
+        # These errors are responses: login refused, upgrade in progress, single-user mode, login
+        # disabled, login refused by a trigger, default database unavailable.
         $cause = $_.Exception.GetBaseException()
-        if ($cause.Number -notin 18456, 18401, 18461) {
+        if ($cause.Number -notin 18456, 18401, 18461, 18470, 17892, 4064) {
             throw "$source does not answer: $($cause.Message)"
         }
     } finally {
