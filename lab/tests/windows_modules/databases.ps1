@@ -120,6 +120,7 @@ foreach ($case in @(
         '11.4.2-MariaDB|--datadir=D:/other|*datadir is not replicated*',
         '11.4.2-MariaDB|--skip-networking|*no client can connect*',
         '8.4.1||',
+        '8.4.1|--innodb_data_file_path=ib1:12M;E:/ib2:9M:autoextend|*not replicated: E:/ib2*',
         "8.4.1|--innodb_directories=$data/sales;|",
         "8.4.1|--innodb_directories=$data/sales;E:/t|*innodb_directories is not replicated: E:/t*",
         "8.4.1|--sync_binlog=0|$Loss",

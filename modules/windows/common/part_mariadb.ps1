@@ -42,6 +42,10 @@ function Assert-Place([hashtable] $Server, [string] $Data) {
         'innodb_doublewrite_dir', 'aria_log_dir_path', 'log_bin', 'log_bin_index', 'relay_log') {
         Assert-Replicated $name (Join-Relative $Data (Get-Setting $Server $name '.'))
     }
+    # Each entry is a path, followed by a colon and a size.
+    foreach ($file in (Get-Setting $Server innodb_data_file_path).Split(';') -ne '') {
+        Assert-Replicated innodb_data_file_path (Join-Relative $Data ($file -replace ':\d.*'))
+    }
     # MySQL 8 has no .isl files. Its tables outside the data directory lie in these directories.
     foreach ($folder in (Get-Setting $Server innodb_directories).Split(';') -ne '') {
         Assert-Replicated innodb_directories (Join-Relative $Data $folder)

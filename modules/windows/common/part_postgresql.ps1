@@ -26,6 +26,13 @@ function Read-Setting([string] $Path, [int] $Depth = 0) {
     }
 }
 
+# Returns the folder of the data. If postgresql.conf names one, -D names only that file's folder.
+function Get-DataDirectory([object] $Service) {
+    $folder = Get-Option $Service '-D'
+    $named = @(Read-Setting "$folder/postgresql.conf") -like 'data_directory=*'
+    if ($named) { $named[-1] -replace '^\w+=' } else { $folder }
+}
+
 function Assert-Node([object] $Service) {
     $data = Get-Option $Service '-D'
     if (-not $data) {
@@ -46,7 +53,7 @@ function Assert-Node([object] $Service) {
     $options = "$(Get-Option $Service '-o')"
     $settings = @(
         Read-Setting "$data/postgresql.conf"
-        Read-Setting "$data/postgresql.auto.conf"
+        Read-Setting "$(Get-DataDirectory $Service)/postgresql.auto.conf"
         -split $options -creplace '^-F$', 'fsync=off' -creplace '^-[-c]' -replace '-(?=.*=)', '_'
     )
     foreach ($name in 'fsync', 'synchronous_commit', 'full_page_writes') {
@@ -57,13 +64,14 @@ function Assert-Node([object] $Service) {
     Assert-Replicated 'the data directory' $data
     $settings -like 'data_directory=*' | Select-Object -Last 1 |
         ForEach-Object { Assert-Replicated data_directory ($_ -replace '^\w+=') }
+    $data = Get-DataDirectory $Service
     Assert-LinkReplicated $data
     Assert-LinkReplicated "$data/pg_tblspc"
 }
 
 function Assert-Answer([object] $Service) {
     # Lines 4 and 6 hold the server's port and its first address (src/include/utils/pidfile.h).
-    $lock = @(Read-File "$(Get-Option $Service '-D')/postmaster.pid")
+    $lock = @(Read-File "$(Get-DataDirectory $Service)/postmaster.pid")
     # Old versions have no pg_isready.
     $program = "$($Service.Folder)/pg_isready.exe"
     if ($lock.Count -lt 6 -or -not (Test-Path -LiteralPath $program)) { return }
