@@ -375,6 +375,9 @@ impl<'a> ScenarioRun<'a> {
     }
 
     fn finish(mut self) -> Result<ScenarioOutcome> {
+        if self.settled && self.farm.is_some() {
+            self.await_reported_shares()?;
+        }
         let now = self.now();
         self.judge_data(now);
         let machines =

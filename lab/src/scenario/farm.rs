@@ -319,6 +319,28 @@ impl ScenarioRun<'_> {
         self.farm.as_ref().is_some_and(|farm| farm.is_connected(host))
     }
 
+    /// Waits until the nodes have reported the shares that their filters accept for some time. A
+    /// node reports a new share just before its filter has it, and a run may end in between.
+    pub(super) fn await_reported_shares(&mut self) -> Result<()> {
+        const STEADY: Duration = Duration::from_millis(300);
+        const LIMIT: Duration = Duration::from_secs(5);
+        let begun = std::time::Instant::now();
+        let mut since = begun;
+        while since.elapsed() < STEADY && begun.elapsed() < LIMIT {
+            std::thread::sleep(super::CHECK_EVERY);
+            self.look()?;
+            let agrees = |host: &HostId| {
+                let farm = self.stage.status(*host).and_then(|module| module.farm);
+                let share = farm.and_then(|farm| Some(u32::from(farm.groups.first()?.share)));
+                share.is_none_or(|share| share == self.taken(*host).len())
+            };
+            if !(self.shares_whole() && self.stage.nodes().iter().all(agrees)) {
+                since = std::time::Instant::now();
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether every bucket is accepted by exactly one node.
     pub(super) fn shares_whole(&self) -> bool {
         let taken: Vec<_> = self.stage.nodes().iter().map(|host| self.taken(*host)).collect();
