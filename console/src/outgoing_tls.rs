@@ -4,6 +4,11 @@
 //! An administrator can give certificates to trust. Each one counts as a CA. A server that presents
 //! exactly such a certificate is trusted too, because `openssl req -x509` marks a self-signed
 //! certificate as a CA, and a CA's certificate is normally refused for a server.
+//!
+//! A new Windows holds only a few public CAs, and fetches the others when its own verifier first
+//! needs them. If no known CA has signed a certificate, that verifier therefore decides. It is not
+//! asked first, because it blocks the console's thread for up to 10 s if it cannot fetch a
+//! revocation list. Source: rustls-platform-verifier 0.7.1, README and `verification/windows.rs`.
 
 pub(crate) mod http;
 mod proxy;
@@ -11,7 +16,7 @@ mod proxy;
 use std::sync::Arc;
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -21,7 +26,7 @@ use rustls::{
 };
 
 /// Whether the CAs of the operating system are trusted besides the given certificates.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SystemCas {
     Trusted,
     Ignored,
@@ -31,6 +36,8 @@ pub(crate) enum SystemCas {
 struct PinningVerifier {
     pinned: Vec<CertificateDer<'static>>,
     usual: Arc<WebPkiServerVerifier>,
+    /// The verifier of the operating system, which decides if `usual` does not know the issuer.
+    platform: Option<Arc<dyn ServerCertVerifier>>,
 }
 
 /// Parses the certificates in a PEM text, which may be empty. Returns `None` if any is invalid.
@@ -45,22 +52,64 @@ pub(crate) async fn config(
     given: Vec<CertificateDer<'static>>,
     system: SystemCas,
 ) -> Result<Arc<ClientConfig>, Error> {
-    let general = |error: &dyn ToString| Error::General(error.to_string());
-    let mut roots = RootCertStore::empty();
-    if system == SystemCas::Trusted {
-        let loaded = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await;
-        roots.add_parsable_certificates(loaded.map_err(|error| general(&error))?.certs);
-    }
-    roots.add_parsable_certificates(given.clone());
+    let verifier = Arc::new(blocking(move || PinningVerifier::new(given, system)).await?);
     let provider = Arc::new(ring::default_provider());
-    let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
-    let usual = usual.build().map_err(|error| general(&error))?;
-    let verifier = Arc::new(PinningVerifier { pinned: given, usual });
     let config =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(Arc::new(
         config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth(),
     ))
+}
+
+/// Checks the certificates that the server `host` has presented, its own first. This is for a
+/// library that cannot use [`config`]. The handshake must have proved that the server holds the key
+/// of its certificate.
+pub(crate) async fn verify(
+    given: Vec<CertificateDer<'static>>,
+    host: &str,
+    presented: Vec<Vec<u8>>,
+) -> Result<(), Error> {
+    let name = ServerName::try_from(host.to_owned()).map_err(general)?;
+    let presented = Vec::from_iter(presented.into_iter().map(CertificateDer::from));
+    blocking(move || {
+        let (own, chain) = presented.split_first().ok_or(Error::NoCertificatesPresented)?;
+        let verifier = PinningVerifier::new(given, SystemCas::Trusted)?;
+        verifier.verify_server_cert(own, chain, &name, &[], UnixTime::now()).map(drop)
+    })
+    .await
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work).await.map_err(general)?
+}
+
+fn general(error: impl ToString) -> Error {
+    Error::General(error.to_string())
+}
+
+impl PinningVerifier {
+    /// Blocks while it reads the system's CAs.
+    fn new(given: Vec<CertificateDer<'static>>, system: SystemCas) -> Result<Self, Error> {
+        let provider = Arc::new(ring::default_provider());
+        let mut roots = RootCertStore::empty();
+        if system == SystemCas::Trusted {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        roots.add_parsable_certificates(given.clone());
+        #[cfg(not(windows))]
+        let platform = None;
+        #[cfg(windows)]
+        let platform: Option<Arc<dyn ServerCertVerifier>> = match system {
+            SystemCas::Trusted => {
+                Some(Arc::new(rustls_platform_verifier::Verifier::new(Arc::clone(&provider))?))
+            }
+            SystemCas::Ignored => None,
+        };
+        let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
+        Ok(Self { pinned: given, usual: usual.build().map_err(general)?, platform })
+    }
 }
 
 impl ServerCertVerifier for PinningVerifier {
@@ -75,7 +124,12 @@ impl ServerCertVerifier for PinningVerifier {
         if self.pinned.contains(own) {
             return Ok(ServerCertVerified::assertion());
         }
-        self.usual.verify_server_cert(own, chain, name, ocsp, now)
+        match (self.usual.verify_server_cert(own, chain, name, ocsp, now), &self.platform) {
+            (Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)), Some(platform)) => {
+                platform.verify_server_cert(own, chain, name, ocsp, now)
+            }
+            (verified, _) => verified,
+        }
     }
 
     fn verify_tls12_signature(
@@ -108,6 +162,33 @@ mod tests {
     use tokio_rustls::{TlsAcceptor, TlsConnector};
 
     use super::*;
+
+    #[test]
+    fn the_platform_decides_about_a_ca_that_is_not_in_the_store() {
+        let [stored, fetched, unknown] = ["stored", "fetched", "unknown"].map(|name| {
+            let mut parameters = CertificateParams::default();
+            parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+            let key = KeyPair::generate().expect("a key");
+            rcgen::CertifiedIssuer::self_signed(parameters, key).expect("a CA")
+        });
+        let [mut verifier, platform] = [&stored, &fetched]
+            .map(|ca| PinningVerifier::new(vec![ca.der().clone()], SystemCas::Ignored))
+            .map(|verifier| verifier.expect("a verifier"));
+        assert!(verifier.platform.replace(Arc::new(platform)).is_none());
+        for (ca, host, is_trusted) in [
+            (&stored, "a.example", true),
+            (&fetched, "a.example", true),
+            (&fetched, "b.example", false),
+            (&unknown, "a.example", false),
+        ] {
+            let server = CertificateParams::new(["a.example".to_owned()]).expect("a name");
+            let own = server.signed_by(&KeyPair::generate().expect("a key"), ca).expect("signed");
+            let name = ServerName::try_from(host).expect("a name");
+            let verified = verifier.verify_server_cert(own.der(), &[], &name, &[], UnixTime::now());
+            assert_eq!(verified.is_ok(), is_trusted, "{verified:?}");
+        }
+    }
 
     #[tokio::test]
     async fn a_self_signed_ca_certificate_is_trusted_only_if_it_was_given() {

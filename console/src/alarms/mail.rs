@@ -22,7 +22,7 @@ use super::{
     message::AlarmMessage,
     words,
 };
-use crate::{access::secrets, words::Language};
+use crate::{access::secrets, outgoing_tls, words::Language};
 
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
@@ -70,9 +70,10 @@ pub struct MailTarget {
 enum ServerTrust {
     /// A trusted CA has signed its certificate.
     Certified,
-    /// Its certificate is one of those in `authority`. The TLS handshake accepts any certificate,
-    /// so the certificate is compared before a password or a mail is sent.
-    Pinned,
+    /// Its certificate is one of those in `authority`, or the verifier of Windows trusts it. The
+    /// TLS handshake accepts any certificate, so the certificate is checked before a password or a
+    /// mail is sent.
+    CheckedLater,
 }
 
 /// The recipients that did not get a mail, although other recipients did.
@@ -145,9 +146,10 @@ impl MailTarget {
         token: Option<&str>,
     ) -> Result<Result<(), smtp::Error>, AlarmFailure> {
         let letter = self.letter(message, to)?;
+        let trusts_more = cfg!(windows) || !self.authority.trim().is_empty();
         let mut server = match self.connect(ServerTrust::Certified).await {
-            Err(refusal @ AlarmFailure::Encryption(_)) if !self.authority.trim().is_empty() => {
-                self.connect(ServerTrust::Pinned).await.map_err(|_| refusal)?
+            Err(refusal @ AlarmFailure::Encryption(_)) if trusts_more => {
+                self.connect(ServerTrust::CheckedLater).await.map_err(|_| refusal)?
             }
             connected => connected?,
         };
@@ -172,16 +174,15 @@ impl MailTarget {
         // Many servers refuse a greeting without a fully qualified domain name.
         let own = ClientId::Domain(address(&self.from)?.domain().to_owned());
         let connected =
-            AsyncSmtpConnection::connect_tokio1((host, port), None, &own, at_once, None);
+            AsyncSmtpConnection::connect_tokio1((&*host, port), None, &own, at_once, None);
         let mut server = connected.await.map_err(failure)?;
         if let Some(parameters) = later {
             server.starttls(parameters, &own).await.map_err(failure)?;
         }
-        if trust == ServerTrust::Pinned {
-            let shown = server.peer_certificate().map_err(failure)?;
-            if !authorities(&self.authority)?.contains(&shown.into()) {
-                return Err(AlarmFailure::Authority);
-            }
+        if trust == ServerTrust::CheckedLater {
+            let shown = server.certificate_chain().map_err(failure)?;
+            let verified = outgoing_tls::verify(authorities(&self.authority)?, &host, shown).await;
+            verified.map_err(AlarmFailure::encryption)?;
         }
         Ok(server)
     }
@@ -201,7 +202,7 @@ impl MailTarget {
         how: ServerTrust,
     ) -> Result<TlsParameters, AlarmFailure> {
         let mut trust = TlsParameters::builder(host.to_owned())
-            .dangerous_accept_invalid_certs(how == ServerTrust::Pinned);
+            .dangerous_accept_invalid_certs(how == ServerTrust::CheckedLater);
         for own in authorities(&self.authority)? {
             trust =
                 trust.add_root_certificate(Certificate::from_der(own.to_vec()).map_err(failure)?);
