@@ -6,12 +6,13 @@
 //! decides which changes deserve an alarm, and [`watcher`] puts the alarm into the [`outbox`].
 //! [`courier`] sends it, unless another node has already done so. If two nodes cannot reach each
 //! other, both send the alarm, because a duplicate is better than no alarm. If no node is left,
-//! the outside [`heartbeat`] stops.
+//! the outside [`heartbeat`] stops. [`dangers`] raises the few alarms that no verdict shows.
 
 pub mod api;
 mod changes;
 pub mod channel;
 mod courier;
+mod dangers;
 mod editing;
 mod failure;
 mod forms;

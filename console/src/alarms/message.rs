@@ -4,7 +4,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use havre_core::verdict::Protection;
 use havre_runtime::{
-    events::time::{now_ms, stamp},
+    events::{
+        report::PastDanger,
+        time::{now_ms, stamp},
+    },
     terminal,
 };
 use serde::Serialize;
@@ -54,6 +57,20 @@ impl AlarmMessage {
         let lines = failure.into_iter().chain([texts.cause, texts.remedy]).collect();
         let plain = Self::new(console, l, &title, lines);
         Self { module: Some(module.name.clone()), protection: Some(protection), ..plain }
+    }
+
+    pub(super) fn danger(
+        console: &Console,
+        l: Language,
+        module: &str,
+        protection: Protection,
+        danger: PastDanger,
+    ) -> Self {
+        let (title, text) = match danger {
+            PastDanger::FlushesWereOff => (words::flushes_off(l, module), words::flushes_on(l)),
+        };
+        let plain = Self::new(console, l, &title, vec![text]);
+        Self { module: Some(module.to_owned()), protection: Some(protection), ..plain }
     }
 
     /// Says that a pause follows this alarm, so that it is not taken for the final state.

@@ -11,7 +11,9 @@ use tokio::{
 
 use super::{
     changes::{AlarmLevel, AlarmNeed, ChangeFilter},
-    channel, courier, heartbeat,
+    channel, courier,
+    dangers::DangerFilter,
+    heartbeat,
     message::AlarmMessage,
     outbox::{AlarmDelivery, AlarmSubject, SAME_FAILURE_MS},
 };
@@ -41,6 +43,7 @@ pub(super) fn reported_key(module: &str) -> String {
 pub(crate) async fn keep(console: Arc<Console>) {
     let mut modules: BTreeMap<String, Watched> = BTreeMap::new();
     let mut couriers: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
+    let mut dangers = DangerFilter::default();
     tokio::spawn(heartbeat::keep(Arc::clone(&console)));
     let mut settings = console.shared.changes();
     loop {
@@ -60,6 +63,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
             });
             watched.poll(&console, &cluster_status, module).await;
         }
+        dangers.poll(&console, &cluster_status);
         couriers.retain(|_, courier| !courier.is_finished());
         for name in receivers.keys().filter(|name| courier::next(&console, name).is_some()) {
             let start = || tokio::spawn(courier::work(Arc::clone(&console), name.clone()));

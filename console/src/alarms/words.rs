@@ -7,6 +7,22 @@ crate::words::words! {
         "{module} : protection rétablie après une panne"
         "{module}: nach einem Ausfall wieder geschützt"
         "{module}: protección restablecida tras un fallo";
+    flushes_off(module)
+        "{module}: write-cache flushing was turned off for a replicated disk"
+        "{module} : le vidage du cache d’écriture était désactivé sur un disque répliqué"
+        "{module}: Das Leeren des Schreibcaches war für eine replizierte Festplatte deaktiviert"
+        "{module}: el vaciado de la caché de escritura estaba desactivado en un disco replicado";
+    flushes_on()
+        "A failover could have lost confirmed writes. Havre has turned flushing on again. Leave \
+         the disk’s policies in Device Manager unchanged."
+        "Un basculement aurait pu perdre des écritures confirmées. Havre a réactivé le vidage. Ne \
+         modifiez pas les stratégies du disque dans le Gestionnaire de périphériques."
+        "Bei einem Failover hätten bestätigte Schreibvorgänge verloren gehen können. Havre hat das \
+         Leeren wieder aktiviert. Ändern Sie die Richtlinien der Festplatte im Geräte-Manager \
+         nicht."
+        "Una conmutación por error podría haber perdido escrituras confirmadas. Havre ha vuelto a \
+         activar el vaciado. No cambie las directivas del disco en el Administrador de \
+         dispositivos.";
     test_title(node)
         "Test alarm from {node}" "Alerte de test de {node}"
         "Testalarm von {node}" "Alarma de prueba de {node}";

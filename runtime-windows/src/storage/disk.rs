@@ -46,7 +46,7 @@ use crate::storage::image;
 
 pub(crate) fn opener(context: &DaemonContext) -> DataPathOpener<WindowsVolume> {
     let (state_dir, inbox) = (context.state_dir.clone(), context.inbox.clone());
-    let links = PeerLinks::new(context);
+    let (links, log) = (PeerLinks::new(context), context.reporter.handle());
     let open = move |module: &InstalledModule| -> Result<Option<WindowsVolume>> {
         if module.config.rfs.is_none() {
             return Ok(None);
@@ -54,7 +54,11 @@ pub(crate) fn opener(context: &DaemonContext) -> DataPathOpener<WindowsVolume> {
         let settings = BlockSettings::of(&state_dir, module, links.of(module)?, image::SYSTEM);
         let (inbox, id) = (inbox.clone(), module.id);
         let report = move |event| inbox.volume_event(id, event);
-        settings.map(|it| WindowsVolume::start(it, Arc::new(NativeDisks), report)).transpose()
+        let (log, name) = (log.clone(), module.name.clone());
+        let alarm = Box::new(move |danger| log.report_danger(&name, danger));
+        settings
+            .map(|it| WindowsVolume::start(it, Arc::new(NativeDisks), report, alarm))
+            .transpose()
     };
     Box::new(open)
 }

@@ -34,6 +34,17 @@ const WAITING_MAX: usize = 4096;
 /// The facts that are logged with each event, by the name of the module.
 type SharedFacts = Arc<Mutex<BTreeMap<String, EventFacts>>>;
 
+/// A danger that Havre has already removed. It does not show in the module's verdict, so it needs
+/// an alarm of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PastDanger {
+    /// Windows was set to send no flushes to a replicated disk.
+    FlushesWereOff,
+}
+
+/// The dangers that the console has not yet turned into alarms, with the names of their modules.
+type SharedDangers = Arc<Mutex<BTreeSet<(String, PastDanger)>>>;
+
 #[derive(Debug)]
 pub struct Reporter {
     names: Mutex<EventNames>,
@@ -41,6 +52,7 @@ pub struct Reporter {
     /// The modules that the running daemon has loaded, and that have not reached STOP yet.
     loading: Mutex<BTreeSet<ModuleId>>,
     facts: SharedFacts,
+    dangers: SharedDangers,
     sender: Option<Arc<SyncSender<(String, LogEntry)>>>,
     dropped: AtomicU64,
     writer: Option<JoinHandle<()>>,
@@ -64,8 +76,8 @@ impl Reporter {
             .spawn(move || write_all(log, &modules_dir, &receiver))?;
         let (sender, writer) = (Some(Arc::new(sender)), Some(writer));
         let (names, modules) = (Mutex::new(names), Mutex::new(modules));
-        let (loading, facts) = (Mutex::default(), Arc::default());
-        Ok(Self { names, modules, loading, facts, sender, dropped: AtomicU64::new(0), writer })
+        let (loading, facts, dangers, dropped) = Default::default();
+        Ok(Self { names, modules, loading, facts, dangers, sender, dropped, writer })
     }
 
     /// Logs an event without blocking.
@@ -101,7 +113,7 @@ impl Reporter {
     /// Returns a handle with which other code can write to the same logs.
     pub fn handle(&self) -> LogHandle {
         let sender = self.sender.as_ref().map_or_else(Weak::new, Arc::downgrade);
-        LogHandle { sender, facts: Arc::clone(&self.facts) }
+        LogHandle { sender, facts: Arc::clone(&self.facts), dangers: Arc::clone(&self.dangers) }
     }
 
     /// Replaces the names of the nodes, after a membership change.
@@ -141,9 +153,21 @@ impl Reporter {
 pub struct LogHandle {
     sender: Weak<SyncSender<(String, LogEntry)>>,
     facts: SharedFacts,
+    dangers: SharedDangers,
 }
 
 impl LogHandle {
+    /// Asks the console to send an alarm about a module.
+    pub fn report_danger(&self, module: &str, danger: PastDanger) {
+        let mut dangers = self.dangers.lock().unwrap_or_else(PoisonError::into_inner);
+        dangers.insert((module.to_owned(), danger));
+    }
+
+    /// Returns the dangers that were reported since the last call.
+    pub fn take_dangers(&self) -> BTreeSet<(String, PastDanger)> {
+        std::mem::take(&mut self.dangers.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     /// Sets the facts that are logged with the following events of each module.
     pub fn set_facts(&self, facts: BTreeMap<String, EventFacts>) {
         *self.facts.lock().unwrap_or_else(PoisonError::into_inner) = facts;

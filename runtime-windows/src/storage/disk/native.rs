@@ -81,17 +81,8 @@ impl DiskHost for NativeDisks {
         set_attributes(disk, DISK_ATTRIBUTE_OFFLINE, DISK_ATTRIBUTE_OFFLINE)
     }
 
-    /// Source: Windows-driver-samples, `DiskIoctlSetCacheSetting` in storage/class/disk/src/disk.c.
     fn restore_flushes(&self, disk: &SessionDisk) -> Result<bool> {
-        // The fields of `DISK_CACHE_SETTING`. The last one is a byte, followed by padding.
-        let [size, state, is_power_protected]: [u32; 3] =
-            query(&device(&disk.device, GENERIC_READ)?, IOCTL_DISK_GET_CACHE_SETTING)?;
-        let was_off = is_power_protected & 0xff != 0;
-        if was_off {
-            let device = device(&disk.device, FULL_ACCESS)?;
-            send_control(&device, IOCTL_DISK_SET_CACHE_SETTING, &[size, state, 0])?;
-        }
-        Ok(was_off)
+        Ok(set_power_protected(disk, false)?)
     }
 
     fn partition(&self, disk: &SessionDisk) -> Result<Option<DiskPartition>> {
@@ -164,6 +155,20 @@ impl DiskHost for NativeDisks {
 
 fn device(path: impl AsRef<Path>, access: u32) -> io::Result<File> {
     File::options().access_mode(access).share_mode(FILE_SHARE_READ | FILE_SHARE_WRITE).open(path)
+}
+
+/// Sets whether Windows leaves out the flushes for a disk, and returns the previous setting.
+/// Source: Windows-driver-samples, `DiskIoctlSetCacheSetting` in storage/class/disk/src/disk.c.
+pub(crate) fn set_power_protected(disk: &SessionDisk, wanted: bool) -> io::Result<bool> {
+    // The fields of `DISK_CACHE_SETTING`. The last one is a byte, followed by padding.
+    let [size, state, is_power_protected]: [u32; 3] =
+        query(&device(&disk.device, GENERIC_READ)?, IOCTL_DISK_GET_CACHE_SETTING)?;
+    let previous = is_power_protected & 0xff != 0;
+    if previous != wanted {
+        let device = device(&disk.device, FULL_ACCESS)?;
+        send_control(&device, IOCTL_DISK_SET_CACHE_SETTING, &[size, state, u32::from(wanted)])?;
+    }
+    Ok(previous)
 }
 
 fn number_of(disk: &SessionDisk) -> io::Result<u32> {

@@ -35,7 +35,7 @@ use super::{
     attachment::{DiskAttachment, DismountKind},
     host::DiskHost,
     place::DiskPlace,
-    worker::{MountJob, MountWorker},
+    worker::{DangerSink, MountJob, MountWorker},
 };
 use crate::storage::image::resident::ResidentMemory;
 
@@ -79,6 +79,7 @@ impl WindowsVolume {
         settings: BlockSettings,
         host: Arc<dyn DiskHost>,
         report: impl Fn(VolumeEvent) + Clone + 'static,
+        alarm: DangerSink,
     ) -> Result<Self> {
         let (target, places) = (DiskAccess::target_of(&settings), DiskPlace::all(&settings.rfs));
         let disks = Arc::new(DiskAttachment::new(host, target, &settings.notes, places));
@@ -97,7 +98,7 @@ impl WindowsVolume {
         let mounts = if disks.places.is_empty() {
             None
         } else {
-            let worker = MountWorker::start(Arc::clone(&disks), events.clone())?;
+            let worker = MountWorker::start(Arc::clone(&disks), events.clone(), alarm)?;
             Some(MountedDirectories { disks, worker, state: Cell::new(state) })
         };
         Ok(Self { block, mounts, resident: RefCell::new(None), events, _relays: relays })

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use havre_core::effect::VolumeEvent;
+use havre_runtime::events::report::PastDanger;
 use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
 use super::{
@@ -33,6 +34,9 @@ pub(super) enum MountJob {
     Detach(DismountKind),
 }
 
+/// Raises an alarm about the module.
+pub(super) type DangerSink = Box<dyn Fn(PastDanger) + Send>;
+
 type MountRequest = (MountJob, oneshot::Sender<Result<()>>);
 
 /// The handle of the worker thread. When the handle is dropped, the thread finishes the queued jobs
@@ -43,10 +47,17 @@ impl MountWorker {
     pub(super) fn start(
         disks: Arc<DiskAttachment>,
         events: UnboundedSender<VolumeEvent>,
+        alarm: DangerSink,
     ) -> io::Result<Self> {
         let (sender, commands) = channel();
-        let thread =
-            MountThread { disks, events, misses: None, attached: Vec::new(), flush_failure: None };
+        let thread = MountThread {
+            disks,
+            events,
+            alarm,
+            misses: None,
+            attached: Vec::new(),
+            flush_failure: None,
+        };
         std::thread::Builder::new()
             .name("havre-mount".into())
             .spawn(move || thread.run(&commands))?;
@@ -65,6 +76,7 @@ impl MountWorker {
 struct MountThread {
     disks: Arc<DiskAttachment>,
     events: UnboundedSender<VolumeEvent>,
+    alarm: DangerSink,
     /// The number of successive checks that did not find a disk. `None` while no disk should be
     /// mounted.
     misses: Option<u32>,
@@ -117,9 +129,12 @@ impl MountThread {
         for disk in &self.attached {
             let text = match self.disks.host.restore_flushes(disk) {
                 Ok(false) => continue,
-                Ok(true) => "write-cache buffer flushing was turned off for a replicated disk, so \
-                    a failover could have lost commits; Havre has turned it on again"
-                    .to_owned(),
+                Ok(true) => {
+                    (self.alarm)(PastDanger::FlushesWereOff);
+                    "write-cache buffer flushing was turned off for a replicated disk, so a \
+                    failover could have lost commits; Havre has turned it on again"
+                        .to_owned()
+                }
                 Err(error) => {
                     let text = format!(
                         "cannot check that Windows flushes a replicated disk: {error:#}; see the \

@@ -18,6 +18,7 @@ use havre_core::{
     ids::NodeId,
 };
 use havre_runtime::{
+    events::report::PastDanger,
     iscsi::IscsiInitiator,
     volume::{
         block::{BlockSettings, DiskAccess, DiskImage},
@@ -36,6 +37,7 @@ const CLOSE: VolumeRequest = VolumeRequest::Close { clean: true };
 struct TestDaemon {
     volume: WindowsVolume,
     events: Rc<RefCell<String>>,
+    alarms: std::sync::mpsc::Receiver<PastDanger>,
 }
 
 impl TestDaemon {
@@ -51,7 +53,10 @@ impl TestDaemon {
         let events = Rc::<RefCell<String>>::default();
         let log = Rc::clone(&events);
         let report = move |event: VolumeEvent| log.borrow_mut().push_str(&format!("{event:?}"));
-        Ok(Self { volume: WindowsVolume::start(settings, site.host.clone(), report)?, events })
+        let (raise, alarms) = std::sync::mpsc::channel();
+        let alarm = Box::new(move |danger| _ = raise.send(danger));
+        let volume = WindowsVolume::start(settings, site.host.clone(), report, alarm)?;
+        Ok(Self { volume, events, alarms })
     }
 
     async fn command(&self, request: VolumeRequest) -> Result<()> {
@@ -262,6 +267,7 @@ fn flushes_are_turned_on_before_the_application_starts_and_whenever_they_are_tur
         assert!(!site.host.state().skips_flushes);
         site.host.state().skips_flushes = true;
         until(|| warnings() == 2 && !site.host.state().skips_flushes).await;
+        assert_eq!(Vec::from_iter(daemon.alarms.try_iter()), [PastDanger::FlushesWereOff; 2]);
         daemon.command(CLOSE).await
     })
 }
