@@ -4,7 +4,7 @@
 //! - `expiry` warns before this node's certificate expires.
 //! - [`redacted`] wraps secrets so that they are never printed.
 //! - [`seal`] encrypts and authenticates datagrams, and rejects replays and cloned machines.
-//! - [`sockets`] duplicates a socket safely.
+//! - [`sockets`] keeps child processes from inheriting sockets.
 //! - [`transport`] provides the sockets: UDP for datagrams and TLS over TCP for streams.
 
 pub mod cluster;

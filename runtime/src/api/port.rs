@@ -39,7 +39,10 @@ pub async fn open(port: u16, service: &str, warning: &str) -> TcpListener {
 /// Accepts the next connection. Logs `warning` for each failed attempt.
 pub async fn accept(listener: &TcpListener, warning: &str) -> (TcpStream, SocketAddr) {
     loop {
-        match listener.accept().await {
+        let accepted = listener.accept().await.and_then(|(stream, from)| {
+            crate::network::sockets::withhold((&stream).into()).map(|()| (stream, from))
+        });
+        match accepted {
             Ok(accepted) => return accepted,
             Err(error) => warn!(%error, "{warning}"),
         }

@@ -125,7 +125,10 @@ impl IscsiPortal {
         }
         match self.listener.accept() {
             Ok((stream, _)) => {
-                if stream.set_nonblocking(true).and_then(|()| stream.set_nodelay(true)).is_ok() {
+                let prepared = crate::network::sockets::withhold((&stream).into())
+                    .and_then(|()| stream.set_nonblocking(true))
+                    .and_then(|()| stream.set_nodelay(true));
+                if prepared.is_ok() {
                     let id = self.target.open(now);
                     self.drop_ended();
                     self.sockets.push(InitiatorSocket { id, stream, is_full: false });

@@ -1,4 +1,4 @@
-//! Duplicates sockets so that no child process inherits them.
+//! Keeps child processes from inheriting the sockets that the daemon duplicates or accepts.
 
 use std::io;
 
@@ -12,7 +12,19 @@ use socket2::{SockRef, Socket};
 /// Fails if the process has too many open sockets.
 pub fn duplicate<S: From<Socket>>(socket: SockRef<'_>) -> io::Result<S> {
     let copy = socket.try_clone()?;
-    #[cfg(windows)]
-    copy.set_no_inherit(true)?;
+    withhold((&copy).into())?;
     Ok(copy.into())
+}
+
+/// Marks a socket as not inheritable. Call this for every accepted socket, because Winsock's
+/// `accept` takes no flag for the purpose. A child that held a connection would keep the other side
+/// from noticing the daemon's end. On other systems, every socket already has the mark.
+///
+/// # Errors
+/// The system refuses the change.
+#[cfg_attr(not(windows), expect(unused_variables))]
+pub fn withhold(socket: SockRef<'_>) -> io::Result<()> {
+    #[cfg(windows)]
+    socket.set_no_inherit(true)?;
+    Ok(())
 }

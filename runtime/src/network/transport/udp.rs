@@ -53,8 +53,9 @@ const REMEMBERED_LIMIT: Duration = Duration::from_millis(50);
 /// How long a problem must last before it is reported. Many problems at boot resolve themselves.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
 /// One attempt to receive skips at most this many socket errors, so that a failing socket cannot
-/// stall the event loop.
-const SOCKET_ERRORS_MAX: usize = 16;
+/// stall the event loop. The limit is high, because Windows queues one error for each datagram that
+/// has met a closed port (Winsock IOCTLs, `SIO_UDP_CONNRESET`), and heartbeats wait behind them.
+const SOCKET_ERRORS_MAX: usize = 1024;
 
 /// The reason why a node cannot use one of its networks.
 #[derive(Debug, Error)]
